@@ -16,7 +16,7 @@ use super::entry::raft_entry;
 use super::members::Members;
 
 /// The bytes of applied entries that every server keeps in memory, since it may lead next.
-const TAIL_BYTES_MIN: usize = 8 << 20;
+const TAIL_BYTES_MIN: usize = 4 << 20;
 /// The bytes that a leader keeps for followers that lack them.
 const TAIL_BYTES_MAX: usize = 32 << 20;
 /// The same while a follower gets a snapshot: it needs the entries after it.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{CatalogBody, Instance, InstanceStatus};
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
-use tribune_state::{Answer, Body, Index, Query, View, Visible};
+use tribune_state::{Answer, Body, Index, Key, Query, View, Visible};
 
 use crate::requests::ServerAccess;
 
@@ -30,6 +30,8 @@ const LIST_BYTES_MIN: usize = 4 << 10;
 /// The maximum size of a cached list of keys, in bytes. A larger one would replace all other
 /// answers.
 const LIST_BYTES_MAX: usize = 4 << 20;
+/// The memory for the prefixes of lists: enough for as many as the cache holds.
+const PREFIXES_BYTES_MAX: usize = 1 << 20;
 
 /// An answer whose bytes count towards the size of the cache until it is dropped.
 #[derive(Debug)]
@@ -102,11 +104,13 @@ impl Drop for CountedAnswer {
 pub struct AnswerCache<S> {
     pub(super) answers: Cache<(Query, Visible), Arc<S>, ANSWERS_MAX>,
     size: Arc<CacheSize>,
+    /// The index of each list of keys at its last read.
+    lists: Cache<Key, Index, PREFIXES_BYTES_MAX>,
 }
 
 impl<S> Default for AnswerCache<S> {
     fn default() -> AnswerCache<S> {
-        AnswerCache { answers: Cache::default(), size: Arc::default() }
+        AnswerCache { answers: Cache::default(), size: Arc::default(), lists: Cache::default() }
     }
 }
 
@@ -119,6 +123,13 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
     fn find(&mut self, key: &(Query, Visible), index: Index) -> Option<Arc<S>> {
         let is_current = |cached: &S| cached.as_ref().answer().index == index;
         self.answers.find(key, |cached| is_current(cached).then(|| cached.clone()))
+    }
+
+    /// A list that changes between any two reads would only take memory here.
+    fn is_repeated(&mut self, prefix: &Key, index: Index) -> bool {
+        let last = self.lists.find(prefix, |last| Some(*last));
+        self.lists.insert(prefix.clone(), index, prefix.as_bytes().len() + NAME_BYTES);
+        last == Some(index)
     }
 
     fn insert(&mut self, key: (Query, Visible), answer: Arc<S>) {
@@ -140,10 +151,11 @@ pub(super) fn answer<S: ServerAccess>(
     let index = match query {
         // To find the rows of a list is cheap, so that happens each time. The cached answer saves
         // encoding them, if they are the same rows.
-        Query::Kv(KvQuery::List(_)) => {
+        Query::Kv(KvQuery::List(prefix)) => {
             let answer = view.answer(query, visible);
-            let is_cacheable =
-                (LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&rows_bytes(&answer.body));
+            let is_cacheable = (LIST_BYTES_MIN..=LIST_BYTES_MAX)
+                .contains(&rows_bytes(&answer.body))
+                && server.with_answers(|cache| cache.is_repeated(prefix, answer.index));
             let index = is_cacheable.then_some(answer.index);
             computed = Some(answer);
             index

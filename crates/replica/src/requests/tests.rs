@@ -269,6 +269,8 @@ fn a_list_is_reused_until_one_of_its_rows_changes() {
     for key in ["a/1", "a/2", "b/1"] {
         server.put(key, 5000);
     }
+    server.ask(&list);
+    assert_eq!(server.answers.borrow().bytes(), 0, "it is read for the first time");
     let first = server.ask(&list);
     server.put("b/1", 1);
     assert!(Arc::ptr_eq(&first, &server.ask(&list)), "another prefix changed");
@@ -284,6 +286,7 @@ fn a_list_that_is_small_or_huge_is_not_cached() {
     for (prefix, bytes) in [("small/", 10), ("huge/", 4 << 20)] {
         server.put(&format!("{prefix}1"), bytes);
         let list = Query::Kv(KvQuery::List(prefix.into()));
+        server.ask(&list);
         let first = server.ask(&list);
         assert!(!Arc::ptr_eq(&first, &server.ask(&list)), "{prefix}");
     }

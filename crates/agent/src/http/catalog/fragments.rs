@@ -18,6 +18,9 @@ use super::super::convert;
 /// The most bytes of all fragments, including their overhead.
 pub const FRAGMENTS_BYTES_MAX: usize = 16 << 20;
 
+/// A shorter list is quick to encode, and its cached answer has the same bytes.
+pub const PIECES_MIN: usize = 32;
+
 /// The overhead of a fragment: its map entry, and the list of its rows' pointers.
 const FRAGMENT_OVERHEAD_BYTES: usize = 192;
 

@@ -278,8 +278,8 @@ impl<'a, T: Default> Read<'a, T> {
                     reservation.get_or_insert_with(new).grow_to(reserved_bytes)
                 };
                 // A client agent gets new rows with each answer.
-                let list =
-                    api.fragments.list(pieces, layout, answer.contact().is_none(), &mut has_room);
+                let keeps = answer.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
+                let list = api.fragments.list(pieces, layout, keeps, &mut has_room);
                 list.map(|list| (list, reservation)).ok_or(HttpError::busy(ANSWERS_BUSY))
             })
         };
