@@ -257,6 +257,7 @@ async fn server_config(
         first: Some((cluster_id, ca::first_root(cluster_id)?)),
         snapshot_entries: config.role.snapshot_threshold.into(),
         leader_wait: config.role.rpc_hold_timeout,
+        runtime: tokio::runtime::Handle::current(),
         metrics,
     })
 }

@@ -23,6 +23,8 @@ use crate::entropy::random_bytes;
 /// The size of one write to a new file: a page. The kernel caches the bytes of one write as one
 /// unit, and changing a byte later costs as much as the unit is large.
 const PREFILL_BYTES: usize = 4 << 10;
+/// A long prefill is synced in steps of this size: a sync of the log waits behind each one.
+const PREFILL_SYNC_BYTES: u64 = 256 << 10;
 
 /// A clonable handle of one directory. Clones share the open files, so a snapshot can be written on
 /// another thread than the log.
@@ -153,6 +155,9 @@ impl FileDisk {
             let step = page.get(..left).unwrap_or(&page);
             file.write_all_at(step, offset)?;
             offset += step.len() as u64;
+            if offset.is_multiple_of(PREFILL_SYNC_BYTES) && bytes > 4 * PREFILL_SYNC_BYTES {
+                file.sync_data()?;
+            }
         }
         Ok(())
     }

@@ -3,9 +3,10 @@
 //! Invariants: the requests in the queue have at most [`JOBS_BYTES_MAX`]. Jobs of the server itself
 //! are never refused.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use tribune_replica::requests::Priority;
@@ -21,23 +22,32 @@ pub(crate) const JOBS_BYTES_MAX: usize = 64 << 20;
 /// The memory of a job besides its command or query. It bounds the number of short ones.
 const JOB_FIXED_BYTES: usize = 1 << 10;
 
+/// A slow disk must not keep writes from the other servers.
+const GATHER_TIME_MAX: Duration = Duration::from_millis(1);
+
 /// The sending end of the queue.
 #[derive(Clone)]
 pub(crate) struct JobSender {
     sender: Sender<(usize, ReplicaJob)>,
+    thread: Arc<OnceLock<Thread>>,
     bytes: Arc<AtomicUsize>,
 }
 
 /// The receiving end of the queue.
 pub(crate) struct JobQueue {
     receiver: Receiver<(usize, ReplicaJob)>,
+    thread: Arc<OnceLock<Thread>>,
     bytes: Arc<AtomicUsize>,
 }
 
 pub(crate) fn queue() -> (JobSender, JobQueue) {
     let (sender, receiver) = channel();
     let bytes = Arc::new(AtomicUsize::new(0));
-    (JobSender { sender, bytes: bytes.clone() }, JobQueue { receiver, bytes })
+    let thread = Arc::new(OnceLock::new());
+    (
+        JobSender { sender, thread: thread.clone(), bytes: bytes.clone() },
+        JobQueue { receiver, thread, bytes },
+    )
 }
 
 impl JobSender {
@@ -67,18 +77,32 @@ impl JobSender {
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
             return Err(ClusterError::Overloaded);
         }
-        self.sender.send((bytes, job)).map_err(|_| ClusterError::Stopping)
+        self.add(bytes, job)
     }
 
     /// Adds a job of the server itself, which no limit refuses. Does nothing if the replica's
     /// thread has ended: its end stops the server's other threads.
     pub fn send(&self, job: ReplicaJob) {
         self.bytes.fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);
-        let _ = self.sender.send((JOB_FIXED_BYTES, job));
+        let _ = self.add(JOB_FIXED_BYTES, job);
+    }
+
+    fn add(&self, bytes: usize, job: ReplicaJob) -> Result<(), ClusterError> {
+        let is_urgent = !matches!(job, ReplicaJob::Write(..));
+        self.sender.send((bytes, job)).map_err(|_| ClusterError::Stopping)?;
+        self.thread.get().filter(|_| is_urgent).into_iter().for_each(Thread::unpark);
+        Ok(())
     }
 }
 
 impl JobQueue {
+    /// Waits for a moment, or for a job that is no write. While the disk is busy, writes have to
+    /// wait anyway, and to wake this thread for each one costs a fifth of the throughput.
+    pub fn gather_writes(&self) {
+        self.thread.get_or_init(thread::current);
+        thread::park_timeout(GATHER_TIME_MAX);
+    }
+
     /// Waits for the next job; none if no job arrives in time.
     pub fn recv_timeout(&self, wait: Duration) -> Option<ReplicaJob> {
         self.receiver.recv_timeout(wait).ok().map(|job| self.count_received(job))

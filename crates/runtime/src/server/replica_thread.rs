@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::Priority;
@@ -61,6 +62,10 @@ pub(crate) struct ReplicaThread<D> {
     pub notifier: Sender<()>,
     pub requests: Requests,
     pub meter: Meter,
+    /// Where the clients of writes wait.
+    pub runtime: Handle,
+    /// True while the disk has a batch.
+    pub is_appending: bool,
 }
 
 /// The requests that wait for an answer.
@@ -68,6 +73,8 @@ pub(crate) struct ReplicaThread<D> {
 pub(crate) struct Requests {
     next: u64,
     writes: BTreeMap<RequestId, Responder<Outcome>>,
+    /// The writes that this step has answered.
+    answers: Vec<(Responder<Outcome>, Result<Outcome, ClusterError>)>,
     reads: BTreeMap<RequestId, Responder<ConfirmedRead>>,
     signals: BTreeMap<RequestId, Responder<SignalOutcome>>,
 }
@@ -76,6 +83,14 @@ impl Requests {
     fn next_id(&mut self) -> RequestId {
         self.next += 1;
         RequestId(self.next)
+    }
+
+    /// One task answers many writes, so that this thread wakes the runtime only once.
+    fn answer_writes(&mut self, runtime: &Handle) {
+        let answers = std::mem::take(&mut self.answers);
+        let are_many = answers.len() > 1;
+        let send = || answers.into_iter().for_each(|(client, result)| _ = client.send(result));
+        if are_many { drop(runtime.spawn(async { send() })) } else { send() }
     }
 }
 
@@ -108,6 +123,9 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
         self.step(Vec::new())?;
         loop {
             let now = self.clock.now();
+            if self.is_appending {
+                self.jobs.gather_writes();
+            }
             let mut received = self.jobs.recv_timeout(self.replica.wait_max(now));
             self.meter.waited(now, self.clock.now());
             let mut inputs = Vec::new();
@@ -144,6 +162,7 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
             ReplicaJob::Received(received) => Input::Message(received.into_message()),
             ReplicaJob::Input(input) => {
                 if matches!(input, Input::Log(LogEvent::Appended { .. })) {
+                    self.is_appending = false;
                     self.meter.appended(self.clock.now());
                 }
                 input
@@ -161,6 +180,7 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
             for effect in effects {
                 inputs.extend(self.carry_out(effect)?);
             }
+            self.requests.answer_writes(&self.runtime);
             if inputs.is_empty() {
                 return Ok(());
             }
@@ -190,7 +210,8 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
                 self.meter.published(self.clock.now());
             }
             Effect::Reply { request, result } => {
-                respond(&mut self.requests.writes, request, result);
+                let client = self.requests.writes.remove(&request);
+                self.requests.answers.extend(client.map(|client| (client, result)));
             }
             Effect::ReadReady { request, result } => {
                 respond(&mut self.requests.reads, request, result);
@@ -241,6 +262,7 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
             // If the disk's thread has ended, it has sent the reason.
             Some((_, disk)) => {
                 let _ = disk.send(DiskJob::Log(LogJob::Append(batch)));
+                self.is_appending = true;
                 None
             }
             None => {

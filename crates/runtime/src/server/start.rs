@@ -64,6 +64,8 @@ pub struct ServerConfig {
     pub leader_wait: Duration,
     /// The registry for its metrics.
     pub metrics: Registry,
+    /// The runtime of its clients.
+    pub runtime: tokio::runtime::Handle,
 }
 
 /// Why a server could not start.
@@ -226,6 +228,8 @@ pub fn start<D: Disk + Clone + 'static>(
         sender: sender.clone(),
         notifier,
         requests: Requests::default(),
+        runtime: config.runtime,
+        is_appending: false,
         meter: Meter::new(metrics.clone(), clock.now()),
     };
     let (end, ended) = oneshot::channel();

@@ -24,6 +24,7 @@ pub(crate) fn config() -> ServerConfig {
         ..NodeRow::default()
     };
     ServerConfig {
+        runtime: tokio::runtime::Handle::current(),
         identity: Identity::fresh(None),
         datacenter: "dc1".into(),
         rpc_address: "127.0.0.1:8300".into(),
