@@ -87,7 +87,7 @@ fn report(removed: Option<&PathBuf>, is_server: bool) {
             %path,
             "a part of the data directory was removed or replaced: this server refuses writes, \
              because they would be lost at its next start. Put it back. If it is gone, save the \
-             keys with `tribune kv export` before you restart this server"
+             data with `tribune snapshot save -stale FILE` before you restart this server"
         ),
         Some(path) => tracing::error!(
             %path,

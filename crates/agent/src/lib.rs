@@ -2,6 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+mod backup;
 mod client_slots;
 mod coordinate;
 mod data;
@@ -17,6 +18,7 @@ mod log;
 mod own_cluster;
 mod participant;
 mod pool;
+mod profile;
 mod readiness;
 mod reload;
 pub mod rlimit;
@@ -33,6 +35,7 @@ mod watches;
 
 pub use tribune_runtime::server::recovery;
 
+pub use self::host::resolver::use_built_in_resolver;
 pub use self::log::Log;
 pub use self::run::run;
 pub use self::self_registration::Build;

@@ -35,7 +35,7 @@ use crate::telemetry::{self, Collector, Telemetry};
 use crate::threads::Threads;
 use crate::wan_pool::WanPool;
 use crate::watches::{self, Watches};
-use crate::{Build, Failure, coordinate, data, dns, own_cluster, rlimit, sd_notify};
+use crate::{Build, Failure, backup, coordinate, data, dns, own_cluster, rlimit, sd_notify};
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
 #[expect(clippy::print_stderr, reason = "the error is for the operator")]
@@ -240,6 +240,9 @@ impl Agent {
         let of_cluster = cluster.clone();
         telemetry::register_gauges(&registry, config.clone(), of_cluster, pool, certificate_ends);
         if let Some(replica) = participant.replica() {
+            let backups = backup::schedule::run(replica.clone(), handle.clone());
+            let backups = shutdown.clone().run_until_cancelled_owned(backups);
+            tasks.spawn(async { _ = backups.await });
             telemetry::register_state_gauges(&registry, config.clone(), move || replica.view());
         }
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));

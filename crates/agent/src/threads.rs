@@ -3,8 +3,8 @@
 
 use std::io;
 
-use rustix::process::nice;
 use tokio::runtime::{Builder, Runtime};
+use tribune_runtime::background::step_back;
 
 /// Runtimes that live as long as the agent.
 #[derive(Debug)]
@@ -17,10 +17,6 @@ pub struct Threads {
 
 /// Threads for long work on machines with fewer cores: one costly request must not stop all others.
 const LONG_WORK_THREADS_MIN: usize = 4;
-
-/// The niceness of these threads, which get a tenth of the processor time of others that compete
-/// with them.
-const LONG_WORK_NICENESS: i32 = 10;
 
 impl Threads {
     /// Starts the threads.
@@ -46,14 +42,5 @@ impl Threads {
     pub fn shutdown(self) {
         self.dns.shutdown_background();
         self.long_work.shutdown_background();
-    }
-}
-
-/// Lowers the priority of this thread. On Linux each thread has its own niceness, elsewhere the
-/// whole process has one.
-fn step_back() {
-    if cfg!(target_os = "linux") {
-        // After an error, other threads only wait a little longer.
-        let _ = nice(LONG_WORK_NICENESS);
     }
 }

@@ -38,3 +38,28 @@ pub struct CaRoot {
     pub create_index: u64,
     pub modify_index: u64,
 }
+
+/// The kinds of configuration entries.
+pub const ENTRY_KINDS: &[&str] = &[
+    "api-gateway",
+    "bound-api-gateway",
+    "control-plane-request-limit",
+    "exported-services",
+    "file-system-certificate",
+    "http-route",
+    "inference-gateway",
+    "ingress-gateway",
+    "inline-certificate",
+    "jwt-provider",
+    "mesh",
+    "proxy-defaults",
+    "rate-limit",
+    "sameness-group",
+    "service-defaults",
+    "service-intentions",
+    "service-resolver",
+    "service-router",
+    "service-splitter",
+    "tcp-route",
+    "terminating-gateway",
+];

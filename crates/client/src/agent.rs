@@ -14,65 +14,142 @@ use crate::error::Error;
 use crate::monitor::LogStream;
 
 /// See [`Client::agent`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let members = client.agent().members().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Agent<'a>(pub(crate) &'a Client);
 
 impl Agent<'_> {
     /// The agent's configuration, its member and its metrics.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// println!("{:?}", client.agent().itself().await?);
+    /// # Ok(()) }
+    /// ```
     pub fn itself(&self) -> Read<Self_> {
         Read::new(self.0, Call::new("GET", "/v1/agent/self", ""), json)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// println!("{:?}", client.agent().version().await?);
+    /// # Ok(()) }
+    /// ```
     pub fn version(&self) -> Read<Version> {
         Read::new(self.0, Call::new("GET", "/v1/agent/version", ""), json)
     }
 
     /// The members of the cluster as this agent sees them.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// for member in client.agent().members().await? {
+    ///     println!("{}", member.name);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn members(&self) -> Read<Vec<Member>> {
         Read::new(self.0, Call::new("GET", "/v1/agent/members", ""), list)
     }
 
     /// The services registered with this agent, by id.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let has_web = client.agent().services().await?.contains_key("web");
+    /// # Ok(()) }
+    /// ```
     pub fn services(&self) -> Read<BTreeMap<String, AgentService>> {
         Read::new(self.0, Call::new("GET", "/v1/agent/services", ""), json)
     }
 
     /// Why each instance of a service is in the answers to clients or not. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// println!("{:#?}", client.agent().why("web").await?);
+    /// # Ok(()) }
+    /// ```
     pub fn why(&self, service: &str) -> Read<Why> {
         Read::new(self.0, Call::new("GET", "/v1/agent/why/service/", service), json)
     }
 
     /// One service, or none.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let port = client.agent().service("web").await?.map(|service| service.port);
+    /// # Ok(()) }
+    /// ```
     pub fn service(&self, id: &str) -> Read<Option<AgentService>> {
         Read::new(self.0, Call::new("GET", "/v1/agent/service/", id), optional)
     }
 
     /// The checks of this agent, by id.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let has_check = client.agent().checks().await?.contains_key("service:web");
+    /// # Ok(()) }
+    /// ```
     pub fn checks(&self) -> Read<BTreeMap<String, HealthCheck>> {
         Read::new(self.0, Call::new("GET", "/v1/agent/checks", ""), json)
     }
 
     /// Registers a service and its checks, or replaces it. Its other checks stay; see
     /// [`Agent::replace_service`].
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().register_service(&api::agent::ServiceDefinition::new("web", 80)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn register_service(&self, service: &ServiceDefinition) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/service/register", "").with_json(service);
         Write::new(self.0, call, nothing)
     }
 
     /// As [`Agent::register_service`], and removes the service's other checks.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().replace_service(&api::agent::ServiceDefinition::new("web", 81)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn replace_service(&self, service: &ServiceDefinition) -> Write<()> {
         self.register_service(service).option("replace-existing-checks", true)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().deregister_service("web").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn deregister_service(&self, id: &str) -> Write<()> {
         Write::new(self.0, Call::new("PUT", "/v1/agent/service/deregister/", id), nothing)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let check = serde_json::from_str(r#"{"Name": "job", "TTL": "30s"}"#)?;
+    /// client.agent().register_check(&check).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn register_check(&self, check: &CheckRegistration) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/check/register", "").with_json(check);
         Write::new(self.0, call, nothing)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().deregister_check("job").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn deregister_check(&self, id: &str) -> Write<()> {
         Write::new(self.0, Call::new("PUT", "/v1/agent/check/deregister/", id), nothing)
     }
@@ -81,6 +158,12 @@ impl Agent<'_> {
     /// service's only check has the id `service:<service id>`.
     ///
     /// [`STATUS_PASSING`]: tribune_api::health::STATUS_PASSING
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().update_check("service:web", "passing", "all is well").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn update_check(&self, check_id: &str, status: &str, output: &str) -> Write<()> {
         let update = CheckUpdate { status: status.to_owned(), output: output.to_owned() };
         let call = Call::new("PUT", "/v1/agent/check/update/", check_id).with_json(&update);
@@ -89,27 +172,56 @@ impl Agent<'_> {
 
     /// Puts the node into maintenance, for a reason: its services count as critical until `None`
     /// ends it.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().maintenance(Some("a new kernel")).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn maintenance(&self, reason: Option<&str>) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/maintenance", "");
         Write::new(self.0, maintenance(call, reason), nothing)
     }
 
     /// The same for one service.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().service_maintenance("web", Some("an upgrade")).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn service_maintenance(&self, id: &str, reason: Option<&str>) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/service/maintenance/", id);
         Write::new(self.0, maintenance(call, reason), nothing)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().join("10.0.0.1").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn join(&self, address: &str) -> Write<()> {
         Write::new(self.0, Call::new("PUT", "/v1/agent/join/", address), nothing)
     }
 
     /// Makes the agent leave the cluster and end.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().leave().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn leave(&self) -> Write<()> {
         Write::new(self.0, Call::new("PUT", "/v1/agent/leave", ""), nothing)
     }
 
     /// Marks a failed member as one that left; `prune` removes it at once.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().force_leave("node3", false).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn force_leave(&self, node: &str, prune: bool) -> Write<()> {
         let mut call = Call::new("PUT", "/v1/agent/force-leave/", node);
         if prune {
@@ -120,6 +232,13 @@ impl Agent<'_> {
 
     /// The lines that the agent logs from now on: those of this level (`trace` to `error`, or
     /// empty for `info`) and above it.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut log = client.agent().monitor("debug", false).await?;
+    /// let first_lines = log.next().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The agent cannot be reached, or does not know the level.
@@ -135,6 +254,12 @@ impl Agent<'_> {
     }
 
     /// Reads the configuration again.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.agent().reload().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn reload(&self) -> Write<()> {
         Write::new(self.0, Call::new("PUT", "/v1/agent/reload", ""), nothing)
     }

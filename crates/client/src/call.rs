@@ -137,7 +137,14 @@ pub(crate) fn bytes(reply: Reply) -> Result<Bytes, Error> {
 }
 
 /// The headers of an answer.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let index = client.kv().get("a").answer().await?.meta.index;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Meta {
     /// For [`Read::after`]. It is at least 1, and 0 only if the route has no index.
     pub index: u64,
@@ -149,7 +156,14 @@ pub struct Meta {
 }
 
 /// A value and the headers of its answer.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let Answer { value, meta, .. } = client.kv().get("a").answer().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Answer<T> {
     pub value: T,
     pub meta: Meta,
@@ -158,6 +172,12 @@ pub struct Answer<T> {
 /// A request that changes nothing.
 ///
 /// `.await` gives the value, [`Read::answer`] its index too, and [`Read::watch`] each later value.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let nodes = client.catalog().nodes().stale().near("_agent").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a read does nothing until it is awaited"]
 pub struct Read<T> {
@@ -172,6 +192,12 @@ impl<T> Read<T> {
     }
 
     /// Any option of the route that has no method of its own. It may be given more than once.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let instances = client.health().passing("web").option("tag", "v2").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn option(mut self, name: &'static str, value: impl Display) -> Self {
         self.call = self.call.with(name, value);
         self
@@ -185,34 +211,74 @@ impl<T> Read<T> {
     }
 
     /// Any server may answer, without asking the leader: faster, perhaps old.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let pair = client.kv().get("a").stale().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn stale(self) -> Self {
         self.set("stale", None)
     }
 
     /// The leader confirms with a majority that it still leads before it answers.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let pair = client.kv().get("a").consistent().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn consistent(self) -> Self {
         self.set("consistent", None)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let nodes = client.catalog().nodes().datacenter("dc1").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn datacenter(self, name: impl Into<String>) -> Self {
         self.set("dc", Some(name.into()))
     }
 
     /// Sorts by the round-trip time from this node; `_agent` is the agent that answers.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let nearest_first = client.health().passing("web").near("_agent").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn near(self, node: impl Into<String>) -> Self {
         self.set("near", Some(node.into()))
     }
 
     /// Keeps rows for which an expression of Consul's filter language is true.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let instances = client.health().passing("web").filter("Service.Port == 80").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn filter(self, expression: impl Into<String>) -> Self {
         self.set("filter", Some(expression.into()))
     }
 
     /// Keeps nodes with this metadata; several must all match.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let nodes = client.catalog().nodes().node_meta("rack", 7).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn node_meta(self, key: impl Display, value: impl Display) -> Self {
         self.option("node-meta", format!("{key}:{value}"))
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let pair = client.kv().get("a").token(Token::new("secret")).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn token(mut self, token: Token) -> Self {
         self.call.token = Some(token);
         self
@@ -220,12 +286,26 @@ impl<T> Read<T> {
 
     /// Waits until the result's index is past this one, at most [`WAIT_DEFAULT`] or
     /// [`Read::wait`]. Zero does not wait.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let index = client.kv().get("a").answer().await?.meta.index;
+    /// let changed = client.kv().get("a").after(index).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn after(mut self, index: u64) -> Self {
         self.call.wait.get_or_insert(WAIT_DEFAULT);
         self.set("index", Some(index.to_string()))
     }
 
     /// How long [`Read::after`] waits. The agent adds up to a sixteenth and caps it at ten minutes.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let pair = client.kv().get("a").after(42).wait(Duration::from_secs(30)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn wait(mut self, wait: Duration) -> Self {
         self.call.wait = Some(wait);
         self.set("wait", Some(format!("{}ms", wait.as_millis().max(1))))
@@ -233,12 +313,25 @@ impl<T> Read<T> {
 
     /// How long to wait for the answer, besides [`Read::wait`]; usually as long as the client does,
     /// see [`Timeouts`](crate::Timeouts).
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let pair = client.kv().get("a").timeout(Duration::from_secs(2)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn timeout(mut self, time_max: Duration) -> Self {
         self.call.time_max = Some(time_max);
         self
     }
 
     /// The value and its index.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let index = client.kv().list("web/").answer().await?.meta.index;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// See [`Error`].
@@ -249,6 +342,13 @@ impl<T> Read<T> {
     }
 
     /// The value now and each time it changes.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut port = client.kv().get("web/port").watch();
+    /// let now = port.next().await?.value;
+    /// # Ok(()) }
+    /// ```
     pub fn watch(self) -> Watch<T> {
         Watch::new(self)
     }
@@ -264,6 +364,12 @@ impl<T: 'static> IntoFuture for Read<T> {
 }
 
 /// A request that may change something. `.await` sends it, once.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.kv().put("a", "1").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a write does nothing until it is awaited"]
 pub struct Write<T>(Read<T>);
@@ -274,16 +380,34 @@ impl<T> Write<T> {
     }
 
     /// Any option of the route, such as `dc` for another datacenter.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("a", "1").option("dc", "dc1").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn option(self, name: &'static str, value: impl Display) -> Self {
         Write(self.0.option(name, value))
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("a", "1").token(Token::new("secret")).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn token(self, token: Token) -> Self {
         Write(self.0.token(token))
     }
 
     /// How long to wait for the answer; see [`Read::timeout`]. After that, the write may still take
     /// effect.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("a", "1").timeout(Duration::from_secs(2)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn timeout(self, time_max: Duration) -> Self {
         Write(self.0.timeout(time_max))
     }

@@ -10,41 +10,93 @@ use crate::call::{Call, Read, Write, json, list, nothing};
 use crate::client::Client;
 
 /// See [`Client::catalog`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let nodes = client.catalog().nodes().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Catalog<'a>(pub(crate) &'a Client);
 
 impl Catalog<'_> {
     /// Names, the local one first.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// println!("{}", client.catalog().datacenters().await?.join(", "));
+    /// # Ok(()) }
+    /// ```
     pub fn datacenters(&self) -> Read<Vec<String>> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/datacenters", ""), list)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// for node in client.catalog().nodes().await? {
+    ///     println!("{} at {}", node.node, node.address);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn nodes(&self) -> Read<Vec<Node>> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/nodes", ""), list)
     }
 
     /// The tags of each service, in no order.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let has_web = client.catalog().services().await?.contains_key("web");
+    /// # Ok(()) }
+    /// ```
     pub fn services(&self) -> Read<BTreeMap<String, Vec<String>>> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/services", ""), json)
     }
 
     /// The instances of a service.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let instances = client.catalog().service("web").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn service(&self, name: &str) -> Read<Vec<ServiceNode>> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/service/", name), list)
     }
 
     /// A node and its services; both are `None` for an unknown node.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let services = client.catalog().node("node1").await?.services;
+    /// # Ok(()) }
+    /// ```
     pub fn node(&self, name: &str) -> Read<NodeServiceList> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/node-services/", name), json)
     }
 
     /// Writes to the catalog itself, for nodes without an agent. A node's agent would undo this:
     /// register its services with the agent.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut node = api::catalog::CatalogRegistration::default();
+    /// (node.node, node.address) = ("printer".into(), "10.0.0.9".into());
+    /// client.catalog().register(&node).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn register(&self, registration: &CatalogRegistration) -> Write<()> {
         let call = Call::new("PUT", "/v1/catalog/register", "").with_json(registration);
         Write::new(self.0, call, nothing)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut node = api::catalog::CatalogDeregistration::default();
+    /// node.node = "printer".into();
+    /// client.catalog().deregister(&node).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn deregister(&self, deregistration: &CatalogDeregistration) -> Write<()> {
         let call = Call::new("PUT", "/v1/catalog/deregister", "").with_json(deregistration);
         Write::new(self.0, call, nothing)

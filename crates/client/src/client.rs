@@ -16,11 +16,12 @@ use crate::balanced::BalancedService;
 use crate::call::{Call, Meta, Read, Reply, Write, bytes};
 use crate::config::{Config, Endpoint, Timeouts, Token};
 use crate::connection::proxy::{Proxies, Proxy};
-use crate::connection::{Connection, Pool};
+use crate::connection::{Connection, Pool, RequestBody};
+use crate::download::Download;
 use crate::error::{Cause, Error};
 use crate::lock::Lock;
 use crate::tls::config_of_api;
-use crate::{agent, catalog, coordinate, event, health, kv, session, status, txn};
+use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, status, txn};
 
 /// An agent, over HTTP or a unix socket.
 ///
@@ -45,6 +46,12 @@ struct Shared {
 impl Client {
     /// Connects on the first request.
     ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let client = Client::new(Config::new("10.0.0.1:8500"))?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The address is not usable, or a file for TLS.
     pub fn new(config: Config) -> Result<Self, Error> {
@@ -52,6 +59,13 @@ impl Client {
     }
 
     /// The same with proxies on the way to the agent.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let proxies = Proxies::from_lookup(|name| std::env::var(name).ok());
+    /// let client = Client::with_proxies(Config::new("10.0.0.1:8500"), &proxies)?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Client::new`], or the address of a proxy is not usable.
@@ -72,6 +86,14 @@ impl Client {
     }
 
     /// The same client, which shares its connections, with other times.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let answer = Duration::from_secs(2);
+    /// let client = client.with_timeouts(Timeouts { answer, ..Timeouts::default() });
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn with_timeouts(self, timeouts: Timeouts) -> Self {
         Client { timeouts, ..self }
@@ -84,6 +106,12 @@ impl Client {
     /// The agent that the `CONSUL_*` variables name; without them that of this machine. It uses the
     /// proxies of the environment.
     ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let client = Client::from_env()?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Config::from_env`] and [`Client::new`].
     pub fn from_env() -> Result<Self, Error> {
@@ -91,38 +119,112 @@ impl Client {
         Client::with_proxies(Config::from_env()?, &proxies)
     }
 
+    /// Keys and values.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("web/port", "8080").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn kv(&self) -> kv::Kv<'_> {
         kv::Kv(self)
     }
 
+    /// Sessions.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let sessions = client.session().list().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn session(&self) -> session::Sessions<'_> {
         session::Sessions(self)
     }
 
+    /// The agent itself, with its services and checks.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let members = client.agent().members().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn agent(&self) -> agent::Agent<'_> {
         agent::Agent(self)
     }
 
+    /// All nodes and services.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let nodes = client.catalog().nodes().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn catalog(&self) -> catalog::Catalog<'_> {
         catalog::Catalog(self)
     }
 
+    /// Checks, and the instances that pass them.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let instances = client.health().passing("web").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn health(&self) -> health::Health<'_> {
         health::Health(self)
     }
 
+    /// Network coordinates.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let nodes = client.coordinate().nodes().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn coordinate(&self) -> coordinate::Coordinates<'_> {
         coordinate::Coordinates(self)
     }
 
+    /// The leader and the voters.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let leader = client.status().leader().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn status(&self) -> status::Status<'_> {
         status::Status(self)
     }
 
+    /// The servers, for operators.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let state = client.operator().autopilot_state().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn operator(&self) -> status::Operator<'_> {
         status::Operator(self)
     }
 
+    /// Backups and restores.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let archive = client.snapshot().save().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn snapshot(&self) -> snapshot::Snapshots<'_> {
+        snapshot::Snapshots(self)
+    }
+
+    /// Messages to all agents.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.event().fire("deploy", "v2").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn event(&self) -> event::Events<'_> {
         event::Events(self)
     }
@@ -143,29 +245,80 @@ impl Client {
     }
 
     /// A lock on a key by Consul's convention; see [`Lock`].
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let held = client.lock("leader").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn lock(&self, key: impl Into<String>) -> Lock {
         Lock::new(self.clone(), key.into())
     }
 
     /// A service whose healthy instances share the requests of this program; see
     /// [`BalancedService`].
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let instance = client.balanced("web").pick().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn balanced(&self, service: impl Into<String>) -> BalancedService {
         BalancedService::new(self, service.into())
     }
 
-    /// Any route that has no method here: `client.get("/v1/operator/usage")`.
+    /// Any route that has no method here.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let json = client.get("/v1/agent/host").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn get(&self, path: &str) -> Read<bytes::Bytes> {
         Read::new(self, Call::new("GET", path, ""), bytes)
     }
 
     /// Any route that has no method here.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.put("/v1/agent/check/pass/job", "").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn put(&self, path: &str, body: impl Into<bytes::Bytes>) -> Write<bytes::Bytes> {
         Write::new(self, Call::new("PUT", path, "").with_body(body), bytes)
     }
 
     /// Any route that has no method here.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.delete("/v1/kv/web/port").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn delete(&self, path: &str) -> Write<bytes::Bytes> {
         Write::new(self, Call::new("DELETE", path, ""), bytes)
+    }
+
+    /// Any route whose answer is long, or has no end.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let metrics = client.download("/v1/agent/metrics/stream").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The agent cannot be reached, or refuses the request.
+    pub async fn download(&self, path: &str) -> Result<Download, Error> {
+        Download::open(self, &Call::new("GET", path, "")).await
+    }
+
+    /// Sends a call with a body of any length.
+    pub(crate) async fn upload(&self, call: &Call, body: impl RequestBody) -> Result<Reply, Error> {
+        let (target, request) = self.request(&self.with_defaults(call))?;
+        let sending = self.shared.pool.upload(request.map(|_| body), self.timeouts.connect);
+        self.reply(call, &target, sending).await
     }
 
     pub(crate) async fn send(&self, call: &Call) -> Result<Reply, Error> {
@@ -235,12 +388,20 @@ impl Client {
 
     async fn send_once(&self, call: &Call) -> Result<Reply, Error> {
         let (target, request) = self.request(call)?;
+        self.reply(call, &target, self.shared.pool.send(request, self.timeouts.connect)).await
+    }
+
+    async fn reply(
+        &self,
+        call: &Call,
+        target: &str,
+        sending: impl Future<Output = Result<Response<bytes::Bytes>, Cause>>,
+    ) -> Result<Reply, Error> {
         // The agent adds up to a sixteenth to the wait; the rest is for a slow network.
         let wait = call.wait.unwrap_or_default();
         let limit = call.time_max.unwrap_or(self.timeouts.answer) + wait + wait / 16;
-        let sending = self.shared.pool.send(request, self.timeouts.connect);
         let sent = timeout(limit, sending).await;
-        let answer = self.answered(call, &target, sent)?;
+        let answer = self.answered(call, target, sent)?;
         let (status, meta) = (answer.status().as_u16(), meta(answer.headers()));
         Ok(Reply { status, path: call.path.clone(), body: answer.into_body(), meta })
     }

@@ -15,14 +15,30 @@ pub const ADDRESS_DEFAULT: &str = "127.0.0.1:8500";
 const HOST_DEFAULT: &str = "127.0.0.1";
 
 /// A token. Neither `Debug` nor errors show it.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let config = Config { token: Some(Token::new("secret")), ..Config::from_env()? };
+/// # Ok(()) }
+/// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 
 impl Token {
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let token = Token::new(std::env::var("MY_TOKEN")?);
+    /// # Ok(()) }
+    /// ```
     pub fn new(secret: impl Into<String>) -> Self {
         Token(secret.into())
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// assert_eq!(Token::new("abc").secret(), "abc");
+    /// # Ok(()) }
+    /// ```
     pub fn secret(&self) -> &str {
         &self.0
     }
@@ -36,6 +52,12 @@ impl fmt::Debug for Token {
 
 /// How to reach an agent. [`Config::from_env`] reads Consul's variables. For proxies, see
 /// [`Client::with_proxies`](crate::Client::with_proxies).
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let client = Client::new(Config { stale: true, ..Config::from_env()? })?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     /// `host:port`, `http://host:port/prefix`, `https://...` or `unix:///path`. Without a port it
@@ -58,11 +80,22 @@ pub struct Config {
 }
 
 impl Config {
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let config = Config::new("unix:///run/tribune.sock");
+    /// # Ok(()) }
+    /// ```
     pub fn new(address: impl Into<String>) -> Self {
         Config { address: address.into(), ..Config::default() }
     }
 
     /// The settings of the environment.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let client = Client::new(Config::from_env()?)?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The token file cannot be read, or `CONSUL_HTTP_SSL` or `CONSUL_HTTP_SSL_VERIFY` is no
@@ -74,6 +107,12 @@ impl Config {
     }
 
     /// As [`Config::from_env`], from any source of variables. An empty one counts as absent.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let config = Config::from_lookup(|name| std::env::var(format!("EAST_{name}")).ok())?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Config::from_env`].
@@ -149,6 +188,12 @@ impl Default for Timeouts {
 }
 
 /// The token in a file, without the blanks around it.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let token = token_file("secrets/token")?;
+/// # Ok(()) }
+/// ```
 ///
 /// # Errors
 /// The file cannot be read or is empty.

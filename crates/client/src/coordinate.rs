@@ -8,22 +8,48 @@ use crate::call::{Call, Read, list};
 use crate::client::Client;
 
 /// See [`Client::coordinate`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let nodes = client.coordinate().nodes().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Coordinates<'a>(pub(crate) &'a Client);
 
 impl Coordinates<'_> {
     /// The nodes of the datacenter.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let points = client.coordinate().nodes().await?.into_iter().flat_map(|node| node.coord);
+    /// # Ok(()) }
+    /// ```
     pub fn nodes(&self) -> Read<Vec<CoordinateEntry>> {
         Read::new(self.0, Call::new("GET", "/v1/coordinate/nodes", ""), list)
     }
 
     /// The servers of every datacenter.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let datacenters = client.coordinate().datacenters().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn datacenters(&self) -> Read<Vec<DatacenterMap>> {
         Read::new(self.0, Call::new("GET", "/v1/coordinate/datacenters", ""), list)
     }
 }
 
 /// The estimated round-trip time in seconds. None between points of different models.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let nodes = client.coordinate().nodes().await?;
+/// let points: Vec<_> = nodes.into_iter().flat_map(|node| node.coord).collect();
+/// let seconds = coordinate::round_trip_s(&points[0], &points[1]);
+/// # Ok(()) }
+/// ```
 pub fn round_trip_s(from: &Coordinate, to: &Coordinate) -> Option<f64> {
     if from.vec.len() != to.vec.len() {
         return None;

@@ -7,17 +7,35 @@ use crate::call::{Call, Read, Write, json, list};
 use crate::client::Client;
 
 /// See [`Client::event`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.event().fire("deploy", "v2").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Events<'a>(pub(crate) &'a Client);
 
 impl Events<'_> {
     /// Sends an event and returns it with its id. The options `node`, `service` and `tag` are
     /// regular expressions that select the receivers; `tag` needs `service`.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.event().fire("deploy", "v2").option("service", "web").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn fire(&self, name: &str, payload: impl Into<Bytes>) -> Write<UserEvent> {
         Write::new(self.0, Call::new("PUT", "/v1/event/fire/", name).with_body(payload), json)
     }
 
     /// The last events this agent saw, oldest first; `name` may be empty for all.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let newest = client.event().list("deploy").await?.pop();
+    /// # Ok(()) }
+    /// ```
     pub fn list(&self, name: &str) -> Read<Vec<UserEvent>> {
         let mut call = Call::new("GET", "/v1/event/list", "");
         if !name.is_empty() {

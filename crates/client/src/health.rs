@@ -6,32 +6,70 @@ use crate::call::{Call, Read, list};
 use crate::client::Client;
 
 /// See [`Client::health`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let instances = client.health().passing("web").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Health<'a>(pub(crate) &'a Client);
 
 impl Health<'_> {
     /// The instances of a service with all their checks, whatever their state.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let all = client.health().service("web").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn service(&self, name: &str) -> Read<Vec<CheckServiceNode>> {
         Read::new(self.0, Call::new("GET", "/v1/health/service/", name), list)
     }
 
     /// The instances whose checks all pass, with those of their nodes.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// for instance in client.health().passing("web").await? {
+    ///     println!("{}", instance.address());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn passing(&self, name: &str) -> Read<Vec<CheckServiceNode>> {
         let call = Call::new("GET", "/v1/health/service/", name).with_bare("passing");
         Read::new(self.0, call, list)
     }
 
     /// The checks of a service.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let checks = client.health().checks("web").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn checks(&self, service: &str) -> Read<Vec<HealthCheck>> {
         Read::new(self.0, Call::new("GET", "/v1/health/checks/", service), list)
     }
 
     /// The checks of a node and of its services.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let checks = client.health().node("node1").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn node(&self, node: &str) -> Read<Vec<HealthCheck>> {
         Read::new(self.0, Call::new("GET", "/v1/health/node/", node), list)
     }
 
     /// All checks in a state: `passing`, `warning`, `critical` or `any`.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let failing = client.health().state("critical").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn state(&self, state: &str) -> Read<Vec<HealthCheck>> {
         Read::new(self.0, Call::new("GET", "/v1/health/state/", state), list)
     }

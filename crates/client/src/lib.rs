@@ -19,6 +19,7 @@ mod client;
 mod config;
 mod connection;
 pub mod coordinate;
+mod download;
 mod error;
 pub mod event;
 #[cfg(test)]
@@ -27,12 +28,18 @@ pub mod health;
 pub mod kv;
 pub mod lock;
 pub mod monitor;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub mod plan;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub mod program;
 pub mod session;
+pub mod snapshot;
 pub mod status;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
 pub mod tls;
 pub mod txn;
 mod watch;
@@ -45,8 +52,14 @@ pub use self::call::{Answer, Meta, Read, WAIT_DEFAULT, Write};
 pub use self::client::Client;
 pub use self::config::{ADDRESS_DEFAULT, Config, Timeouts, Token, token_file};
 pub use self::connection::proxy::Proxies;
+pub use self::download::Download;
 pub use self::error::{Cause, Error, ErrorKind, io_text};
 pub use self::lock::{Lock, LockGuard};
 pub use self::session::KeepAlive;
+#[doc(inline)]
 pub use self::tls::TlsFiles;
 pub use self::watch::Watch;
+
+#[cfg(doctest)]
+#[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
+struct Readme;

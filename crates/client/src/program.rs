@@ -18,13 +18,28 @@ use tokio::time::timeout;
 /// # Errors
 /// It cannot be started or waited for.
 pub async fn run(
+    command: Command,
+    input: &[u8],
+    limit: Duration,
+    take: impl FnMut(&[u8]),
+) -> io::Result<Option<ExitStatus>> {
+    let stdin = if input.is_empty() { Stdio::null() } else { Stdio::piped() };
+    run_with_stdin(command, stdin, input, limit, take).await
+}
+
+/// The same with any standard input. If that is a new pipe, it gets `input`.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with_stdin(
     mut command: Command,
+    stdin: Stdio,
     input: &[u8],
     limit: Duration,
     mut take: impl FnMut(&[u8]),
 ) -> io::Result<Option<ExitStatus>> {
     let (reader, writer) = io::pipe()?;
-    command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
+    command.stdin(stdin);
     command.stdout(writer.try_clone()?).stderr(writer);
     let child = command.process_group(0).kill_on_drop(true).spawn()?;
     // The command holds the writing end of the pipe, which must close with the program.

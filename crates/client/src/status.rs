@@ -2,49 +2,97 @@
 
 use tribune_api::operator::feature::{FeatureGate, FeatureGateChange, FeatureGateChanged};
 use tribune_api::operator::{
-    AutopilotConfiguration, AutopilotState, RaftConfiguration, TransferLeader,
+    AutopilotConfiguration, AutopilotState, RaftConfiguration, TransferLeader, Usage,
 };
 
 use crate::call::{Call, Read, Write, json, list, nothing};
 use crate::client::Client;
 
 /// See [`Client::status`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let leader = client.status().leader().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Status<'a>(pub(crate) &'a Client);
 
 impl Status<'_> {
     /// The leader's address; empty while there is none.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let has_leader = !client.status().leader().await?.is_empty();
+    /// # Ok(()) }
+    /// ```
     pub fn leader(&self) -> Read<String> {
         Read::new(self.0, Call::new("GET", "/v1/status/leader", ""), json)
     }
 
     /// The addresses of all voting servers.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let voters = client.status().peers().await?.len();
+    /// # Ok(()) }
+    /// ```
     pub fn peers(&self) -> Read<Vec<String>> {
         Read::new(self.0, Call::new("GET", "/v1/status/peers", ""), list)
     }
 }
 
 /// See [`Client::operator`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let state = client.operator().autopilot_state().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Operator<'a>(pub(crate) &'a Client);
 
 impl Operator<'_> {
     /// The servers with their votes and the ends of their logs.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let servers = client.operator().raft_configuration().await?.servers;
+    /// # Ok(()) }
+    /// ```
     pub fn raft_configuration(&self) -> Read<RaftConfiguration> {
         Read::new(self.0, Call::new("GET", "/v1/operator/raft/configuration", ""), json)
     }
 
     /// Removes the server with this node id from the cluster.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.operator().remove_peer("8f2c1a52-7d3e-4b6a-9c01-5e4f3a2b1c0d").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn remove_peer(&self, id: &str) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", PEER, "").with("id", id), nothing)
     }
 
     /// The same for the server with this address.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.operator().remove_peer_at("10.0.0.3:8300").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn remove_peer_at(&self, address: &str) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", PEER, "").with("address", address), nothing)
     }
 
     /// Lets another server lead: that with this node id, or any.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.operator().transfer_leader(None).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn transfer_leader(&self, id: Option<&str>) -> Write<TransferLeader> {
         let call = Call::new("POST", "/v1/operator/raft/transfer-leader", "");
         let call = if let Some(id) = id { call.with("id", id) } else { call };
@@ -52,36 +100,85 @@ impl Operator<'_> {
     }
 
     /// The settings of autopilot.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let min_quorum = client.operator().autopilot().await?.min_quorum;
+    /// # Ok(()) }
+    /// ```
     pub fn autopilot(&self) -> Read<AutopilotConfiguration> {
         Read::new(self.0, Call::new("GET", AUTOPILOT, ""), json)
     }
 
     /// Replaces the settings of autopilot, if nobody else has changed them since they were read:
     /// otherwise false.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut settings = client.operator().autopilot().await?;
+    /// settings.min_quorum = 3;
+    /// let is_set = client.operator().set_autopilot(&settings).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn set_autopilot(&self, settings: &AutopilotConfiguration) -> Write<bool> {
         let call = Call::new("PUT", AUTOPILOT, "").with("cas", settings.modify_index);
         Write::new(self.0, call.with_json(settings), json)
     }
 
     /// The feature gates; none until all servers know them.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let gates = client.operator().features().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn features(&self) -> Read<Vec<FeatureGate>> {
         Read::new(self.0, Call::new("GET", "/v1/operator/features", ""), list)
     }
 
     /// One feature gate.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let gate = client.operator().feature("localized-dns").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn feature(&self, name: &str) -> Read<FeatureGate> {
         Read::new(self.0, Call::new("GET", FEATURE, name), json)
     }
 
     /// Sets a feature gate; only if the last change of any gate has the index `cas`, unless that
     /// is 0.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.operator().set_feature("localized-dns", true, 0).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn set_feature(&self, name: &str, enabled: bool, cas: u64) -> Write<FeatureGateChanged> {
         let call = Call::new("PUT", FEATURE, name).with_json(&FeatureGateChange { enabled });
         let call = if cas > 0 { call.with("cas", cas) } else { call };
         Write::new(self.0, call, json)
     }
 
+    /// The number of nodes, services and instances.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let nodes = client.operator().usage().await?.usage["dc1"].nodes;
+    /// # Ok(()) }
+    /// ```
+    pub fn usage(&self) -> Read<Usage> {
+        Read::new(self.0, Call::new("GET", "/v1/operator/usage", ""), json)
+    }
+
     /// The health and the role of each server.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let may_fail = client.operator().autopilot_state().await?.failure_tolerance;
+    /// # Ok(()) }
+    /// ```
     pub fn autopilot_state(&self) -> Read<AutopilotState> {
         Read::new(self.0, Call::new("GET", "/v1/operator/autopilot/state", ""), json)
     }

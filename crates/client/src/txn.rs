@@ -8,6 +8,14 @@ use crate::error::Error;
 use crate::kv::Value;
 
 /// The result of a transaction.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// if let txn::TxnOutcome::Refused(errors) = client.txn(&[txn::get("a")]).await? {
+///     eprintln!("{errors:?}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq)]
 pub enum TxnOutcome {
     /// One result for each operation that has one, in their order.
@@ -27,31 +35,68 @@ pub(crate) fn outcome(reply: Reply) -> Result<TxnOutcome, Error> {
 }
 
 /// Sets a key.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.txn(&[txn::set("db/host", "db2"), txn::set("db/port", "5433")]).await?;
+/// # Ok(()) }
+/// ```
 pub fn set(key: impl Into<String>, value: impl Into<Value>) -> TxnOp {
     with_value("set", key, value, 0)
 }
 
 /// Sets a key only if its `modify_index` is still this one; 0 means only if it is absent.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.txn(&[txn::cas("owner", "me", 0), txn::set("since", "today")]).await?;
+/// # Ok(()) }
+/// ```
 pub fn cas(key: impl Into<String>, value: impl Into<Value>, modify_index: u64) -> TxnOp {
     with_value("cas", key, value, modify_index)
 }
 
 /// Reads a key. If it is absent, the transaction is refused.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let both = client.txn(&[txn::get("db/host"), txn::get("db/port")]).await?;
+/// # Ok(()) }
+/// ```
 pub fn get(key: impl Into<String>) -> TxnOp {
     op("get", key, KvOp::default())
 }
 
 /// Deletes a key.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.txn(&[txn::delete("old"), txn::set("new", "1")]).await?;
+/// # Ok(()) }
+/// ```
 pub fn delete(key: impl Into<String>) -> TxnOp {
     op("delete", key, KvOp::default())
 }
 
 /// Refuses the transaction unless the key's `modify_index` is this one.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.txn(&[txn::check_index("schema", 42), txn::set("data", "1")]).await?;
+/// # Ok(()) }
+/// ```
 pub fn check_index(key: impl Into<String>, modify_index: u64) -> TxnOp {
     op("check-index", key, KvOp { index: modify_index, ..KvOp::default() })
 }
 
 /// Refuses the transaction unless this session holds the key.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let held = client.lock("leader").acquire().await?;
+/// client.txn(&[txn::check_session("leader", held.session_id()), txn::set("a", "1")]).await?;
+/// # Ok(()) }
+/// ```
 pub fn check_session(key: impl Into<String>, session: impl Into<String>) -> TxnOp {
     op("check-session", key, KvOp { session: session.into(), ..KvOp::default() })
 }

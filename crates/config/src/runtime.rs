@@ -19,8 +19,8 @@ pub use super::network::{ListenAddress, NetworkConfig, UnixSockets};
 use super::settings::Settings;
 pub use super::settings::values::LogLevel;
 pub use super::table::{
-    AutopilotConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig, LimitsConfig,
-    LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
+    AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
+    LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
 };
 use super::tls::TlsListener;
 use super::{network, rules, tls};
@@ -33,6 +33,7 @@ pub struct RuntimeConfig {
     pub node: NodeConfig,
     pub role: RoleConfig,
     pub autopilot: AutopilotConfig,
+    pub backup: BackupConfig,
     /// The feature gates that a new cluster has set, by name.
     pub feature_gates: BTreeMap<String, bool>,
     pub network: NetworkConfig,
@@ -80,6 +81,7 @@ impl RuntimeConfig {
             node: NodeConfig::read(settings),
             role: RoleConfig::read(settings),
             autopilot: AutopilotConfig::read(settings),
+            backup: BackupConfig::read(settings),
             feature_gates: rules::feature_gates::read(settings, findings),
             network: network::build(settings, host, findings),
             join: JoinConfig::read(settings),

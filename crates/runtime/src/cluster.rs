@@ -15,10 +15,14 @@ pub use tribune_replica::{MemberStatus, Signal, SignalOutcome};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Command, Index, Outcome, Query, View, Visible};
 
+use crate::export::Export;
 use crate::shared::{Rows, SharedAnswer};
 
 /// A boxed future, so that `dyn Cluster` is possible.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The name of a table, cache or queue, the name of its group, and its bytes.
+pub type MemoryUse = (&'static str, &'static str, usize);
 
 /// The operations of the cluster.
 pub trait Cluster: Send + Sync + 'static {
@@ -53,6 +57,16 @@ pub trait Cluster: Send + Sync + 'static {
     /// A server leaves the Raft configuration, of which a client agent is no part.
     fn leave(&self) -> Pending<'_, ()> {
         Box::pin(async {})
+    }
+
+    /// The rows of the state that a read with these options would see.
+    fn export(&self, _read: Read) -> Pending<'_, Result<Export, ClusterError>> {
+        Box::pin(async { Err(ClusterError::UnknownRequest) })
+    }
+
+    /// The counted bytes of its tables, caches and queues. This visits every row.
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        Vec::new()
     }
 
     /// Limits the requests from now on.

@@ -4,12 +4,14 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+pub mod background;
 pub mod ca;
 pub mod client_agent;
 pub mod clock;
 pub mod cluster;
 pub mod disk;
 pub mod entropy;
+pub mod export;
 pub mod gossip;
 pub mod local;
 pub mod metrics;

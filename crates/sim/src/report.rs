@@ -42,7 +42,9 @@ pub fn summary(world: WorldName, stats: &Stats, violations: u64) -> String {
         line(format_args!("{name:<32} {count:>10}"));
     }
     let middle = match world {
-        WorldName::Server | WorldName::Datacenter | WorldName::Pool => "during a snapshot",
+        WorldName::Server | WorldName::Datacenter | WorldName::Restore | WorldName::Pool => {
+            "during a snapshot"
+        }
         WorldName::Agent => "during a write",
     };
     line(format_args!("faults with an effect                     in all  {middle}"));

@@ -48,6 +48,13 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
             let setup = server::setup::Setup::new(seed, scale).with_agents();
             finish(server::world::World::new(setup), seed, print_from)
         }
+        WorldName::Restore => {
+            let setup = server::setup::Setup {
+                has_restores: true,
+                ..server::setup::Setup::new(seed, scale)
+            };
+            finish(server::world::World::new(setup), seed, print_from)
+        }
         WorldName::Pool => {
             finish(pool::world::World::new(pool::setup::Setup::new(seed, scale)), seed, print_from)
         }

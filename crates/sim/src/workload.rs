@@ -9,6 +9,8 @@ pub enum WorldName {
     Server,
     /// The same with client agents, all in a gossip pool.
     Datacenter,
+    /// A cluster of servers whose operator restores backups.
+    Restore,
     /// A gossip pool with servers of several clusters, and with empty ones.
     Pool,
     /// An agent with its checks, its catalog and its clients.
@@ -16,8 +18,13 @@ pub enum WorldName {
 }
 
 /// Every kind of world.
-pub const WORLDS: [WorldName; 4] =
-    [WorldName::Server, WorldName::Datacenter, WorldName::Pool, WorldName::Agent];
+pub const WORLDS: [WorldName; 5] = [
+    WorldName::Server,
+    WorldName::Datacenter,
+    WorldName::Restore,
+    WorldName::Pool,
+    WorldName::Agent,
+];
 
 /// The size of one world.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +56,7 @@ impl WorldName {
         match self {
             WorldName::Server => "server",
             WorldName::Datacenter => "datacenter",
+            WorldName::Restore => "restore",
             WorldName::Pool => "pool",
             WorldName::Agent => "agent",
         }
@@ -64,6 +72,7 @@ impl WorldName {
         let (worlds, hours, operations) = match self {
             WorldName::Server => (120, 40, 2_500_000),
             WorldName::Datacenter => (24, 6, 300_000),
+            WorldName::Restore => (12, 2, 150_000),
             WorldName::Pool => (60, 5, 300_000),
             WorldName::Agent => (90, 30, 1_000_000),
         };

@@ -52,6 +52,11 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         self.young_size = 0;
     }
 
+    /// The sum of all sizes.
+    pub fn size(&self) -> usize {
+        self.young_size + self.old.values().map(|(_, size)| size).sum::<usize>()
+    }
+
     /// All values.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.young.values().chain(self.old.values()).map(|(value, _)| value)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{catalog, connect, coordinate, kv, session, system, txn};
+use crate::{backup, catalog, connect, coordinate, kv, session, system, txn};
 
 /// One write. Variants are appended, never reordered: their numbers are in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ pub enum Command {
     System(system::SystemCommand),
     /// The coordinates of nodes.
     Coordinate(Vec<coordinate::CoordinateRow>),
+    /// A step of a restore, or the result of a scheduled backup.
+    Backup(backup::BackupCommand),
 }
 
 #[cfg(test)]

@@ -70,4 +70,6 @@ pub enum Event {
     Coordinates,
     /// The whole state was replaced: every waiting query must run again.
     Reset,
+    /// A backup has replaced the data. A reset follows.
+    Restored,
 }

@@ -25,8 +25,11 @@ pub const LEVEL_OPERATOR: Level = Level(2);
 /// This level has feature gates.
 pub const LEVEL_GATES: Level = Level(3);
 
+/// This level has restores and scheduled backups.
+pub const LEVEL_BACKUP: Level = Level(4);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_GATES;
+pub const LEVEL_MAX: Level = LEVEL_BACKUP;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
@@ -71,6 +74,7 @@ pub fn level_of(command: &Command) -> Level {
             LEVEL_OPERATOR
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::Backup(_) => LEVEL_BACKUP,
         Command::Kv(_)
         | Command::Session(_)
         | Command::Catalog(_)

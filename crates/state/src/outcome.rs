@@ -100,6 +100,9 @@ pub enum Refusal {
         /// The number of other voters.
         voters: u32,
     },
+    /// A restore has ended without a change.
+    #[error("{0}")]
+    Restore(String),
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::system::Recovery;
 use crate::txn::Answers;
 use crate::view::View;
 use crate::write_results::WriteResults;
-use crate::{catalog, connect, coordinate, format1, kv, session, system, txn};
+use crate::{backup, catalog, connect, coordinate, format1, kv, session, system, txn};
 
 /// Every table of the cluster. A clone shares all of it.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +36,14 @@ pub struct Tables {
     pub(crate) feature_gates: Option<system::FeatureGates>,
     pub(crate) coordinates: coordinate::CoordinateTables,
     pub(crate) write_results: WriteResults,
+    pub(crate) backup: backup::BackupTables,
+}
+
+impl Tables {
+    /// The lowest index of any answer.
+    pub(crate) fn index_min(&self) -> Index {
+        self.system.index_min().max(self.backup.history.restored)
+    }
 }
 
 /// A recovered cluster continues so many entries later: more than the lost servers can have had in
@@ -289,6 +297,7 @@ fn run_command(
         }
         Command::Connect(command) => connect::apply(&mut writer, command),
         Command::System(command) => system::apply(&mut writer, command),
+        Command::Backup(command) => backup::apply(&mut writer, command),
         Command::Coordinate(command) => coordinate::apply(&mut writer, command),
     };
     (outcome, writer.events)

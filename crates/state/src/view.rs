@@ -11,7 +11,7 @@ use crate::query::{Answer, Body, Query, ReadIndexes, Visible};
 use crate::stamp::Origin;
 use crate::store::Tables;
 use crate::watch::Topic;
-use crate::{catalog, connect, coordinate, kv, session, summary, system, txn};
+use crate::{backup, catalog, connect, coordinate, kv, session, summary, system, txn};
 
 /// The state after one entry. A clone is one pointer.
 #[derive(Clone, Debug)]
@@ -55,12 +55,13 @@ impl View {
             Query::FeatureGates => {
                 (tables.system.index, Body::FeatureGates(tables.feature_gates.clone()))
             }
+            Query::BackupSchedule => (Index(1), Body::BackupSchedule(self.backup_schedule())),
             Query::TxnBytes(query) => {
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (Index(1), Body::Bytes(txn::answer_bytes(&tables.kv, &ops)))
             }
         };
-        let index_min = tables.system.index_min();
+        let index_min = tables.index_min();
         let index = index.max(index_min);
         let index_without_wait = match query {
             Query::Catalog(query) => {
@@ -86,7 +87,9 @@ impl View {
             Query::Kv(query) => query.topics(&self.tables.kv),
             Query::Session(query) => query.topics(&self.tables.sessions),
             Query::Catalog(query) => query.topics(&self.tables.catalog),
-            Query::Txn(_) | Query::TxnBytes(_) | Query::Summary => Vec::new(),
+            Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
+                Vec::new()
+            }
             Query::ConnectRoots => vec![Topic::ConnectRoots],
             Query::Coordinate(_) => vec![Topic::Coordinates],
             Query::Autopilot | Query::System | Query::FeatureGates => vec![Topic::System],
@@ -97,13 +100,33 @@ impl View {
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else { return None };
         let ReadIndexes { answer, change } = catalog::indexes(&self.tables.catalog, query);
-        let index_min = self.tables.system.index_min();
+        let index_min = self.tables.index_min();
         Some(ReadIndexes { answer: answer.max(index_min), change: change.max(index_min) })
     }
 
     /// The position of the last entry in it.
     pub fn at(&self) -> LogIndex {
         self.at
+    }
+
+    /// The index that clients know for that entry.
+    pub fn index(&self) -> Index {
+        Index(self.tables.system.index_base + self.at.0)
+    }
+
+    /// The content of a backup.
+    pub fn backup_rows(&self) -> impl Iterator<Item = backup::Row> {
+        backup::rows(&self.tables)
+    }
+
+    /// How scheduled backups go; none without them.
+    pub fn backup_schedule(&self) -> Option<Arc<backup::Schedule>> {
+        self.tables.backup.history.schedule.clone()
+    }
+
+    /// The restore that is under way.
+    pub fn restore_progress(&self) -> Option<&backup::RestoreProgress> {
+        self.tables.backup.staged.as_ref().map(|staged| &staged.progress)
     }
 
     /// The chain hash after that entry.

@@ -75,6 +75,6 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::ConnectRoots => wake(Topic::ConnectRoots),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
-        Event::Reset => {}
+        Event::Reset | Event::Restored => {}
     }
 }

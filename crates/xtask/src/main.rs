@@ -5,6 +5,7 @@
 
 mod compat;
 mod conformance;
+mod dist;
 mod isolate;
 mod programs;
 mod quickstart;
@@ -43,6 +44,8 @@ enum Task {
     Quickstart(quickstart::Options),
     /// Test the program with others that people use with Consul
     Programs(programs::Options),
+    /// Build the packages and container images, into dist/
+    Dist(dist::Options),
     /// Run the seeded simulation
     Sim {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -65,6 +68,7 @@ fn main() -> ExitCode {
         Task::Conformance(options) => conformance::run(&options),
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Programs(options) => programs::run(&options),
+        Task::Dist(options) => dist::run(&options),
         Task::Sim { args } => steps::sim(&args),
         Task::Bench { args } => steps::bench(&args),
     };

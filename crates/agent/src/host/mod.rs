@@ -7,6 +7,7 @@
 mod cpu;
 mod memory;
 pub mod process;
+pub mod resolver;
 mod system;
 
 use std::io;

@@ -68,6 +68,13 @@ pub fn undecodable(error: DecodeError) -> HttpError {
     HttpError::bad(format!("Request decode failed: {error}"))
 }
 
+/// Archives and profiles. Consul answers 500 to a bad archive too.
+impl From<std::io::Error> for HttpError {
+    fn from(error: std::io::Error) -> Self {
+        HttpError::internal(error.to_string())
+    }
+}
+
 impl From<RequestError> for HttpError {
     fn from(error: RequestError) -> Self {
         let text = error.to_string();

@@ -95,7 +95,7 @@ macro_rules! routes {
 
 routes! {
     "/robots.txt" [GET => unsupported::robots],
-    "/debug/pprof/" [GET => unsupported::no_profile],
+    "/debug/pprof/" [GET => agent::pprof::serve],
     "/ui/" [GET => crate::ui::page],
     "/v1/kv/" [GET => kv::read, PUT => kv::put, DELETE => kv::delete],
     "/v1/txn" [PUT => txn::run],
@@ -161,7 +161,9 @@ routes! {
     "/v1/operator/feature/" [GET => operator::feature::read, PUT => operator::feature::set],
     "/v1/operator/usage" [GET => operator::usage::usage],
     "/v1/operator/utilization" [GET => unsupported::utilization],
-    "/v1/snapshot" [GET PUT => "snapshots"],
+    "/v1/operator/backup" [GET => operator::snapshot::schedule],
+    "/v1/snapshot" [GET => operator::snapshot::save, PUT => operator::snapshot::restore],
+    "/v1/snapshot/keys" [PUT => operator::snapshot::restore_keys],
     "/v1/internal/federation-states" [GET => "federation states"],
     "/v1/internal/federation-states/mesh-gateways" [GET => "federation states"],
     "/v1/internal/federation-state/" [GET => "federation states"],

@@ -24,10 +24,3 @@ pub async fn utilization(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError
 pub async fn robots(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::text(StatusCode::OK, messages::ROBOTS))
 }
-
-/// Profiles of a Go program. Consul gives the same answer if `enable_debug` is off.
-///
-/// Source: transcripts/status/http.txt.
-pub async fn no_profile(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::status(StatusCode::NOT_FOUND))
-}

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use tokio::sync::watch;
+use tribune_api::connect::ENTRY_KINDS;
 use tribune_config::RuntimeConfig;
-use tribune_config::rules::ENTRY_KINDS;
 use tribune_runtime::Cluster;
 use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::{Member, MemberStatus};

@@ -1,6 +1,7 @@
 //! The JSON types of the routes for operators of a cluster.
 //! Invariant: fields stand in the order Consul prints them.
 
+pub mod backup;
 pub mod feature;
 
 use std::collections::BTreeMap;

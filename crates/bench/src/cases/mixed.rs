@@ -32,7 +32,7 @@ pub async fn memory(options: &Options, report: &mut Report) -> Result<()> {
     }
     for (at, agent) in agents.iter().enumerate() {
         let role = if at < 3 { "server" } else { "client agent" };
-        let mib = f64::from(u32::try_from(agent.process.memory_kib("VmRSS")?)?) / 1024.0;
+        let mib = super::run::mib(agent, "VmRSS")?;
         report.note(format!("memory after mixed load, {role}"), "MiB", mib);
     }
     Ok(())

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use tribune_testkit::Agent;
 
 use crate::Options;
 use crate::report::Report;
@@ -16,6 +17,11 @@ pub async fn start(options: &Options, report: &mut Report) -> Result<()> {
     let durable = Server::agent(&options.program, Mode::Durable)?;
     report.note("durable server, start to first write", "ms", millis(durable.ready));
     Ok(())
+}
+
+/// A figure of the memory of an agent.
+pub fn mib(agent: &Agent, figure: &str) -> Result<f64> {
+    Ok(f64::from(u32::try_from(agent.process.memory_kib(figure)?)?) / 1024.0)
 }
 
 pub fn millis(span: Duration) -> f64 {

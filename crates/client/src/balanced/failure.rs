@@ -16,6 +16,12 @@ use crate::error::{Cause, ErrorKind};
 ///
 /// [`BalancedService::request`]: super::BalancedService::request
 /// [repeatable]: super::BalancedService::repeatable
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let failure = Failure::from("status 500");
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Failure {
     pub(super) result: RequestResult,
@@ -25,6 +31,12 @@ pub struct Failure {
 
 impl Failure {
     /// The instance accepts no connection. Nothing was sent, so another instance gets the request.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let stream = tokio::net::TcpStream::connect("db:5432").await.map_err(Failure::unreachable);
+    /// # Ok(()) }
+    /// ```
     pub fn unreachable(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Failure {
         let cause = cause_of(ErrorKind::NoConnection, cause.into());
         Failure { result: RequestResult::Unreachable, may_repeat: true, cause }
@@ -32,6 +44,12 @@ impl Failure {
 
     /// The instance failed. The request changes nothing if it is carried out twice, so another
     /// instance gets it.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let failure = Failure::repeatable("status 503");
+    /// # Ok(()) }
+    /// ```
     pub fn repeatable(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Failure {
         Failure { may_repeat: true, ..Failure::from(cause) }
     }

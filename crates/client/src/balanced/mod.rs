@@ -100,28 +100,59 @@ impl BalancedService {
     }
 
     /// Only instances with this tag. Of several tags, they need all.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let web = client.balanced("web").tag("v2");
+    /// # Ok(()) }
+    /// ```
     pub fn tag(self, tag: impl Display) -> Self {
         self.with(|settings| Settings { read: settings.read.option("tag", tag), ..settings })
     }
 
     /// Only instances for which an expression of Consul's filter language is true.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let web = client.balanced("web").filter("Service.Meta.stage == live");
+    /// # Ok(()) }
+    /// ```
     pub fn filter(self, expression: impl Into<String>) -> Self {
         self.with(|settings| Settings { read: settings.read.filter(expression), ..settings })
     }
 
     /// Of two random instances, the one with fewer requests under way gets the next. Without this,
     /// they get requests in turn.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let web = client.balanced("web").least_requests();
+    /// # Ok(()) }
+    /// ```
     pub fn least_requests(self) -> Self {
         self.with(|settings| Settings { policy: Policy::LeastRequests, ..settings })
     }
 
     /// Instances close to the agent first. Others get requests only if those cannot take them.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let web = client.balanced("web").prefer(balanced::Prefer::Node);
+    /// # Ok(()) }
+    /// ```
     pub fn prefer(self, prefer: Prefer) -> Self {
         self.with(|settings| Settings { prefer, ..settings })
     }
 
     /// How long [`BalancedService::request`] waits for one instance: one minute without this. A
     /// limit around the whole request would not show which instance is slow.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let web = client.balanced("web").attempt_timeout(Duration::from_secs(2));
+    /// # Ok(()) }
+    /// ```
     pub fn attempt_timeout(self, time: Duration) -> Self {
         self.with(|settings| Settings { attempt_time_max: time, ..settings })
     }
@@ -129,12 +160,24 @@ impl BalancedService {
     /// The requests do no harm if they are carried out twice, as a GET. Whatever fails, another
     /// instance gets the request, also if there is no answer within
     /// [`BalancedService::attempt_timeout`].
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let search = client.balanced("search").repeatable();
+    /// # Ok(()) }
+    /// ```
     pub fn repeatable(self) -> Self {
         self.with(|settings| Settings { is_repeatable: true, ..settings })
     }
 
     /// The same service for requests with a key, such as the name of a user: those with the same
     /// key go to the same instance. If it fails, only its keys move. Cheap, for each request.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let instance = client.balanced("cache").key("user 7").pick().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn key(&self, key: impl AsRef<[u8]>) -> Self {
         BalancedService { shared: self.shared.clone(), key: Some(hash_of(key.as_ref(), 0)) }
     }
@@ -142,6 +185,13 @@ impl BalancedService {
     /// Sends a request: calls `send` with the address (host and port) of an instance. If that
     /// fails and the [`Failure`] allows it, another instance gets the request, up to three in
     /// total. In the long run, at most one of five requests is repeated.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let connect = |address| async move { Ok(tokio::net::TcpStream::connect(address).await?) };
+    /// let stream = client.balanced("db").request(connect).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Instance`]: the last instance failed. Otherwise as [`BalancedService::pick`].
@@ -232,6 +282,12 @@ impl fmt::Debug for BalancedService {
 }
 
 /// An instance for one request, which counts as under way until this is dropped.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let instance = client.balanced("web").pick().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "the request is over when this is dropped"]
 pub struct PickedInstance {
@@ -242,12 +298,24 @@ pub struct PickedInstance {
 
 impl PickedInstance {
     /// A host and a port, such as `10.0.0.1:80` or `[::1]:80`.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let url = format!("http://{}/", client.balanced("web").pick().await?.address());
+    /// # Ok(()) }
+    /// ```
     pub fn address(&self) -> &str {
         &self.target.instance.address
     }
 
     /// Says how the request went. Report successes too: an instance that is unreachable once, or
     /// fails five times without a success in between, gets no requests for a while.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.balanced("web").pick().await?.report(balanced::RequestResult::Good);
+    /// # Ok(()) }
+    /// ```
     pub fn report(&self, result: RequestResult) {
         self.target.learn(result, self.began.elapsed());
     }

@@ -4,13 +4,14 @@
 
 pub(crate) mod proxy;
 
+use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
@@ -46,9 +47,16 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
+pub(crate) trait RequestBody:
+    Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static
+{
+}
+
+impl<B: Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static> RequestBody for B {}
+
 #[derive(Debug)]
-pub(crate) struct Connection {
-    sender: SendRequest<Full<Bytes>>,
+pub(crate) struct Connection<B = Full<Bytes>> {
+    sender: SendRequest<B>,
     /// The task that reads and writes the socket. It ends with the connection and closes the
     /// socket, so an abandoned blocking query costs the agent nothing.
     _driver: JoinSet<()>,
@@ -95,14 +103,24 @@ impl Pool {
     }
 
     /// One request on a new connection, and the beginning of its answer.
-    pub(crate) async fn open(
+    pub(crate) async fn open<B: RequestBody>(
         &self,
-        request: Request<Full<Bytes>>,
+        request: Request<B>,
         connect_time_max: Duration,
-    ) -> Result<(Connection, Response<Incoming>), Cause> {
+    ) -> Result<(Connection<B>, Response<Incoming>), Cause> {
         let mut connection = self.connect(connect_time_max).await?;
         let response = connection.sender.send_request(request).await?;
         Ok((connection, response))
+    }
+
+    /// The same with the whole answer.
+    pub(crate) async fn upload(
+        &self,
+        request: Request<impl RequestBody>,
+        connect_time_max: Duration,
+    ) -> Result<Response<Bytes>, Cause> {
+        let (_connection, response) = self.open(request, connect_time_max).await?;
+        whole(response).await
     }
 
     /// Closes the idle connections. If one does not answer, the others will not do so either.
@@ -115,17 +133,12 @@ impl Pool {
         connection: Connection,
         response: Response<Incoming>,
     ) -> Result<Response<Bytes>, Cause> {
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX);
-        let cut = |error: Box<dyn std::error::Error + Send + Sync>| {
-            Cause::new(ErrorKind::Disconnected, error.to_string(), error)
-        };
-        let body = body.collect().await.map_err(cut)?.to_bytes();
+        let response = whole(response).await?;
         let mut idle = self.idle();
         if idle.len() < IDLE_CONNECTIONS_MAX && !connection.sender.is_closed() {
             idle.push(connection);
         }
-        Ok(Response::from_parts(head, body))
+        Ok(response)
     }
 
     fn take_idle(&self) -> Option<Connection> {
@@ -160,7 +173,7 @@ impl Pool {
         }
     }
 
-    async fn connect(&self, time_max: Duration) -> Result<Connection, Cause> {
+    async fn connect<B: RequestBody>(&self, time_max: Duration) -> Result<Connection<B>, Cause> {
         match &self.endpoint {
             Endpoint::Tcp { host, .. } => {
                 let port = self.endpoint.port();
@@ -188,6 +201,16 @@ impl Pool {
             }
         }
     }
+}
+
+async fn whole(response: Response<Incoming>) -> Result<Response<Bytes>, Cause> {
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, ANSWER_BYTES_MAX);
+    let cut = |error: Box<dyn Error + Send + Sync>| {
+        Cause::new(ErrorKind::Disconnected, error.to_string(), error)
+    };
+    let body = body.collect().await.map_err(cut)?.to_bytes();
+    Ok(Response::from_parts(head, body))
 }
 
 /// The text for a server without TLS is that of Go.
@@ -229,7 +252,7 @@ async fn dial<S>(
     }
 }
 
-async fn handshake<S>(stream: S) -> Result<Connection, Cause>
+async fn handshake<S, B: RequestBody>(stream: S) -> Result<Connection<B>, Cause>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

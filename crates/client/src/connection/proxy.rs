@@ -28,6 +28,12 @@ use crate::config::{Token, split_authority};
 use crate::error::{Cause, Error, ErrorKind, io_text};
 
 /// The proxies that the environment names. An agent on this machine is always reached without one.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let direct = Client::with_proxies(Config::from_env()?, &Proxies::default())?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Default)]
 pub struct Proxies {
     http: String,
@@ -45,6 +51,12 @@ impl fmt::Debug for Proxies {
 
 impl Proxies {
     /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, or the same in lower case.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let proxies = Proxies::from_lookup(|name| std::env::var(name).ok());
+    /// # Ok(()) }
+    /// ```
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Proxies {
         let read = |name: &str| lookup(name).filter(|text| !text.is_empty());
         let either = |name: &str| read(name).or_else(|| read(&name.to_lowercase()));

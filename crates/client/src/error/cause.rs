@@ -10,6 +10,14 @@ use tokio::time::error::Elapsed;
 use super::{ErrorKind, io_text};
 
 /// The cause within an [`Error`](super::Error). It can be used as the text that it shows.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// if let Err(Error::Transport { cause, .. }) = client.kv().get("a").await {
+///     eprintln!("no answer: {cause}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Cause {
     text: String,

@@ -10,7 +10,16 @@ pub(crate) use self::cause::is_tls;
 
 /// See [`Error::kind`] for what a program can do, and [`Error::is_transient`] for whether to try
 /// again. The source of an error is that of the system or library behind it.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// if let Err(Error::Status { status, body }) = client.kv().get("a").await {
+///     eprintln!("{status}: {body}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum Error {
     /// The agent answered, but not with success.
     ///
@@ -85,6 +94,11 @@ impl Error {
         Error::Status { status, body }
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let is_slow = client.kv().get("a").await.is_err_and(|why| why.kind() == ErrorKind::Timeout);
+    /// # Ok(()) }
+    /// ```
     pub fn kind(&self) -> ErrorKind {
         match self {
             Error::Status { status, body } if is_unavailable(*status, body) => {
@@ -104,6 +118,12 @@ impl Error {
     /// Whether the same request may succeed later: the agent or an instance was not reachable, had
     /// no leader or was overloaded, or a session was lost. If a caller repeats a write, the first
     /// one may have taken effect too.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let try_again = client.kv().get("a").await.is_err_and(|why| why.is_transient());
+    /// # Ok(()) }
+    /// ```
     pub fn is_transient(&self) -> bool {
         match self {
             Error::Transport { cause, .. } if cause.is_forbidden() => false,
@@ -121,6 +141,12 @@ impl Error {
     }
 
     /// The HTTP status, where there was an answer.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let is_denied = client.kv().get("a").await.is_err_and(|why| why.status() == Some(403));
+    /// # Ok(()) }
+    /// ```
     pub fn status(&self) -> Option<u16> {
         match self {
             Error::Status { status, .. } => Some(*status),
@@ -198,6 +224,7 @@ const TROUBLES: &[&str] = &[
 ];
 
 /// The system's text of an IO error without Rust's `(os error N)`, in lower case, as Go shows it.
+#[doc(hidden)]
 pub fn io_text(error: &std::io::Error) -> String {
     let full = error.to_string();
     let text = full.split(" (os error").next().unwrap_or(&full);

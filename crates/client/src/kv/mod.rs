@@ -11,6 +11,12 @@ use crate::client::Client;
 pub(crate) const ROUTE: &str = "/v1/kv/";
 
 /// The new value of a key: bytes, and a number for the application.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.kv().put("bytes", kv::Value::from([1, 2, 3])).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Value {
     pub(crate) bytes: Bytes,
@@ -19,6 +25,12 @@ pub struct Value {
 
 impl Value {
     /// Stored with the value; the servers do not use it. A write without flags sets 0.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("web/port", kv::Value::from("8080").flags(42)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn flags(mut self, flags: u64) -> Self {
         self.flags = flags;
         self
@@ -32,22 +44,48 @@ impl<T: AsRef<[u8]>> From<T> for Value {
 }
 
 /// See [`Client::kv`]. A key is bytes; text is the usual case.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.kv().put("web/port", "8080").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Kv<'a>(pub(crate) &'a Client);
 
 impl Kv<'_> {
     /// One key, or none.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let bytes = client.kv().get("web/port").await?.map(|pair| pair.value.0);
+    /// # Ok(()) }
+    /// ```
     pub fn get(&self, key: impl AsRef<[u8]>) -> Read<Option<KvPair>> {
         Read::new(self.0, Call::new("GET", ROUTE, key), first)
     }
 
     /// Every key that begins with `prefix`, in byte order.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// for pair in client.kv().list("web/").await? {
+    ///     println!("{}", pair.key);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> Read<Vec<KvPair>> {
         Read::new(self.0, Call::new("GET", ROUTE, prefix).with_bare("recurse"), list_or_missing)
     }
 
     /// The names of those keys. A `separator` that is not empty ends each name behind its first
     /// occurrence after the prefix, so that `"/"` lists one level.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let folders = client.kv().keys("", "/").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn keys(&self, prefix: impl AsRef<[u8]>, separator: &str) -> Read<Vec<String>> {
         let mut call = Call::new("GET", ROUTE, prefix).with_bare("keys");
         if !separator.is_empty() {
@@ -57,12 +95,24 @@ impl Kv<'_> {
     }
 
     /// Sets a key unconditionally.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("web/port", "8080").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Value>) -> Write<()> {
         Write::new(self.0, set(key, value.into()), nothing)
     }
 
     /// Sets a key only if its `modify_index` is still this one; 0 means only if it is absent.
     /// The answer is whether it was set.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let is_new = client.kv().cas("web/port", "8080", 0).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn cas(
         &self,
         key: impl AsRef<[u8]>,
@@ -74,6 +124,12 @@ impl Kv<'_> {
 
     /// Sets a key and takes its lock for a session. False: another session holds it, or its
     /// lock-delay has not passed.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
+    /// let is_held = client.kv().acquire("leader", "node1", &id).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn acquire(
         &self,
         key: impl AsRef<[u8]>,
@@ -84,6 +140,12 @@ impl Kv<'_> {
     }
 
     /// Sets a key and gives up its lock. False: this session does not hold it.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
+    /// let was_held = client.kv().release("leader", "", &id).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn release(
         &self,
         key: impl AsRef<[u8]>,
@@ -94,16 +156,36 @@ impl Kv<'_> {
     }
 
     /// Deletes a key. An absent key is no error.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().delete("web/port").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", ROUTE, key), nothing)
     }
 
     /// Deletes a key only if its `modify_index` is still this one. An absent key counts as deleted.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// if let Some(pair) = client.kv().get("job").await? {
+    ///     client.kv().delete_cas("job", pair.modify_index).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn delete_cas(&self, key: impl AsRef<[u8]>, modify_index: u64) -> Write<bool> {
         Write::new(self.0, Call::new("DELETE", ROUTE, key).with("cas", modify_index), json)
     }
 
     /// Deletes every key that begins with `prefix`; the empty prefix is all of them.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().delete_tree("web/").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn delete_tree(&self, prefix: impl AsRef<[u8]>) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", ROUTE, prefix).with_bare("recurse"), nothing)
     }

@@ -69,12 +69,25 @@ impl Lock {
     }
 
     /// The value of the key while the lock is held, such as the name of the holder.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let held = client.lock("leader").value("node1").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn value(mut self, value: impl Into<Value>) -> Self {
         self.value = value.into();
         self
     }
 
     /// The session that holds the lock: name, behaviour, lock-delay. [`Lock::ttl`] sets its TTL.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let session = api::session::SessionCreate { name: "web".into(), ..Default::default() };
+    /// let held = client.lock("leader").session(session).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn session(mut self, session: SessionCreate) -> Self {
         self.session = session;
         self
@@ -82,6 +95,13 @@ impl Lock {
 
     /// The time to live of the session: the servers wait twice as long before they end that of a
     /// program that was killed.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let held = client.lock("leader").ttl(Duration::from_secs(30)).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -91,12 +111,25 @@ impl Lock {
     /// default, and at most one minute. A holder that is cut off has this time to notice it, so
     /// [`LockGuard::lost`] returns a little earlier. It must be longer than the outages that a
     /// holder should survive. Zero protects from nothing.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let held = client.lock("leader").lock_delay(Duration::from_secs(5)).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.session.lock_delay = Some(delay.into());
         self
     }
 
     /// Waits until the lock is held. If this is dropped before, nothing stays behind.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let held = client.lock("leader").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::LockConflict`]: the key holds something else. Any other error of the requests
@@ -107,6 +140,13 @@ impl Lock {
     }
 
     /// Waits at most this long; `None`: another still holds the lock.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client) -> anyhow::Result<()> {
+    /// let held = client.lock("leader").try_acquire(Duration::from_secs(1)).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Lock::acquire`].
@@ -226,6 +266,13 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 /// A held lock. Dropping it frees the lock, as long as the runtime of the program runs. At the end
 /// of a program use [`LockGuard::release`]: otherwise the lock is free once the session's TTL has
 /// passed twice, and its lock-delay.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let held = client.lock("leader").acquire().await?;
+/// held.release().await?;
+/// # Ok(()) }
+/// ```
 #[must_use = "the lock is free when this is dropped"]
 pub struct LockGuard {
     session: LockSession,
@@ -241,6 +288,12 @@ impl fmt::Debug for LockGuard {
 }
 
 impl LockGuard {
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, held: LockGuard) -> anyhow::Result<()> {
+    /// let session = client.session().info(held.session_id()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn session_id(&self) -> &str {
         self.session.id()
     }
@@ -248,6 +301,13 @@ impl LockGuard {
     /// Whether another may hold the lock. This is right also just after a pause of the program or
     /// its machine, when [`LockGuard::lost`] is a moment late: ask before a change that only the
     /// holder may make.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, held: LockGuard) -> anyhow::Result<()> {
+    /// anyhow::ensure!(!held.is_lost(), "another may hold the lock");
+    /// # Ok(()) }
+    /// ```
     pub fn is_lost(&self) -> bool {
         self.session.alive.is_lost()
     }
@@ -255,12 +315,26 @@ impl LockGuard {
     /// Returns when another may soon hold the lock: its session has ended, or the agent could not
     /// confirm it for almost the lock-delay. The holder must stop its work then, and drop this, so
     /// that the next one can begin.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, held: LockGuard) -> anyhow::Result<()> {
+    /// held.lost().await;
+    /// # Ok(()) }
+    /// ```
     pub async fn lost(&self) {
         self.session.alive.lost().await;
     }
 
     /// Releases the lock and ends its session. The key stays, so that others need not create it.
     /// If the agent cannot be reached, this goes on in the background.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, held: LockGuard) -> anyhow::Result<()> {
+    /// held.release().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::SessionLost`]: the lock was not held any more. Or the agent could not be reached.

@@ -21,41 +21,89 @@ use crate::client::Client;
 use crate::error::Error;
 
 /// See [`Client::session`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let sessions = client.session().list().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Sessions<'a>(pub(crate) &'a Client);
 
 impl Sessions<'_> {
     /// Makes a session and returns its id. By default a session has no TTL and depends on the
     /// health of its node.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let session = api::session::SessionCreate { ttl: "15s".into(), ..Default::default() };
+    /// let id = client.session().create(&session).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn create(&self, session: &SessionCreate) -> Write<String> {
         let call = Call::new("PUT", "/v1/session/create", "").with_json(session);
         Write::new(self.0, call, |reply| Ok(json::<SessionCreated>(reply)?.id))
     }
 
     /// Starts the TTL of a session again. None: the session does not exist.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
+    /// let exists = client.session().renew(&id).await?.is_some();
+    /// # Ok(()) }
+    /// ```
     pub fn renew(&self, id: &str) -> Write<Option<Session>> {
         Write::new(self.0, Call::new("PUT", "/v1/session/renew/", id), first)
     }
 
     /// Ends a session. An unknown id is no error.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
+    /// client.session().destroy(&id).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn destroy(&self, id: &str) -> Write<()> {
         Write::new(self.0, Call::new("PUT", "/v1/session/destroy/", id), nothing)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
+    /// let session = client.session().info(&id).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn info(&self, id: &str) -> Read<Option<Session>> {
         Read::new(self.0, Call::new("GET", "/v1/session/info/", id), first)
     }
 
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let count = client.session().list().await?.len();
+    /// # Ok(()) }
+    /// ```
     pub fn list(&self) -> Read<Vec<Session>> {
         Read::new(self.0, Call::new("GET", "/v1/session/list", ""), list)
     }
 
     /// The sessions of one node.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let sessions = client.session().node("node1").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn node(&self, node: &str) -> Read<Vec<Session>> {
         Read::new(self.0, Call::new("GET", "/v1/session/node/", node), list)
     }
 
     /// Renews a session until the result is dropped. `ttl` is that of the session.
+    ///
+    /// ```no_run
+    /// # use {std::time::Duration, tribune_client::*};
+    /// # async fn run(client: Client, id: String) -> anyhow::Result<()> {
+    /// let alive = client.session().keep_alive(&id, Duration::from_secs(15));
+    /// # Ok(()) }
+    /// ```
     pub fn keep_alive(&self, id: &str, ttl: Duration) -> KeepAlive {
         let lease = Lease::of_unknown(clock::now(), ttl);
         KeepAlive::start(self.0.clone(), id.to_string(), lease)
@@ -64,6 +112,13 @@ impl Sessions<'_> {
 
 /// The tasks that renew a session. Dropping it stops the renewals, so the session then ends by its
 /// TTL; [`KeepAlive::destroy`] ends it at once.
+///
+/// ```no_run
+/// # use {std::time::Duration, tribune_client::*};
+/// # async fn run(client: Client, id: String) -> anyhow::Result<()> {
+/// client.session().keep_alive(&id, Duration::from_secs(15)).lost().await;
+/// # Ok(()) }
+/// ```
 pub struct KeepAlive {
     client: Client,
     id: String,
@@ -108,12 +163,25 @@ impl KeepAlive {
         });
     }
 
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, alive: KeepAlive) -> anyhow::Result<()> {
+    /// client.kv().acquire("leader", "node1", alive.id()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn id(&self) -> &str {
         &self.id
     }
 
     /// Whether the session counts as lost. After a pause of the whole program, this is right at
     /// once, and [`KeepAlive::lost`] a moment later.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, alive: KeepAlive) -> anyhow::Result<()> {
+    /// anyhow::ensure!(!alive.is_lost(), "the session may have ended");
+    /// # Ok(()) }
+    /// ```
     pub fn is_lost(&self) -> bool {
         *self.lost.borrow() || self.lease.get().is_over(clock::now())
     }
@@ -121,12 +189,26 @@ impl KeepAlive {
     /// Returns when the session counts as lost: it has ended, or could not be confirmed for almost
     /// its lock-delay or its TTL. Until this is dropped, the renewals go on: if the session still
     /// exists when the agent is back, it stays.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, alive: KeepAlive) -> anyhow::Result<()> {
+    /// alive.lost().await;
+    /// # Ok(()) }
+    /// ```
     pub async fn lost(&self) {
         // The sender is here, so the channel stays open.
         let _ = self.lost.subscribe().wait_for(|lost| *lost).await;
     }
 
     /// Stops renewing and ends the session.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*;
+    /// # async fn run(client: Client, alive: KeepAlive) -> anyhow::Result<()> {
+    /// alive.destroy().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The agent could not be reached; the session then ends by its TTL.

@@ -24,6 +24,13 @@ use self::any_server::AnyServer;
 use crate::error::{Cause, ErrorKind, is_tls};
 
 /// Files for TLS. By default the system's roots are trusted and no certificate is presented.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let tls_files = TlsFiles { ca_file: Some("ca.pem".into()), ..TlsFiles::default() };
+/// let config = Config { tls_files, ..Config::new("https://10.0.0.1:8501") };
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// A bundle of roots.

@@ -51,6 +51,13 @@ impl<T> Watch<T> {
     ///
     /// Dropping the future loses nothing: the next call continues from the same index.
     ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut web = client.health().passing("web").watch();
+    /// let (now, changed) = (web.next().await?, web.next().await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// See [`Error`]. The watch goes on after an error: the next call waits for a growing pause
     /// and tries again. A caller may stop at a final error: see [`Error::is_transient`].
@@ -86,6 +93,12 @@ impl<T> Watch<T> {
     }
 
     /// The same as a stream, which never ends.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let changes = client.kv().get("web/port").watch().into_stream();
+    /// # Ok(()) }
+    /// ```
     pub fn into_stream(self) -> impl Stream<Item = Result<Answer<T>, Error>> {
         unfold(self, async |mut watch| Some((watch.next().await, watch)))
     }

@@ -3,6 +3,7 @@
 //! Consul's where a recording shows them.
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
+mod backup;
 mod cluster;
 pub mod feature_gates;
 pub mod telemetry;
@@ -12,6 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::Value as Json;
 use tribune_agent_core::RequestError;
+use tribune_api::connect::ENTRY_KINDS;
 use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
 use tribune_balancer::LoadBalancer;
@@ -130,6 +132,7 @@ pub fn complete(
     flap(&config.flap, findings);
     rates(&config.limits, settings, findings);
     telemetry::collectors(&config.telemetry, settings, host, findings);
+    backup::complete(config, settings, findings);
     acls(settings, findings);
     entries(&settings.get::<Vec<Json>>("config_entries.bootstrap"), findings);
     watches(config.watches.expose(), findings);
@@ -420,28 +423,3 @@ const UUID_CHARS: usize = 36;
 /// The default limit of a request's head: 64 KiB for the target, which is its maximum, and 64 KiB
 /// for headers. Many proxies pass less.
 pub const HEADER_BYTES_DEFAULT: usize = 128 << 10;
-
-/// The kinds of configuration entries, as Consul names them.
-pub const ENTRY_KINDS: &[&str] = &[
-    "api-gateway",
-    "bound-api-gateway",
-    "control-plane-request-limit",
-    "exported-services",
-    "file-system-certificate",
-    "http-route",
-    "inference-gateway",
-    "ingress-gateway",
-    "inline-certificate",
-    "jwt-provider",
-    "mesh",
-    "proxy-defaults",
-    "rate-limit",
-    "sameness-group",
-    "service-defaults",
-    "service-intentions",
-    "service-resolver",
-    "service-router",
-    "service-splitter",
-    "tcp-route",
-    "terminating-gateway",
-];

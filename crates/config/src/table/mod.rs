@@ -20,7 +20,7 @@ use std::sync::LazyLock;
 use serde_json::Value as Json;
 
 pub use self::network::{JoinConfig, NodeConfig};
-pub use self::operation::{AutopilotConfig, LogConfig, RoleConfig, TelemetryConfig};
+pub use self::operation::{AutopilotConfig, BackupConfig, LogConfig, RoleConfig, TelemetryConfig};
 pub use self::security::SecurityConfig;
 pub use self::serving::{ChecksConfig, DnsConfig, FlapConfig, HttpConfig, LimitsConfig, UiConfig};
 use super::settings::values::types;
@@ -247,6 +247,7 @@ const GROUPS: &[&[Row]] = &[
     LimitsConfig::ROWS,
     RoleConfig::ROWS,
     AutopilotConfig::ROWS,
+    BackupConfig::ROWS,
     LogConfig::ROWS,
     TelemetryConfig::ROWS,
     internal::INTERNAL,

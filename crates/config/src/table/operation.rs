@@ -58,7 +58,7 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
     "cloud.auth_url" Text "" : "only in HashiCorp Cloud";
     "cloud.scada_address" Text "" : "only in HashiCorp Cloud";
     "cloud.management_token" Secret "" : "only in HashiCorp Cloud";
-    enable_debug "enable_debug" Bool "false" dev("true") reload no_effect : "serve profiles";
+    enable_debug "enable_debug" Bool "false" dev("true") reload : "serve profiles";
 }
 
 settings! { LogConfig "Where logs go."
@@ -135,4 +135,14 @@ settings! { AutopilotConfig "The settings of autopilot that a new cluster gets."
         : "only in Consul Enterprise";
     upgrade_version_tag "autopilot.upgrade_version_tag" Text "" no_effect
         : "only in Consul Enterprise";
+}
+
+settings! { BackupConfig "The backups that the leader makes."
+    interval "backup.interval" Duration "1h" reload : "time between two backups, 0 for none";
+    directory "backup.directory" Path "" reload : "folder for the archives";
+    command "backup.command" List "" reload
+        : "program and its arguments; it gets each archive on its standard input";
+    keep "backup.keep" Count "24" reload : "archives that are kept in the folder, 0 for all";
+    keep_for "backup.keep_for" Duration "0s" reload : "how long they are kept, 0 for no limit";
+    timeout "backup.timeout" Duration "10m" reload : "time limit for one backup";
 }

@@ -91,7 +91,6 @@ const SHOWN: &[&str] = &[
     "autopilot.disable_upgrade_migration",
     "autopilot.redundancy_zone_tag",
     "autopilot.upgrade_version_tag",
-    "enable_debug",
     "ports.grpc_tls",
 ];
 

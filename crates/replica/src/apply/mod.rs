@@ -137,20 +137,21 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
 struct Changes {
     events: Vec<Event>,
     /// True after the limit was exceeded. A reset event then replaces all events except those of
-    /// sessions, which the leader needs for its timers.
+    /// sessions and restores, which the leader needs for its timers.
     is_reset: bool,
 }
 
 impl Changes {
     fn add(&mut self, events: Vec<Event>) {
-        let of_session = |event: &Event| matches!(event, Event::Session { .. });
+        let is_for_leader =
+            |event: &Event| matches!(event, Event::Session { .. } | Event::Restored);
         if self.is_reset {
-            self.events.extend(events.into_iter().filter(of_session));
+            self.events.extend(events.into_iter().filter(is_for_leader));
             return;
         }
         self.events.extend(events);
         if self.events.len() > EVENTS_MAX {
-            self.events.retain(of_session);
+            self.events.retain(is_for_leader);
             self.events.push(Event::Reset);
             self.is_reset = true;
         }
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reset_replaces_too_many_events_except_those_of_sessions() {
+    fn a_reset_replaces_too_many_events_except_those_is_for_leaders() {
         let key = |n: usize| Event::Kv { key: Key::from(n.to_string().as_str()), removed: false };
         let session = Event::Session {
             id: SessionId(uuid::Uuid::nil()),

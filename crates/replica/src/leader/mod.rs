@@ -12,6 +12,7 @@ pub(crate) mod leave;
 pub(crate) mod pool;
 pub(crate) mod proposals;
 pub(crate) mod registration;
+mod restore;
 pub(crate) mod session_ttl;
 pub(crate) mod tombstones;
 pub(crate) mod writes;
@@ -24,7 +25,7 @@ use tribune_state::connect::ConnectCommand;
 use tribune_state::level::Level;
 use tribune_state::session::SessionCommand;
 use tribune_state::system::SystemCommand;
-use tribune_state::{Command, Event, Index, SessionId, View};
+use tribune_state::{Command, Event, SessionId, View};
 
 use crate::apply::Apply;
 use crate::config::ReplicaConfig;
@@ -33,6 +34,7 @@ use crate::leader::coordinates::Coordinates;
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::pool::PoolNodes;
 use crate::leader::registration::OwnRegistration;
+use crate::leader::restore::RestoreWatch;
 use crate::leader::session_ttl::SessionTtl;
 use crate::leader::tombstones::{TOMBSTONES_PER_ENTRY_MAX, Tombstones};
 use crate::leader::writes::{Write, WriteContext, Writes};
@@ -111,12 +113,13 @@ impl Leader {
         if disk_space == DiskSpace::Ample {
             commands.extend(self.registration.tick(now, view));
         }
-        let index = Index(view.system().index_base + context.apply.at());
+        let index = view.index();
         let oldest = view.kv().oldest_tombstone().map(|(index, _)| index);
         if let Some(through) = self.tombstones.tick(now, index, oldest) {
             let most = TOMBSTONES_PER_ENTRY_MAX;
             commands.push(Command::System(SystemCommand::ReapOldest { through, most }));
         }
+        commands.extend(self.state.restore.tick(now, view));
         commands.extend(self.registration.node().and_then(|node| self.pool.tick(now, view, node)));
         self.propose_own(context, commands);
     }
@@ -124,6 +127,9 @@ impl Leader {
     /// Updates deadlines and tasks after changes of the state.
     pub fn apply_events(&mut self, now: Duration, view: &View, events: &[Event]) {
         self.state.apply_events(now, view, events);
+        if events.contains(&Event::Restored) {
+            self.pool.begin(now);
+        }
         self.pool.apply_events(view, events);
     }
 
@@ -175,6 +181,7 @@ pub(crate) struct LeaderState {
     pub running: BTreeSet<u64>,
     /// The last entry with which this leader registered itself.
     pub registered_through: u64,
+    restore: RestoreWatch,
 }
 
 impl LeaderState {

@@ -103,7 +103,7 @@ impl PoolNodes {
         }
     }
 
-    /// This server leads from now on.
+    /// This server leads from now on, or a backup has replaced the catalog.
     pub fn begin(&mut self, now: Duration) {
         // Other agents may still have to find this server.
         self.queue = self.members.keys().cloned().collect();

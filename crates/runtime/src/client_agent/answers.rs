@@ -28,6 +28,10 @@ pub(super) struct RememberedAnswer {
 }
 
 impl Answers {
+    pub fn bytes(&self) -> usize {
+        self.0.size()
+    }
+
     /// The last answer to a query.
     pub fn find(&mut self, query: &Bytes) -> Option<RememberedAnswer> {
         self.0.find(query, |answer| Some(answer.clone()))

@@ -4,6 +4,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::RequestKind;
@@ -17,11 +18,12 @@ use super::connection::{ReceivedAnswer, ReceivedRows};
 use super::{ClientAgent, REQUESTS_BYTES_MAX, Shared};
 use crate::clock::whole_ms;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, Pending, Read, Signal,
-    SignalOutcome, Status, Wait, Write,
+    Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, Pending, Read,
+    Signal, SignalOutcome, Status, Wait, Write,
 };
 use crate::entropy::random_u64;
-use crate::rpc::agent_message::{self, AgentRead, AgentWork, Reply};
+use crate::export::Export;
+use crate::rpc::agent_message::{self, AgentRead, AgentWork, ExportStep, Reply};
 use crate::shared::SharedAnswer;
 
 /// A longer answer is decoded on a thread for blocking work.
@@ -173,6 +175,28 @@ async fn send_signal(shared: &Arc<Shared>, signal: Signal) -> Result<SignalOutco
     }
 }
 
+async fn export(shared: Arc<Shared>, read: Read) -> Result<Export, ClusterError> {
+    check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
+    let id = random_u64();
+    let kind =
+        if read.consistency == Consistency::Stale { RequestKind::Stale } else { RequestKind::Read };
+    let request = move |step| {
+        let (shared, work) = (shared.clone(), agent_message::encode(&AgentWork::Export(id, step)));
+        async move { request_reply(&shared, kind, work.into()).await }
+    };
+    let Reply::ExportHead(head) = *request(ExportStep::Begin(read.consistency)).await? else {
+        return Err(ClusterError::UnknownRequest);
+    };
+    let parts = stream::try_unfold(0, move |offset| {
+        let reply = request(ExportStep::Part(offset));
+        async move {
+            let Reply::ExportPart(Some(part)) = &*reply.await? else { return Ok(None) };
+            Ok(Some((part.clone(), offset + part.len() as u64)))
+        }
+    });
+    Ok(Export { head, parts: Box::pin(parts) })
+}
+
 async fn request_rows(
     shared: &Arc<Shared>,
     kind: RequestKind,
@@ -263,6 +287,16 @@ impl Cluster for ClientAgent {
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
         Box::pin(why_no_leader(&self.shared))
+    }
+
+    fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
+        Box::pin(export(self.shared.clone(), read))
+    }
+
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        let answers = self.shared.answers().bytes();
+        let requests = self.shared.state().requests.bytes();
+        vec![("answers", "caches", answers), ("requests to servers", "queues", requests)]
     }
 
     fn set_limits(&self, limits: &ClusterLimits) {

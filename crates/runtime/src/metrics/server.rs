@@ -114,7 +114,10 @@ impl RequestMetrics {
             Command::Txn(_) => &self.txn,
             Command::Catalog(CatalogCommand::Deregister(_)) => &self.deregister,
             Command::Catalog(_) => &self.register,
-            Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => return None,
+            Command::Connect(_)
+            | Command::System(_)
+            | Command::Backup(_)
+            | Command::Coordinate(_) => return None,
         })
     }
 }

@@ -11,6 +11,7 @@ use tribune_replica::{MessageError, Signal, SignalOutcome};
 use tribune_state::{Command, Outcome, Source};
 
 use crate::cluster::Status;
+use crate::export::ExportHead;
 
 /// The introduction of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +62,16 @@ pub(crate) enum AgentWork {
     /// Read for the agent itself: no limit of the configuration holds. A server of an earlier
     /// version does not know it.
     OwnRead(AgentRead),
+    /// Go on with the backup that has this id.
+    Export(u64, ExportStep),
+}
+
+/// A step of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ExportStep {
+    Begin(Consistency),
+    /// Return the part at this offset.
+    Part(u64),
 }
 
 /// A read of an agent.
@@ -117,6 +128,10 @@ pub(crate) enum Reply {
     Signalled(SignalOutcome),
     /// Why there is no leader; none if there is one.
     NoLeader(Option<String>),
+    /// A backup has begun.
+    ExportHead(ExportHead),
+    /// Its next part; none if this server has no more.
+    ExportPart(Option<Bytes>),
 }
 
 /// The maximum size of the content of one frame with a part of an answer. Others pass in between.

@@ -27,6 +27,7 @@ use tribune_state::stamp::Origin;
 use tribune_state::{Command, Index, Outcome, Source};
 
 use super::Server;
+use super::exports::AgentExports;
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 use crate::rpc::agent_message::{
     self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply, Welcome,
@@ -122,6 +123,7 @@ struct Agent {
     requests: Arc<Semaphore>,
     /// It gets one long answer after the other, since it may read slowly.
     long_answer: Semaphore,
+    exports: AgentExports,
     frames: mpsc::Sender<Vec<u8>>,
     /// Cancelled when this server cannot carry out requests any more. Another one can.
     stopping: CancellationToken,
@@ -196,6 +198,7 @@ pub(super) async fn serve_agent(
         memory,
         requests: Arc::new(Semaphore::new(AGENT_BYTES_MAX)),
         long_answer: Semaphore::new(1),
+        exports: AgentExports::default(),
         frames,
         stopping: stopping.clone(),
     };
@@ -291,6 +294,10 @@ impl Answering {
             AgentWork::Write(command, source) => {
                 let write = self.write(command, source, origin, memory);
                 self.finish(timeout(remaining, write).await, Reply::Written).await;
+            }
+            AgentWork::Export(id, step) => {
+                let answer = self.agent.exports.answer(&self.agent.server, id, step);
+                self.finish(timeout(remaining, answer).await, |reply| reply).await;
             }
             AgentWork::Signal(signal) => {
                 let server = self.agent.server.clone();

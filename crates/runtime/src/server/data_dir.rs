@@ -69,8 +69,8 @@ pub enum DataDirError {
     /// It belongs to Consul.
     #[error(
         "data directory {path:?} belongs to Consul ({file} is in it), whose data Tribune cannot \
-         read: use an empty directory. To take the keys along, run `consul kv export` while Consul \
-         runs, and `tribune kv import` afterwards; agents register their services again"
+         read: use an empty directory. To take the data along, run `consul snapshot save` while \
+         Consul runs, and `tribune snapshot restore` afterwards"
     )]
     Consul {
         /// The directory.
@@ -512,7 +512,7 @@ mod tests {
         std::fs::write(path.join("raft/raft.db"), "x").unwrap();
         let refused = open(&path, &[]).unwrap_err();
         assert!(refused.contains("belongs to Consul (raft/raft.db is in it)"), "{refused}");
-        assert!(refused.contains("`tribune kv import`"), "{refused}");
+        assert!(refused.contains("`tribune snapshot restore`"), "{refused}");
         assert_eq!(std::fs::read_dir(&path).unwrap().count(), 1, "nothing is written");
         std::fs::remove_dir_all(&path).unwrap();
     }

@@ -1,130 +1,34 @@
 //! The handle of a server for the HTTP API and DNS. It never blocks a thread.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::{oneshot, watch};
-use tokio_util::sync::CancellationToken;
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::answer_cache::AnswerCache;
-use tribune_replica::requests::waiters::Waiters;
 use tribune_replica::requests::{
     Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, ServerAccess, Wakeup,
     check_datacenter, current_view,
 };
-use tribune_replica::{Input, NoLeaderCause, Role};
+use tribune_replica::{Input, Role};
 use tribune_state::stamp::Origin;
 use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome, Query, Source, View};
 
 use super::jobs::JobSender;
 use super::replica_thread::{ReplicaJob, Responder};
-use crate::clock::{Clock, whole_ms};
+use super::shared::Shared;
+use crate::clock::whole_ms;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, Contact, Memory, NoMemory, Pending, Read, Signal,
-    SignalOutcome, Status, Write,
+    Cluster, ClusterError, ClusterLimits, Contact, Memory, MemoryUse, NoMemory, Pending, Read,
+    Signal, SignalOutcome, Status, Write,
 };
 use crate::entropy::random_u64;
+use crate::export::Export;
 use crate::metrics::server::RequestMetrics;
 use crate::shared::SharedAnswer;
-
-type Waker = oneshot::Sender<Wakeup<SharedAnswer>>;
-
-/// The data that the threads of a server share.
-pub(crate) struct Shared {
-    clock: Clock,
-    leader_wait: Duration,
-    view: ArcSwap<View>,
-    role: watch::Sender<Role>,
-    cluster: watch::Sender<ClusterTag>,
-    disk: watch::Sender<DiskHealth>,
-    /// Why there is no leader; none if there is one.
-    no_leader: Mutex<Option<NoLeaderCause>>,
-    answers: Mutex<AnswerCache<SharedAnswer>>,
-    waiters: Mutex<Waiters<Waker>>,
-    /// Cancelled when the server is about to stop, to end all blocking queries.
-    ending: CancellationToken,
-    /// None if there are none, so that requests take no lock.
-    limits: ArcSwapOption<Mutex<RequestLimits>>,
-    /// See [`ClusterLimits::agents_per_address_max`].
-    agents_per_address_max: AtomicUsize,
-}
-
-impl Shared {
-    pub fn new(view: View, clock: Clock, leader_wait: Duration) -> Shared {
-        Shared {
-            clock,
-            leader_wait,
-            view: ArcSwap::from_pointee(view),
-            role: watch::Sender::default(),
-            cluster: watch::Sender::default(),
-            disk: watch::Sender::default(),
-            no_leader: Mutex::default(),
-            answers: Mutex::default(),
-            waiters: Mutex::default(),
-            ending: CancellationToken::new(),
-            limits: ArcSwapOption::empty(),
-            agents_per_address_max: AtomicUsize::new(0),
-        }
-    }
-
-    /// Sets the cluster of this server.
-    pub fn set_cluster(&self, cluster: ClusterTag) {
-        self.cluster.send_replace(cluster);
-    }
-
-    /// Sets the reason why there is no leader.
-    pub fn set_no_leader(&self, cause: Option<NoLeaderCause>) {
-        *self.no_leader.lock().unwrap_or_else(PoisonError::into_inner) = cause;
-    }
-
-    fn no_leader(&self) -> Option<String> {
-        let cause = self.no_leader.lock().unwrap_or_else(PoisonError::into_inner);
-        cause.as_ref().map(ToString::to_string)
-    }
-
-    /// Sets the role and returns the previous one.
-    pub fn set_role(&self, role: Role) -> Role {
-        self.disk.send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);
-        self.role.send_replace(role)
-    }
-}
-
-impl ServerAccess for Shared {
-    type Shared = SharedAnswer;
-    type Waker = Waker;
-
-    fn now(&self) -> Duration {
-        self.clock.now()
-    }
-
-    fn role(&self) -> Role {
-        *self.role.borrow()
-    }
-
-    fn leader_wait(&self) -> Duration {
-        self.leader_wait
-    }
-
-    fn view(&self) -> Arc<View> {
-        self.view.load_full()
-    }
-
-    fn set_view(&self, view: View) {
-        self.view.store(Arc::new(view));
-    }
-
-    fn with_answers<T>(&self, access: impl FnOnce(&mut AnswerCache<SharedAnswer>) -> T) -> T {
-        access(&mut self.answers.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn with_waiters<T>(&self, access: impl FnOnce(&mut Waiters<Waker>) -> T) -> T {
-        access(&mut self.waiters.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 /// A server that stops waits no longer than this for another one to lead.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
@@ -446,6 +350,23 @@ impl Cluster for Server {
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
         Box::pin(async { self.shared.no_leader() })
+    }
+
+    fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
+        Box::pin(super::exports::begin(self, read))
+    }
+
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        let mut tables = BTreeMap::new();
+        for row in self.view().backup_rows() {
+            *tables.entry(row.table()).or_default() += row.bytes();
+        }
+        let others = [
+            ("answers", "caches", self.shared.with_answers(|cache| cache.bytes())),
+            ("blocking queries", "queues", self.shared.with_waiters(|all| all.query_bytes())),
+            ("writes", "queues", self.jobs.bytes()),
+        ];
+        tables.into_iter().map(|(name, bytes)| (name, "tables", bytes)).chain(others).collect()
     }
 
     fn set_limits(&self, limits: &ClusterLimits) {

@@ -51,13 +51,17 @@ pub(crate) fn queue() -> (JobSender, JobQueue) {
 }
 
 impl JobSender {
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
     /// Checks whether the server has time for a request: the queue grows if the replica's thread is
     /// too slow.
     ///
     /// # Errors
     /// If requests of this priority must not begin now.
     pub fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
-        let bytes = self.bytes.load(Ordering::Relaxed);
+        let bytes = self.bytes();
         if priority.has_room(bytes, JOBS_BYTES_MAX) {
             Ok(())
         } else {
@@ -97,7 +101,7 @@ impl JobSender {
 
 impl JobQueue {
     /// Waits for a moment, or for a job that is no write. While the disk is busy, writes have to
-    /// wait anyway, and to wake this thread for each one costs a fifth of the throughput.
+    /// wait anyway, and to wake this thread for each one takes time from the others.
     pub fn gather_writes(&self) {
         self.thread.get_or_init(thread::current);
         thread::park_timeout(GATHER_TIME_MAX);

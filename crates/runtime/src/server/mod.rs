@@ -6,6 +6,7 @@ mod accepted_agents;
 mod client_agents;
 mod data_dir;
 mod disk_thread;
+mod exports;
 mod handle;
 mod identity;
 pub(crate) mod jobs;
@@ -13,6 +14,7 @@ mod meter;
 mod new_log;
 pub mod recovery;
 pub(crate) mod replica_thread;
+mod shared;
 mod start;
 #[cfg(test)]
 pub(crate) mod tests;

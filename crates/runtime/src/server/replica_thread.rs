@@ -8,20 +8,21 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tribune_replica::disk_health::DiskHealth;
-use tribune_replica::requests::Priority;
+use tribune_replica::requests::{Priority, ServerAccess as _};
 use tribune_replica::{
     ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
-    Replica, RequestId, Signal, SignalOutcome, SnapshotOrder, boot, requests,
+    Replica, RequestId, Signal, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
 };
 use tribune_state::stamp::Origin;
-use tribune_state::{Command, Outcome, Source};
+use tribune_state::{Command, Event, Outcome, Source, View};
 use tribune_storage::{Batch, Disk, LogEvent, LogJob};
 
 use super::disk_thread::DiskJob;
-use super::handle::Shared;
 use super::jobs::{JobQueue, JobSender};
 use super::meter::Meter;
+use super::shared::Shared;
 use super::start::ServerFailure;
+use crate::background;
 use crate::clock::{Clock, wall_ms};
 use crate::cluster::ClusterError;
 use crate::rpc::{Connections, FetchError, FetchedSnapshot, ReceivedMessage, RemoteSnapshot};
@@ -203,12 +204,7 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
             Effect::Cluster(cluster) => self.shared.set_cluster(cluster),
             Effect::NoLeader(cause) => self.shared.set_no_leader(cause),
             Effect::Notice(notice) => report(notice),
-            Effect::Publish(published) => {
-                if requests::publish(&*self.shared, published) {
-                    let _ = self.notifier.send(());
-                }
-                self.meter.published(self.clock.now());
-            }
+            Effect::Publish(published) => self.publish(published),
             Effect::Reply { request, result } => {
                 let client = self.requests.writes.remove(&request);
                 self.requests.answers.extend(client.map(|client| (client, result)));
@@ -254,6 +250,24 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
             Effect::Stop(fatal) => return Err(fatal.into()),
         }
         Ok(None)
+    }
+
+    fn publish(&mut self, published: StateUpdate) {
+        let previous = self.shared.view();
+        let restore = |view: &View| view.restore_progress().map(|progress| progress.id);
+        let is_replaced = published.events.contains(&Event::Reset)
+            || restore(&previous) != restore(&published.view);
+        if published.events.contains(&Event::Restored) {
+            tracing::info!(index = published.view.index().0, "a backup has replaced the data");
+        }
+        if requests::publish(&*self.shared, published) {
+            let _ = self.notifier.send(());
+        }
+        self.meter.published(self.clock.now());
+        if is_replaced {
+            // To free a whole state may take longer than followers wait for a heartbeat.
+            let _ = background::spawn("free", move || drop(previous));
+        }
     }
 
     fn append(&mut self, batch: Batch) -> Option<Input> {

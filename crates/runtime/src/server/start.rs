@@ -21,11 +21,12 @@ use tribune_storage::{
 
 use super::accepted_agents::ClientConnections;
 use super::disk_thread::DiskThread;
-use super::handle::{Profile, Server, Shared};
+use super::handle::{Profile, Server};
 use super::identity::{Identity, IdentityError};
 use super::jobs::{JobSender, queue};
 use super::meter::Meter;
 use super::replica_thread::{ReplicaJob, ReplicaThread, Requests};
+use super::shared::Shared;
 use crate::clock::{Clock, wall_ms};
 use crate::cluster::Cluster;
 use crate::entropy::random_u64;

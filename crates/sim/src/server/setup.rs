@@ -101,6 +101,9 @@ pub struct Setup {
     pub duration: Duration,
     pub clients: usize,
     pub watchers: usize,
+    /// With restores, old versions of keys return, and clients lose locks without knowing it. Then
+    /// only the model judges what they see.
+    pub has_restores: bool,
     /// The mean pause of a client between two operations.
     pub think: Duration,
     pub snapshot_entries: u64,
@@ -162,6 +165,7 @@ impl Setup {
             seed,
             servers: 1,
             agents: 0,
+            has_restores: false,
             bootstrap_expect: 1,
             network_delay: Duration::ZERO,
             duration: scale.duration,

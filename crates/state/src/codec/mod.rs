@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::command::Command;
 use crate::connect::CaRoot;
@@ -178,6 +179,9 @@ pub(crate) enum Record {
     Autopilot(AutopilotRow),
     LeftServer(Arc<LeftServer>),
     FeatureGates(FeatureGates),
+    Backup(BackupHistory),
+    Staged(RestoreProgress),
+    StagedRow(Row),
 }
 
 /// Appends the bytes of a record.
@@ -234,6 +238,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(autopilot.iter().map(|row| Record::Autopilot(row.clone())))
         .chain(left_servers.values().map(|left| Record::LeftServer(left.clone())))
         .chain(feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
+        .chain(tables.backup.records())
 }
 
 pub(crate) fn load(tables: &mut Tables, record: Record) {
@@ -273,6 +278,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
             tables.left_servers.insert(left.server.raft_id, left);
         }
         Record::FeatureGates(row) => tables.feature_gates = Some(row),
+        Record::Backup(history) => tables.backup.history = history,
+        Record::Staged(progress) => tables.backup.load_progress(progress),
+        Record::StagedRow(row) => tables.backup.load_row(row),
     }
 }
 /// Bytes as hexadecimal digits, in lines of 40 bytes. Tests compare them with earlier ones.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::typed::*;
 use crate::ids::{Index, LogIndex};
 use crate::summary::Summary;
-use crate::{catalog, connect, coordinate, kv, session, system, txn};
+use crate::{backup, catalog, connect, coordinate, kv, session, system, txn};
 
 /// One read. `Ord`, since identical waiting queries form one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -36,6 +36,8 @@ pub enum Query {
     TxnBytes(txn::TxnQuery),
     /// The feature gates that were set.
     FeatureGates,
+    /// How scheduled backups go.
+    BackupSchedule,
 }
 
 impl Query {
@@ -48,7 +50,7 @@ impl Query {
 
     /// True if a client can wait until the answer changes.
     pub fn can_wait(&self) -> bool {
-        !matches!(self, Query::Txn(_) | Query::TxnBytes(_) | Query::Summary)
+        !matches!(self, Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule)
     }
 
     /// True if the answer may have a row for each node, service or key.
@@ -61,7 +63,7 @@ impl Query {
                 matches!(query.what, Nodes | Services | State(_) | NodeInfos | Dump)
             }
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
-            Query::Txn(_) | Query::ConnectRoots | Query::Autopilot => false,
+            Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
         }
     }
@@ -128,6 +130,8 @@ pub enum Body {
     Bytes(usize),
     /// The feature gates; none until all servers know them.
     FeatureGates(Option<system::FeatureGates>),
+    /// How scheduled backups go; none without them.
+    BackupSchedule(Option<std::sync::Arc<backup::Schedule>>),
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Body, Query};
+use crate::backup::Schedule;
 use crate::catalog::{
     Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, NodeInfo, NodeRow, ServiceRead,
     ServiceRow,
@@ -59,6 +60,7 @@ queries! { Query: body => body;
     ca_roots() = Query::ConnectRoots => Body::ConnectRoots: Vec<Arc<PublicCaRoot>>;
     autopilot() = Query::Autopilot => Body::Autopilot: Option<AutopilotRow>;
     feature_gates() = Query::FeatureGates => Body::FeatureGates: Option<FeatureGates>;
+    backup_schedule() = Query::BackupSchedule => Body::BackupSchedule: Option<Arc<Schedule>>;
     system() = Query::System => Body::System: SystemInfo;
     summary() = Query::Summary => Body::Summary: Summary;
 }

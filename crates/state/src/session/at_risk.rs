@@ -2,6 +2,7 @@
 //! else meanwhile, because the lock delay begins only with the end. One session too many does no
 //! harm, so all sessions of a node count.
 
+use crate::backup::BackupCommand;
 use crate::catalog::{CatalogCommand, CheckRow, CheckStatus, NodeRow};
 use crate::txn::{TxnOp, Verb};
 use crate::{Command, NodeName, SessionId, View};
@@ -11,6 +12,9 @@ pub fn at_risk(view: &View, command: &Command) -> Vec<SessionId> {
     let nodes = match command {
         Command::Catalog(command) => of_catalog(view, command),
         Command::Txn(txn) => txn.ops.iter().filter_map(|op| of_txn(view, op)).collect(),
+        Command::Backup(BackupCommand::Finish { .. }) => {
+            return view.sessions().iter().map(|row| row.id).collect();
+        }
         _ => Vec::new(),
     };
     nodes.into_iter().flat_map(|node| view.sessions().of_node(node)).collect()

@@ -12,4 +12,4 @@ pub use self::read::SessionQuery;
 pub(crate) use self::read::answer;
 pub use self::rows::{Behavior, SessionRow, SessionTables};
 pub use self::write::{SessionCommand, SessionCreate};
-pub(crate) use self::write::{apply, end_for_check, end_for_node};
+pub(crate) use self::write::{apply, begun, end_for_check, end_for_node, ended};

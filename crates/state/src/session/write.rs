@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::{Behavior, SessionRow};
 use crate::catalog::CheckStatus;
 use crate::event::Event;
-use crate::ids::{CheckId, NodeName, SessionId};
+use crate::ids::{CheckId, Key, NodeName, SessionId};
 use crate::kv;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::Writer;
@@ -61,12 +61,7 @@ fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal>
     let row = SessionRow { create_index: *index, modify_index: *index, ..create.clone() };
     tables.sessions.put(Arc::new(row));
     tables.sessions.index = *index;
-    events.push(Event::Session {
-        id: create.id,
-        removed: false,
-        released: Vec::new(),
-        lock_delay_ms: 0,
-    });
+    events.push(begun(create.id));
     Ok(())
 }
 
@@ -75,12 +70,16 @@ fn end(writer: &mut Writer<'_>, id: SessionId) {
     let Some(row) = writer.tables.sessions.remove(id) else { return };
     writer.tables.sessions.index = writer.index;
     let released = kv::release_all(writer, id, row.behavior == Behavior::Delete);
-    writer.events.push(Event::Session {
-        id,
-        removed: true,
-        released,
-        lock_delay_ms: row.lock_delay_ns.min(LOCK_DELAY_NS_MAX).div_ceil(1_000_000),
-    });
+    writer.events.push(ended(&row, released));
+}
+
+pub(crate) fn begun(id: SessionId) -> Event {
+    Event::Session { id, removed: false, released: Vec::new(), lock_delay_ms: 0 }
+}
+
+pub(crate) fn ended(row: &SessionRow, released: Vec<Key>) -> Event {
+    let lock_delay_ms = row.lock_delay_ns.min(LOCK_DELAY_NS_MAX).div_ceil(1_000_000);
+    Event::Session { id: row.id, removed: true, released, lock_delay_ms }
 }
 
 /// Ends the sessions of a removed node.

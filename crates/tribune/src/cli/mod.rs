@@ -6,6 +6,7 @@
 mod agent;
 mod base;
 mod catalog;
+mod debug;
 mod demo;
 mod event;
 mod force_leave;
@@ -14,15 +15,18 @@ mod join;
 mod kv;
 mod lb;
 mod leave;
+mod lock;
 mod maint;
 mod members;
 mod monitor;
 mod operator;
+mod package;
 mod recover;
 mod reload;
 mod rtt;
 mod services;
 mod session;
+mod snapshot;
 mod table;
 mod unsupported;
 mod validate;
@@ -37,6 +41,7 @@ use std::process::ExitCode;
 use tribune_client::api::suggestions::nearest;
 
 use self::base::{Command, Console, Failure, Run, flags, help};
+use self::package::container;
 use self::table::COMMANDS;
 
 /// The command line names no command. Source: transcripts/cli/general.txt.
@@ -47,11 +52,13 @@ const EXIT_LATER: u8 = 1;
 
 /// Runs the command line of the process.
 pub fn main() -> ExitCode {
+    tribune_agent::use_built_in_resolver();
     version::BUILD.install();
     let mut arguments = std::env::args_os();
     let called = arguments.next().unwrap_or_default();
     let name = Path::new(&called).file_name().and_then(|name| name.to_str());
-    let mut console = Console::of_process(name.unwrap_or("tribune"));
+    let is_container = name == Some(container::ENTRY_POINT);
+    let mut console = Console::of_process(name.filter(|_| !is_container).unwrap_or("tribune"));
     let arguments: Vec<OsString> = arguments.collect();
     let words: Vec<String> =
         arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -63,7 +70,13 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     console.arguments = arguments;
-    ExitCode::from(run(&mut console, &words))
+    match if is_container { container::words(&console, &words) } else { Ok(words) } {
+        Ok(words) => ExitCode::from(run(&mut console, &words)),
+        Err(why) => {
+            console.error(&why);
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Runs a command line and answers its exit code.
@@ -132,7 +145,11 @@ fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
 
 fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Result<(), Failure> {
     let wants_help = |word: &String| matches!(word.as_str(), "-h" | "-help" | "--help");
-    if rest.iter().take_while(|word| *word != "--").any(wants_help) {
+    // The words after the flags of `lock` belong to another program.
+    let of_program =
+        (command.name == lock::COMMAND.name).then(|| flags::parse(&command.all_flags(), rest).ok());
+    let own_words = rest.len() - of_program.flatten().map_or(0, |parsed| parsed.words.len());
+    if rest.iter().take(own_words).take_while(|word| *word != "--").any(wants_help) {
         console.print(&help::command(console.program(), command));
         return Ok(());
     }
@@ -143,7 +160,7 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
             let known = command.all_flags();
             let parsed = flags::parse(&known, rest)
                 .map_err(|error| Failure::with_usage(error.to_string()))?;
-            let misplaced = parsed.misplaced(&known);
+            let misplaced = parsed.misplaced(&known).filter(|_| own_words == rest.len());
             run(console, &parsed).map_err(|failure| match (&failure.text, misplaced) {
                 (Some(text), Some(flag)) => {
                     let text = format!("{text}\n{flag:?} is not read as a flag: flags come first");

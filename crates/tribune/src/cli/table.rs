@@ -2,8 +2,9 @@
 
 use super::base::Command;
 use super::{
-    agent, catalog, demo, event, force_leave, info, join, kv, lb, leave, maint, members, monitor,
-    operator, recover, reload, rtt, services, session, validate, version, watch, why,
+    agent, catalog, debug, demo, event, force_leave, info, join, kv, lb, leave, lock, maint,
+    members, monitor, operator, package, recover, reload, rtt, services, session, snapshot,
+    validate, version, watch, why,
 };
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -12,6 +13,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     catalog::datacenters::COMMAND,
     catalog::nodes::COMMAND,
     catalog::services::COMMAND,
+    package::completion::COMMAND,
+    debug::COMMAND,
     demo::COMMAND,
     event::COMMAND,
     force_leave::COMMAND,
@@ -26,7 +29,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     kv::put::COMMAND,
     lb::COMMAND,
     leave::COMMAND,
+    lock::COMMAND,
     maint::COMMAND,
+    package::manual::COMMAND,
     members::COMMAND,
     monitor::COMMAND,
     operator::COMMAND,
@@ -34,6 +39,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     operator::autopilot::GET_CONFIG,
     operator::autopilot::SET_CONFIG,
     operator::autopilot::STATE,
+    operator::backup::COMMAND,
     operator::feature::COMMAND,
     operator::feature::GET,
     operator::feature::LIST,
@@ -42,6 +48,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     operator::list_peers::COMMAND,
     operator::raft::REMOVE_PEER,
     operator::raft::TRANSFER_LEADER,
+    operator::usage::COMMAND,
+    operator::usage::INSTANCES,
     recover::COMMAND,
     reload::COMMAND,
     rtt::COMMAND,
@@ -54,6 +62,12 @@ pub(crate) const COMMANDS: &[Command] = &[
     session::info::COMMAND,
     session::list::COMMAND,
     session::renew::COMMAND,
+    snapshot::COMMAND,
+    snapshot::inspect::DECODE,
+    snapshot::diff::COMMAND,
+    snapshot::inspect::COMMAND,
+    snapshot::restore::COMMAND,
+    snapshot::save::COMMAND,
     validate::COMMAND,
     version::COMMAND,
     watch::COMMAND,

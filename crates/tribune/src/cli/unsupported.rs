@@ -1,46 +1,51 @@
 //! Words that are no command: typing errors, and commands of Consul that this program does not have
 //! yet.
 
+use tribune_api::messages;
 use tribune_client::api::suggestions::nearest;
 
 use super::table::COMMANDS;
 
-/// Commands of Consul that this program will have.
-const LATER: &[&str] = &[
+/// Commands of Consul that this program does not have.
+const MISSING: &[&str] = &[
     "acl",
     "config",
     "connect",
-    "debug",
     "exec",
     "intention",
     "keyring",
-    "lock",
     "login",
     "logout",
-    "operator usage",
     "operator utilization",
     "peering",
     "resource",
     "services export",
     "services exported-services",
-    "snapshot",
     "tls",
     "troubleshoot",
 ];
 
-/// The name of a later command that the words begin with.
+const NO_EXEC: &str = "Tribune has no \"exec\", which would let whoever writes a key run programs \
+    on all nodes: use ssh, or \"event\" with a watch";
+
+/// The name of a missing command that the words begin with.
 pub(crate) fn find(words: &[String]) -> Option<&'static str> {
-    LATER.iter().copied().find(|name| {
+    MISSING.iter().copied().find(|name| {
         let count = name.split(' ').count();
         words.get(..count).is_some_and(|words| name.split(' ').eq(words))
     })
 }
 
 pub(crate) fn refusal(program: &str, name: &str) -> String {
-    format!(
-        "{name:?} is a command of Consul that Tribune does not have yet; see {program} --help for \
-         those it has"
-    )
+    match name {
+        "exec" => NO_EXEC.to_owned(),
+        // Source: transcripts/cli/operator.txt.
+        "operator utilization" => messages::UTILIZATION_ENTERPRISE.to_owned(),
+        _ => format!(
+            "{name:?} is a command of Consul that Tribune does not have yet; see {program} --help \
+             for those it has"
+        ),
+    }
 }
 
 /// The error for a word that is no command below `parent`, which is empty for the program.
@@ -87,7 +92,7 @@ mod tests {
 
     #[test]
     fn unsupported_commands_do_not_exist() {
-        for name in LATER {
+        for name in MISSING {
             assert!(COMMANDS.iter().all(|command| command.name != *name), "{name}");
         }
     }

@@ -7,7 +7,7 @@ use tribune_testkit::{Agent, wait_until_equal};
 use crate::{program, server, start, temp_dir};
 
 /// The output of a command; none if it fails.
-fn output(agent: &Agent, line: &str) -> Option<String> {
+pub fn output(agent: &Agent, line: &str) -> Option<String> {
     let mut command = program(&line.split(' ').collect::<Vec<_>>());
     let done = command.env("CONSUL_HTTP_ADDR", agent.http.to_string()).output().expect("it runs");
     done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
@@ -44,4 +44,41 @@ fn an_agent_without_arguments_says_how_to_start() {
     let done = program(&["agent"]).stderr(Stdio::piped()).output().expect("it runs");
     assert!(!done.status.success());
     assert!(String::from_utf8_lossy(&done.stderr).contains("-dev"));
+}
+
+#[test]
+fn a_debug_archive_has_profiles_and_no_secrets() {
+    const KEY: &str = "c2VjcmV0LXNlY3JldC0xNg==";
+    let dir = temp_dir();
+    let config = format!("enable_debug = true backup {{ command = [\"false\", \"{KEY}\"] }}");
+    let agent = server(&dir.path().join("data")).config(&config).arg(format!("-encrypt={KEY}"));
+    let (agent, name) = (start(&agent), dir.path().join("debug").display().to_string());
+    let mut client = agent.connect().unwrap();
+    // It ends with the agent.
+    std::thread::spawn(move || while client.send("PUT", "/v1/kv/a", KEY.as_bytes()).is_ok() {});
+    let profile = agent.get("/debug/pprof/profile?seconds=3&debug=1").unwrap();
+    assert!(profile.contains("tribune_") && !profile.contains("take_sample"), "{profile}");
+    assert!(agent.get("/debug/pprof/heap?debug=1").unwrap().contains("keys < tables"));
+    output(&agent, &format!("debug -duration=10s -output={name}")).expect("an archive");
+    let mut unpack = std::process::Command::new("zcat");
+    let content = unpack.arg(format!("{name}.tar.gz")).output().unwrap().stdout;
+    let content = agent.get("/debug/pprof/cmdline").unwrap() + &String::from_utf8_lossy(&content);
+    for part in ["-encrypt", "DebugConfig", "Request finished", "Gauges", "profile.prof"] {
+        assert!(content.contains(part), "{part}");
+    }
+    assert!(!content.contains(KEY));
+}
+
+#[test]
+fn bash_completes_commands_and_flags() {
+    let script = r#"source <("$0" completion bash); COMP_WORDS=(tribune "$@"); COMP_CWORD=$#
+        _tribune tribune "${!#}"; echo "${COMPREPLY[*]}""#;
+    for (line, next) in
+        [("sn", "snapshot"), ("kv e", "export"), ("snapshot save -stale -f", "-format")]
+    {
+        let mut bash = std::process::Command::new("bash");
+        let done =
+            bash.args(["-c", script, crate::PROGRAM]).args(line.split(' ')).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&done.stdout).trim(), next);
+    }
 }

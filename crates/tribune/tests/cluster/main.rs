@@ -9,6 +9,7 @@
 
 mod abuse;
 mod attacks;
+mod backup;
 mod balancer;
 mod commands;
 mod disk;
@@ -17,6 +18,7 @@ mod full;
 mod golden;
 mod history;
 mod kill;
+mod lock;
 mod lost;
 mod operate;
 mod power;

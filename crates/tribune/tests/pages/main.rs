@@ -30,12 +30,16 @@ macro_rules! pages {
 
 pages! {
     addresses "addresses"
+    backup "backup"
+    chinese_getting_started "../zh/getting-started"
+    chinese_readme "../zh/README"
     checks_of_every_kind "checks"
     cluster "cluster"
     durable_server "durable-server"
     finding_services "finding-services"
     getting_started "getting-started"
     index "README"
+    install "install"
     kv_sessions_locks "kv-sessions-locks"
     limits "limits"
     load_balancing "load-balancing"
@@ -44,6 +48,7 @@ pages! {
     other_programs "other-programs"
     readme "../../README"
     registering_services "registering-services"
+    rust "rust"
     watching "watching"
     when_servers_fail "when-servers-fail"
     why "why"
@@ -60,7 +65,7 @@ fn every_page_is_played_and_in_the_index() {
         assert!(page == "README" || index.contains(&format!("({name})")), "{name} is not in it");
         found.insert(page);
     }
-    // The project's README is in another folder.
+    // The project's README and the translations are in other folders.
     let here = PAGES.iter().filter(|page| !page.starts_with(".."));
     let played: BTreeSet<String> = here.map(|page| (*page).to_owned()).collect();
     assert_eq!(found, played);

@@ -2,6 +2,7 @@
 //! if necessary, and runs against a new agent in separate namespaces. The run skips a program that
 //! is not available, with a message, and fails if a program does not work as documented.
 
+mod consul;
 mod golang;
 mod haproxy;
 mod java;

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::stage::Stage;
-use super::{haproxy, python, rust, scrape, scripts, spring, template};
+use super::{consul, haproxy, python, rust, scrape, scripts, spring, template};
 
 /// One program.
 pub struct ThirdParty {
@@ -22,6 +22,13 @@ pub struct ThirdParty {
 }
 
 pub const ALL: &[ThirdParty] = &[
+    ThirdParty {
+        name: "consul-1.8",
+        what: "it restores a snapshot of Tribune, and Tribune one of it",
+        is_heavy: false,
+        prepare: consul::prepare,
+        attempt: consul::attempt,
+    },
     ThirdParty {
         name: "haproxy",
         what: "server-template by DNS SRV: instances come, fail and go without a reload",

@@ -68,6 +68,7 @@ const NO_INDEXING: &str =
 /// only arguments; and tools.
 const READ_FOREIGN_BYTES: &[&str] = &[
     "api",
+    "archive",
     "state",
     "replica",
     "agent-core",
@@ -126,14 +127,28 @@ const CORE: &[(&str, &[&str])] = &[
 const ARROWS: &[(&str, &[&str])] = &[
     ("replica", &["state", "storage", "gossip"]),
     ("state", &["api"]),
+    ("archive", &["state", "api"]),
     ("agent-core", &["state", "storage", "api"]),
     ("runtime", &["replica", "agent-core", "gossip", "state", "storage"]),
     ("balancer", &["api"]),
     ("config", &["client", "balancer", "agent-core", "state", "api"]),
     ("checks", &["client", "agent-core", "state", "api"]),
-    ("agent", &["runtime", "config", "checks", "balancer", "agent-core", "state", "api", "client"]),
+    (
+        "agent",
+        &[
+            "archive",
+            "runtime",
+            "config",
+            "checks",
+            "balancer",
+            "agent-core",
+            "state",
+            "api",
+            "client",
+        ],
+    ),
     ("client", &["api", "balancer"]),
-    ("tribune", &["agent", "balancer", "config", "client", "api"]),
+    ("tribune", &["agent", "archive", "balancer", "config", "client", "api"]),
     ("bench", &["testkit"]),
     ("xtask", &["testkit"]),
     ("sim", &["api", "state", "storage", "gossip", "replica", "agent-core"]),

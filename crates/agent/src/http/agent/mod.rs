@@ -7,6 +7,7 @@ mod debug_config;
 pub mod local;
 pub mod metrics;
 pub mod monitor;
+pub mod pprof;
 pub mod why;
 
 use std::collections::BTreeMap;

@@ -101,6 +101,10 @@ impl Fragments {
         Some(list.into())
     }
 
+    pub fn bytes(&self) -> usize {
+        self.lock().size()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

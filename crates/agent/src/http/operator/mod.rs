@@ -2,6 +2,7 @@
 
 pub mod autopilot;
 pub mod feature;
+pub mod snapshot;
 pub mod usage;
 
 use std::sync::Arc;

@@ -3,11 +3,13 @@
 //! body that was not read to its end, the connection is closed.
 
 use std::future::poll_fn;
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -71,6 +73,23 @@ struct State {
 }
 
 impl RequestBody {
+    /// A body of any length, part by part.
+    pub fn into_parts(self) -> BoxStream<'static, io::Result<Bytes>> {
+        let incoming = match self {
+            RequestBody::Whole(bytes) => return Box::pin(stream::iter([Ok(bytes)])),
+            RequestBody::Incoming(incoming) => incoming,
+        };
+        Box::pin(
+            stream::try_unfold(incoming, |incoming| async {
+                let frame = timeout(BODY_SILENCE_MAX, incoming.frame()).await;
+                let frame = frame.map_err(|_| io::Error::other(TOO_SLOW))?;
+                let frame = frame.transpose().map_err(io::Error::other)?;
+                Ok(frame.map(|frame| (frame.into_data().unwrap_or_default(), incoming)))
+            })
+            .fuse(),
+        )
+    }
+
     /// Reads the whole body. A Content-Length above the limit is refused before a byte is read, so
     /// that a client that waits for 100 Continue does not send it.
     ///
@@ -204,8 +223,10 @@ impl IncomingBody {
 }
 
 fn too_slow() -> HttpError {
-    HttpError::new(StatusCode::REQUEST_TIMEOUT, "request body arrived too slowly")
+    HttpError::new(StatusCode::REQUEST_TIMEOUT, TOO_SLOW)
 }
+
+const TOO_SLOW: &str = "request body arrived too slowly";
 
 /// The default error text for a body that is too long.
 pub fn too_large(bytes: usize, _bytes_max: usize) -> String {

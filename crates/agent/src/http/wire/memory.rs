@@ -146,6 +146,10 @@ pub struct Reservation {
 }
 
 impl MemoryBudget {
+    pub fn held_bytes(&self) -> usize {
+        self.lock().held_bytes
+    }
+
     pub fn new(bytes_max: usize) -> Arc<MemoryBudget> {
         Arc::new(MemoryBudget { bytes_max, state: Mutex::default(), freed: Notify::new() })
     }

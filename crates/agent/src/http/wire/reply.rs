@@ -1,8 +1,7 @@
 //! Responses: a status, headers and a body, whole or as a stream.
 //! Invariant: a body has one Content-Type; compressing changes neither it nor the status.
 
-use std::convert::Infallible;
-use std::io::Write;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,7 +54,7 @@ pub struct Reply {
     /// The compressed body, which all readers share.
     pub packed: Option<PackedBody>,
     /// A streamed body, which replaces the other one.
-    pub stream: Option<UnsyncBoxBody<Bytes, Infallible>>,
+    pub stream: Option<UnsyncBoxBody<Bytes, io::Error>>,
     /// The memory of a long body, if it was reserved before the body was made.
     pub reservation: Option<Reservation>,
     /// Set for the client whose request created a long shared body.
@@ -72,7 +71,7 @@ pub struct PackedBody {
 }
 
 /// The body of a response: whole, or in parts. It is dropped when the client disconnects.
-pub type ReplyBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infallible>>;
+pub type ReplyBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
 
 impl Reply {
     /// A status and nothing else.
@@ -99,8 +98,16 @@ impl Reply {
         content_type: HeaderValue,
         parts: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Reply {
+        Reply::download(content_type, parts.map(Ok))
+    }
+
+    /// The same for a body that may fail. Then the connection breaks, so that the client knows.
+    pub fn download(
+        content_type: HeaderValue,
+        parts: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Reply {
         let reply = Reply::bytes(StatusCode::OK, content_type, Bytes::new());
-        let frames = parts.map(|part| Ok(Frame::data(part)));
+        let frames = parts.map(|part| part.map(Frame::data));
         Reply { stream: Some(StreamBody::new(frames).boxed_unsync()), ..reply }
     }
 
@@ -214,7 +221,7 @@ pub fn shared(body: Bytes, reservation: Option<Reservation>) -> (Bytes, Option<R
     (held(body, memory.clone()), Some(Reading(memory)))
 }
 
-fn gzip(body: &[u8]) -> std::io::Result<Bytes> {
+pub fn gzip(body: &[u8]) -> io::Result<Bytes> {
     let mut encoder = GzEncoder::new(Vec::with_capacity(body.len() / 4), Compression::fast());
     encoder.write_all(body)?;
     encoder.finish().map(Bytes::from)

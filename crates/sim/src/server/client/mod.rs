@@ -3,6 +3,7 @@
 
 mod choose;
 mod memory;
+mod operator;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use tribune_replica::RequestId;
 use tribune_replica::requests::{Consistency, ServerAccess as _, Wait};
+use tribune_state::backup::BackupCommand;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp};
@@ -86,6 +88,8 @@ pub struct Clients {
     ops: BTreeMap<RequestId, PendingRequest>,
     next: u64,
     retired: bool,
+    /// The first client is also the operator, if the world has one.
+    operator: operator::Operator,
 }
 
 /// The names under which failed operations are counted.
@@ -105,7 +109,9 @@ impl PendingRequest {
     /// A request that is sent now.
     pub fn new(world: &World, who: usize, machine: Machine, action: Action) -> PendingRequest {
         let floor_version = match &action {
-            Action::Read { query: Query::Kv(KvQuery::Get(key)), .. } => {
+            Action::Read { query: Query::Kv(KvQuery::Get(key)), .. }
+                if !world.setup.has_restores =>
+            {
                 world.rules.history.newest(key)
             }
             _ => Index(0),
@@ -138,7 +144,13 @@ impl Clients {
         let clients = (0..setup.clients).map(|_| Memory::client());
         let watchers = (0..setup.watchers).map(Memory::watcher);
         let list = clients.chain(watchers).collect();
-        Clients { list, ops: BTreeMap::new(), next: 0, retired: false }
+        Clients {
+            list,
+            ops: BTreeMap::new(),
+            next: 0,
+            retired: false,
+            operator: Default::default(),
+        }
     }
 
     pub fn op(&self, request: RequestId) -> Option<&PendingRequest> {
@@ -209,6 +221,8 @@ pub fn step(world: &mut World, who: usize) {
     }
     let number = world.clients.next + 1;
     let action = choose::action(memory, number, now, &mut world.rng.clients);
+    let is_operator = who == 0 && world.setup.has_restores;
+    let action = is_operator.then(|| operator::action(world, number)).flatten().unwrap_or(action);
     // Clients may ask any server.
     let servers = world.servers.len();
     let server = if servers == 1 { 0 } else { world.rng.clients.place(servers) };
@@ -317,6 +331,7 @@ pub fn receive(world: &mut World, request: RequestId, response: Response) {
     if let Some(call) = op.call {
         return serving::done(world, &op, call, response);
     }
+    world.clients.operator.receive(&op.action, &response);
     world.rules.answered.receive(world.queue.now(), &op, &response);
     match &response {
         Response::Refused => world.stats.count(REFUSED, 1),
@@ -362,6 +377,7 @@ fn count(world: &mut World, op: &PendingRequest) {
             KvCommand::DeleteCas(..) => ("delete-cas", true),
             KvCommand::DeleteTree(_) => ("delete-tree", false),
         },
+        Action::Write(Command::Backup(BackupCommand::Finish { .. })) => ("restore", false),
         Action::Write(_) => ("other write", false),
     };
     world.stats.done(what);

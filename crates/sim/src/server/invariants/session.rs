@@ -14,17 +14,20 @@ const RULE: &str = "a session ends in its time";
 
 /// The running time of each server at the last renewal, and the TTL in milliseconds.
 #[derive(Debug, Default)]
-pub struct Sessions(BTreeMap<SessionId, (Arc<[RunningTime]>, u64)>);
+pub struct Sessions {
+    live: BTreeMap<SessionId, (Arc<[RunningTime]>, u64)>,
+    ended: BTreeMap<SessionId, Arc<[RunningTime]>>,
+}
 
 impl Sessions {
-    /// A session was created.
+    /// A session was created or restored. The end of its earlier life may still be in the log.
     pub fn begun(&mut self, id: SessionId, ttl_ms: u64, time: Arc<[RunningTime]>) {
-        self.0.insert(id, (time, ttl_ms));
+        self.live.insert(id, (self.ended.remove(&id).unwrap_or(time), ttl_ms));
     }
 
     /// A renewal was acknowledged that was sent at this time.
     pub fn renewed(&mut self, id: SessionId, sent: Arc<[RunningTime]>) {
-        if let Some((since, _)) = self.0.get_mut(&id) {
+        if let Some((since, _)) = self.live.get_mut(&id) {
             *since = sent;
         }
     }
@@ -37,8 +40,9 @@ impl Sessions {
         leader: usize,
         time: &[RunningTime],
     ) -> RuleResult {
-        let Some((since, ttl_ms)) = self.0.remove(&id) else { return Ok(()) };
+        let Some((since, ttl_ms)) = self.live.remove(&id) else { return Ok(()) };
         let lived = time[leader].running.saturating_sub(since[leader].running);
+        self.ended.insert(id, since);
         let ttl = Duration::from_millis(ttl_ms);
         hold(RULE, asked || (ttl_ms > 0 && lived >= ttl), || {
             format!("session {id} of {ttl:?} ended by itself after {lived:?}")
@@ -47,7 +51,7 @@ impl Sessions {
 
     /// After a long time without renewals, no session with a TTL may remain.
     pub fn quiet(&self) -> RuleResult {
-        let left = self.0.iter().find(|(_, (_, ttl_ms))| *ttl_ms > 0);
+        let left = self.live.iter().find(|(_, (_, ttl_ms))| *ttl_ms > 0);
         hold(RULE, left.is_none(), || format!("it has not ended: {left:?}"))
     }
 }

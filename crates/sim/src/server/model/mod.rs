@@ -6,6 +6,7 @@
 
 mod kv;
 mod past;
+mod restore;
 mod txn;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ pub struct Model {
     pub sessions: Sessions,
     /// The same after each earlier entry.
     pub past: Past,
+    restores: restore::Restores,
 }
 
 /// Sessions by id.
@@ -85,6 +87,7 @@ impl Model {
                 self.end(at, *id, changes);
                 Expected::Outcome(Outcome::Flag(true))
             }
+            Command::Backup(command) => restore::run(self, command, changes),
             Command::Txn(command) => {
                 let Model { keys, sessions, .. } = self;
                 Expected::Txn(txn::run(at, &command.ops, keys, sessions, changes))
@@ -106,6 +109,7 @@ impl Model {
             delete: create.behavior == Behavior::Delete,
             create_index: at,
         };
+        self.restores.sessions.insert(create.id, session.clone());
         self.sessions.insert(create.id, session);
         changes.push(Change::Begun { id: create.id, ttl_ms: create.ttl_ms });
         Expected::Outcome(Outcome::SessionCreated(create.id))

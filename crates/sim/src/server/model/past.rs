@@ -12,7 +12,8 @@ use super::{Change, Keys, Row};
 pub struct Past {
     /// The rows of each key with the index of the entry that wrote it; none for a deletion.
     keys: BTreeMap<Key, Vec<(u64, Option<Row>)>>,
-    sessions: BTreeMap<SessionId, Life>,
+    /// A restore gives a session another life.
+    sessions: BTreeMap<SessionId, Vec<Life>>,
 }
 
 /// The entries that began and ended a session, and its TTL in milliseconds.
@@ -42,10 +43,11 @@ impl Past {
                 }
                 Change::Begun { id, ttl_ms } => {
                     let life = Life { begun: at, ended: u64::MAX, ttl_ms: *ttl_ms };
-                    self.sessions.insert(*id, life);
+                    self.sessions.entry(*id).or_default().push(life);
                 }
                 Change::Ended { id, .. } => {
-                    if let Some(life) = self.sessions.get_mut(id) {
+                    if let Some(life) = self.sessions.get_mut(id).and_then(|lives| lives.last_mut())
+                    {
                         life.ended = at;
                     }
                 }
@@ -90,8 +92,8 @@ impl<'a> ModelAt<'a> {
 
     /// The sessions with their TTL in milliseconds.
     pub fn sessions(self) -> impl Iterator<Item = (SessionId, u64)> {
-        let exists = move |life: &Life| life.begun <= self.at && self.at < life.ended;
-        let sessions = self.past.sessions.iter().filter(move |(_, life)| exists(life));
-        sessions.map(|(id, life)| (*id, life.ttl_ms))
+        let exists = move |life: &&Life| life.begun <= self.at && self.at < life.ended;
+        let sessions = self.past.sessions.iter();
+        sessions.filter_map(move |(id, lives)| Some((*id, lives.iter().find(exists)?.ttl_ms)))
     }
 }

@@ -86,7 +86,7 @@ pub fn write(
                 Some(at) => world.rules.acknowledged.answered(at),
                 None => without_entry(world, request, &outcome)?,
             }
-            if !is_repeatable {
+            if !is_repeatable && !world.setup.has_restores {
                 record_outcome(world, request, &outcome)?;
             }
             client::receive(world, request, Response::Wrote(outcome));

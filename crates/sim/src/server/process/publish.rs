@@ -22,7 +22,7 @@ pub fn publish(world: &mut World, server: usize, published: StateUpdate) -> Rule
     world.note("publish", at, format_args!("on {server}, chain {:016x}", view.chain()));
     world.rules.chain.seen(at, view.chain())?;
     let before = world.servers[server].published_at();
-    let is_installed = published.events.contains(&Event::Reset);
+    let is_installed = published.events == [Event::Reset];
     if is_installed {
         world.oracle.install(server, at)?;
     }

@@ -113,6 +113,13 @@ impl Console {
         let _ = self.err.write_all(visible::text(text).as_bytes());
     }
 
+    /// A line for a person who waits, in place of the one before. An empty one clears it.
+    pub(crate) fn progress(&mut self, text: &str) {
+        if self.out_is_terminal {
+            self.write(format!("\r{text}\x1b[K").as_bytes());
+        }
+    }
+
     pub(crate) fn read_input(&mut self) -> io::Result<Vec<u8>> {
         read_limited(&mut self.input)
     }

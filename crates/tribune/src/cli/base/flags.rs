@@ -1,9 +1,13 @@
 //! The flags of commands, as data, and their values. It knows no command.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use tribune_api::duration::GoDuration;
 use tribune_api::flags::{FlagError, parse_bool, scan};
 use tribune_api::messages;
+
+use super::Failure;
 
 /// A flag, as data.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +88,17 @@ impl Parsed {
 
     pub(crate) fn uint(&self, name: &str) -> Option<u64> {
         self.text(name).and_then(|text| go_uint(text).ok())
+    }
+
+    /// A time such as `30s`, which is not negative.
+    pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let why = match text.parse::<GoDuration>() {
+            Ok(time) if time.0 >= 0 => return Ok(Some(time.to_std())),
+            Ok(_) => "it is negative".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(Failure::with_usage(format!("invalid value {text:?} for flag -{name}: {why}")))
     }
 
     pub(crate) fn list(&self, name: &str) -> &[String] {

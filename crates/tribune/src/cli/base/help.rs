@@ -52,14 +52,19 @@ fn row(name: &str, command: &Command) -> Vec<String> {
     vec![format!("    {name}"), command.synopsis.to_string()]
 }
 
-fn flag(flag: &Flag) -> String {
+/// A flag with the kind of its value.
+pub(crate) fn spelling(flag: &Flag) -> String {
     let value = match flag.kind {
         Kind::Bool => "",
         Kind::Text | Kind::List => "=<value>",
         Kind::Uint | Kind::Count | Kind::Port => "=<number>",
         Kind::Map => "=<key=value>",
     };
-    let mut text = format!("  -{}{value}\n", flag.name);
+    format!("-{}{value}", flag.name)
+}
+
+fn flag(flag: &Flag) -> String {
+    let mut text = format!("  {}\n", spelling(flag));
     let mut line = String::new();
     for word in flag.help.split_whitespace() {
         if !line.is_empty() && line.len() + word.len() + 1 > WIDTH - 5 {

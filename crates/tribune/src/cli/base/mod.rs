@@ -8,6 +8,7 @@ pub(crate) mod help;
 pub(crate) mod http;
 pub(crate) mod input;
 pub(crate) mod output;
+pub(crate) mod signals;
 
 pub(crate) use self::command::{Api, Command, Failure, Run};
 pub(crate) use self::console::Console;

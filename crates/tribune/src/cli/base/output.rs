@@ -1,7 +1,13 @@
-//! Output as tables and JSON.
+//! Output as tables, JSON and files.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 
 use serde::Serialize;
 use serde_json::ser::{PrettyFormatter, Serializer};
+use tempfile::{NamedTempFile, TempPath};
 use tribune_api::json::{Layout, to_json};
 use tribune_api::visible;
 
@@ -45,6 +51,12 @@ pub(crate) fn indented<T: Serialize + ?Sized>(value: &T, indent: &str) -> Result
     let written = value.serialize(&mut Serializer::with_formatter(&mut bytes, formatter));
     written.map_err(|error| Failure::text(error.to_string()))?;
     Ok(format!("{}\n", String::from_utf8_lossy(&bytes)))
+}
+
+/// A new file that only its owner can read. It is deleted unless it is kept.
+pub(crate) fn private_file(path: &Path) -> io::Result<NamedTempFile> {
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    Ok(NamedTempFile::from_parts(file, TempPath::try_from_path(path)?))
 }
 
 /// Columns as wide as their widest cell. A line end in a cell is escaped.

@@ -24,7 +24,7 @@ Reads, writes, deletes, exports and imports keys of the key/value store.
 /// The only word of a command that takes one at most.
 ///
 /// Source: transcripts/cli/kv.txt.
-fn one_word(words: &[String]) -> Result<Option<&str>, Failure> {
+pub(super) fn one_word(words: &[String]) -> Result<Option<&str>, Failure> {
     match words {
         [] => Ok(None),
         [word] => Ok(Some(word)),

@@ -148,6 +148,10 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         false => console.wait(client.agent().members(), "").unwrap_or_default(),
     };
     show(console, as_json, &found, |state| text(state, &members));
+    if !as_json && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), "") {
+        console
+            .line(&format!("Last Backup:                  {}", super::backup::summary(&backups)));
+    }
     Ok(())
 }
 

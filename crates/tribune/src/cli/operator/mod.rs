@@ -1,10 +1,12 @@
 //! `operator`: the servers of the cluster, for its operators.
 
 pub(crate) mod autopilot;
+pub(crate) mod backup;
 pub(crate) mod feature;
 pub(crate) mod keygen;
 pub(crate) mod list_peers;
 pub(crate) mod raft;
+pub(crate) mod usage;
 
 use super::base::Command;
 

@@ -13,6 +13,7 @@ mod locks;
 mod network;
 mod recover;
 mod register;
+mod restore;
 mod scale;
 mod trouble;
 

@@ -1,0 +1,159 @@
+//! Where a scheduled backup goes: into a directory, or to a command.
+//!
+//! Invariants: a file has its name only when it is complete and durable. Old backups are deleted
+//! only after a new one, and only those of this cluster.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use jiff::Timestamp;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::unix::pipe;
+use tokio::process::Command;
+use tokio::task::spawn_blocking;
+use tribune_client::program;
+use tribune_config::runtime::BackupConfig;
+
+use super::ArchiveParts;
+
+/// So much of the output of a command that fails is in the error.
+const OUTPUT_BYTES_MAX: usize = 1024;
+const COMPLETE: &str = ".snap";
+const INCOMPLETE: &str = ".incomplete";
+
+#[derive(Clone)]
+pub(super) struct BackupName {
+    /// What the names of all backups of this cluster begin with.
+    prefix: String,
+    pub file: String,
+}
+
+impl BackupName {
+    pub fn new(cluster: uuid::Uuid, index: u64) -> BackupName {
+        let prefix = format!("tribune-{:08x}-", cluster.as_fields().0);
+        let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
+        BackupName { file: format!("{prefix}{time}-{index}{COMPLETE}"), prefix }
+    }
+
+    /// The index in the name of another backup of this cluster.
+    fn index_of(&self, file: &str) -> Option<u64> {
+        let (_, index) =
+            file.strip_prefix(&self.prefix)?.strip_suffix(COMPLETE)?.split_once('-')?;
+        index.parse().ok()
+    }
+}
+
+/// Creates the directory. If it disappears later, its disk may be gone: that is an error.
+pub(super) async fn prepare(config: &BackupConfig) {
+    if let Some(path) = &config.directory
+        && let Err(error) =
+            tokio::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).await
+    {
+        tracing::error!(path = %path.display(), %error, "cannot create the directory for backups");
+    }
+}
+
+/// If this is dropped, it ends the command or deletes the incomplete file.
+pub(super) async fn store(
+    config: &BackupConfig,
+    name: &BackupName,
+    parts: ArchiveParts,
+) -> io::Result<()> {
+    let (stored, place) = match (&config.directory, config.command.split_first()) {
+        (Some(path), _) => (to_directory(path, config, name, parts).await, path.as_path()),
+        (None, Some((program, words))) => {
+            let mut command = Command::new(program);
+            command.args(words).env("TRIBUNE_BACKUP_NAME", &name.file);
+            (to_command(command, parts).await, Path::new(program))
+        }
+        (None, None) => return Err(io::Error::other("backups have no destination")),
+    };
+    stored.map_err(|error| io::Error::other(format!("{}: {error}", place.display())))
+}
+
+async fn to_directory(
+    directory: &Path,
+    config: &BackupConfig,
+    name: &BackupName,
+    mut parts: ArchiveParts,
+) -> io::Result<()> {
+    let (path, prefix) = (directory.to_owned(), format!(".{}", name.prefix));
+    let create = move || {
+        // A server that was killed has left these.
+        for file in files(&path)? {
+            if file.starts_with(&prefix) && file.ends_with(INCOMPLETE) {
+                let _ = fs::remove_file(path.join(file));
+            }
+        }
+        tempfile::Builder::new().prefix(&prefix).suffix(INCOMPLETE).tempfile_in(path)
+    };
+    let (file, temporary) = spawn_blocking(create).await??.into_parts();
+    let mut file = tokio::fs::File::from_std(file);
+    while let Some(part) = parts.try_next().await? {
+        file.write_all(&part).await?;
+    }
+    file.flush().await?;
+    file.sync_all().await?;
+    let (directory, config, name) = (directory.to_owned(), config.clone(), name.clone());
+    let finish = move || {
+        temporary.persist(directory.join(&name.file))?;
+        File::open(&directory)?.sync_all()?;
+        if let Err(error) = delete_old(&directory, &config, &name) {
+            tracing::warn!(path = %directory.display(), %error, "cannot delete old backups");
+        }
+        Ok(())
+    };
+    spawn_blocking(finish).await?
+}
+
+fn files(directory: &Path) -> io::Result<Vec<String>> {
+    let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+    fs::read_dir(directory)?.map(|entry| entry.map(name)).collect()
+}
+
+fn delete_old(directory: &Path, config: &BackupConfig, newest: &BackupName) -> io::Result<()> {
+    let others = files(directory)?.into_iter().filter(|file| *file != newest.file);
+    let mut others: Vec<_> =
+        others.filter_map(|file| Some((newest.index_of(&file)?, directory.join(file)))).collect();
+    others.sort();
+    for (newer, (_, path)) in (1..).zip(others.iter().rev()) {
+        let age = path.metadata()?.modified()?.elapsed().unwrap_or_default();
+        let is_old = !config.keep_for.is_zero() && age > config.keep_for;
+        if is_old || (config.keep > 0 && newer >= config.keep) {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()> {
+    // Its input ends only after a complete archive. After an error the command is killed first.
+    let (sender, input) = pipe::pipe()?;
+    let (mut sender, input) = (Some(sender), input.into_blocking_fd()?);
+    let mut output = Vec::new();
+    let keep = |part: &[u8]| output.extend(part.iter().take(OUTPUT_BYTES_MAX - output.len()));
+    // This end stays open too, so that what the command has left unread can be counted.
+    let unread = input.try_clone()?;
+    let send = async {
+        while let (Some(part), Some(sender)) = (parts.try_next().await?, &mut sender) {
+            sender.write_all(&part).await?;
+        }
+        sender = None;
+        io::Result::Ok(())
+    };
+    let status = tokio::select! {
+        Err(error) = send => return Err(error),
+        status = program::run_with_stdin(command, input.into(), &[], Duration::MAX, keep) => status?,
+    };
+    if let Some(status) = status.filter(|status| !status.success()) {
+        let output = String::from_utf8_lossy(&output);
+        return Err(io::Error::other(format!("{status}: {}", output.trim())));
+    }
+    if sender.is_some() || rustix::io::ioctl_fionread(unread)? > 0 {
+        return Err(io::Error::other("the command has ended before it read the whole archive"));
+    }
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! A restore has two halves. First this agent reads and checks the whole archive, and keeps its rows
+//! in temporary files. Only then does it write them to the log.
+//!
+//! Invariant: the files have no name, so that nothing is left of them after a crash.
+
+use std::io::{self, BufWriter, Read, Seek as _, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tribune_api::operator::backup::RestoreReport;
+use tribune_runtime::Cluster;
+use tribune_runtime::cluster::{ClusterError, Write};
+use tribune_runtime::entropy::random_u64;
+use tribune_state::backup::{BackupCommand, RestoreScope, Row};
+use tribune_state::{Command, Index, Key, Outcome, Refusal, Source};
+
+/// The bytes of one entry. Other writes pass between two of them.
+const PART_BYTES: usize = 256 << 10;
+/// So many bytes of each rank need no file.
+const MEMORY_BYTES_MAX: usize = 2 << 20;
+/// How long one entry is repeated while the cluster has no leader or is overloaded.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The rows of an archive that has passed its checks.
+pub struct CheckedArchive {
+    pub report: RestoreReport,
+    scope: RestoreScope,
+    rows: Box<dyn Read + Send>,
+}
+
+/// Why a restore failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("{0}. Nothing was changed")]
+    Unchanged(String),
+    #[error(
+        "{0}. The cluster has either its old data or that of the snapshot: compare them with \
+         `tribune snapshot diff`"
+    )]
+    Unknown(String),
+}
+
+impl CheckedArchive {
+    /// Reads an archive; with a prefix, only those keys. This blocks.
+    pub fn read(input: &mut dyn Read, prefix: Option<Key>, folder: &Path) -> io::Result<Self> {
+        let unwritable = |error: io::Error| {
+            let folder = folder.display();
+            io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
+        };
+        let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
+        let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
+        let contents = tribune_archive::read(input, &mut |row| {
+            let has =
+                |prefix: &Key| matches!(&row, Row::Key(row) if row.key().starts_with(&prefix.0));
+            if !prefix.as_ref().is_none_or(has) {
+                return Ok(());
+            }
+            count += 1;
+            row.put(&mut bytes);
+            let file = ranks.entry(row.rank()).or_insert_with(new);
+            file.write_all(bytes.drain(..).as_slice()).map_err(unwritable)
+        })?;
+        let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
+        for file in ranks.into_values() {
+            let mut file = file.into_inner().map_err(|error| unwritable(error.into()))?;
+            file.rewind()?;
+            rows = Box::new(rows.chain(file));
+        }
+        let mut report = contents.report;
+        let Some(prefix) = prefix else {
+            return Ok(Self { scope: RestoreScope::All(Index(report.index)), report, rows });
+        };
+        report.keep_keys(&prefix.to_string(), count).map_err(io::Error::other)?;
+        Ok(Self { report, scope: RestoreScope::Keys(prefix), rows })
+    }
+
+    /// Writes the rows to the log, and puts them in place.
+    pub async fn restore(self, cluster: &dyn Cluster) -> Result<RestoreReport, RestoreError> {
+        let id = random_u64();
+        match send_parts(cluster, id, self.rows).await {
+            Ok(bytes) => {
+                write(cluster, BackupCommand::Finish { id, bytes, scope: self.scope }).await?
+            }
+            Err(RestoreError::Unchanged(why) | RestoreError::Unknown(why)) => {
+                // If this fails too, the leader does it later.
+                let cancel = Command::Backup(BackupCommand::Cancel { id });
+                let _ = cluster.propose(cancel, Write::default()).await;
+                return Err(RestoreError::Unchanged(why));
+            }
+        }
+        Ok(self.report)
+    }
+}
+
+/// Returns the number of bytes.
+async fn send_parts(
+    cluster: &dyn Cluster,
+    id: u64,
+    mut rows: Box<dyn Read + Send>,
+) -> Result<u64, RestoreError> {
+    let mut offset = 0;
+    loop {
+        let read = spawn_blocking(move || {
+            let mut part = Vec::with_capacity(PART_BYTES);
+            rows.by_ref().take(PART_BYTES as u64).read_to_end(&mut part)?;
+            Ok((Bytes::from(part), rows))
+        });
+        let read = read.await.map_err(io::Error::from).flatten();
+        let (bytes, rest) = read.map_err(|error| RestoreError::Unchanged(error.to_string()))?;
+        if bytes.is_empty() {
+            return Ok(offset);
+        }
+        let next = offset + bytes.len() as u64;
+        write(cluster, BackupCommand::Part { id, offset, bytes }).await?;
+        (offset, rows) = (next, rest);
+    }
+}
+
+async fn write(cluster: &dyn Cluster, command: BackupCommand) -> Result<(), RestoreError> {
+    use ClusterError::{LeadershipLost, NoLeader, Overloaded, RateLimited};
+    let until = Instant::now() + RETRY_TIME_MAX;
+    loop {
+        let options = Write { datacenter: None, source: Source::Http };
+        let why = match cluster.propose(Command::Backup(command.clone()), options).await {
+            Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
+                let why = "a server has an earlier version, which cannot restore: upgrade it";
+                return Err(RestoreError::Unchanged(why.to_owned()));
+            }
+            Ok(Outcome::Refused(why @ Refusal::ResultUnknown)) => why.to_string(),
+            Ok(Outcome::Refused(why)) => return Err(RestoreError::Unchanged(why.to_string())),
+            Ok(_) => return Ok(()),
+            Err(why @ (NoLeader | LeadershipLost | Overloaded | RateLimited)) => why.to_string(),
+            Err(why) => return Err(RestoreError::Unknown(why.to_string())),
+        };
+        if Instant::now() >= until {
+            return Err(RestoreError::Unknown(why));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

@@ -1,0 +1,129 @@
+//! Scheduled backups. Every server runs this, and the one that leads makes them. The time of the
+//! last one is in the state, so that the next leader goes on where this one stopped.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tribune_config::runtime::BackupConfig;
+use tribune_runtime::Cluster as _;
+use tribune_runtime::clock::{wall_ms, whole_ms};
+use tribune_runtime::cluster::{Read, Write};
+use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
+use tribune_runtime::server::Server;
+use tribune_state::backup::{BackupCommand, Schedule};
+use tribune_state::{Command, Source};
+
+use super::archive;
+use super::destination::{self, BackupName};
+use crate::http::Api;
+use crate::listeners::ApiHandle;
+
+/// How often a server checks whether it leads, and whether a backup is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time from a backup that failed to the next attempt.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How often the log says that backups are late.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Runs until it is dropped.
+pub async fn run(server: Server, handle: Arc<ApiHandle>) {
+    let measured = server.clone();
+    handle.api().operation.telemetry.registry().compute(move |gauges| {
+        let Some(schedule) = measured.view().backup_schedule() else { return };
+        let mut put = |name, value| gauges.push(ComputedGauge { name, labels: Vec::new(), value });
+        let seconds = schedule.last.as_ref().map_or(0, |_| schedule.since_ms / 1000);
+        put("backup.last_success", count_as_f64(seconds));
+        put("backup.late", schedule.is_late(wall_ms()).into());
+    });
+    tokio::join!(make_backups(&server, &handle), warn_if_late(&server));
+}
+
+async fn make_backups(server: &Server, handle: &ApiHandle) {
+    let (mut known, mut not_before) = (None::<BackupConfig>, Instant::now());
+    loop {
+        let api = handle.api();
+        let config = &api.config.backup;
+        if known.as_ref() != Some(config) {
+            destination::prepare(config).await;
+            (known, not_before) = (Some(config.clone()), Instant::now());
+        }
+        let (last, interval_ms) = (server.view().backup_schedule(), whole_ms(config.interval));
+        let has_destination = config.directory.is_some() || !config.command.is_empty();
+        let is_due = last.as_ref().is_none_or(|last| last.is_due(wall_ms(), interval_ms));
+        let next = if !server.status().is_leader {
+            last.clone()
+        } else if interval_ms == 0 {
+            None
+        } else if !has_destination || Instant::now() < not_before {
+            last.clone()
+        } else if is_due {
+            let began = Instant::now();
+            let next = attempt(server, &api, last.as_deref()).await;
+            // The cluster may fail to record the result.
+            let pause_max = if next.error.is_empty() { Duration::MAX } else { RETRY_PAUSE_MAX };
+            not_before = began + config.interval.min(pause_max);
+            Some(Arc::new(next))
+        } else {
+            last.as_deref().map(|last| Arc::new(Schedule { interval_ms, ..last.clone() }))
+        };
+        if next != last {
+            let command = Command::Backup(BackupCommand::Schedule(next));
+            if let Err(error) = server.propose(command, Write::default()).await {
+                tracing::warn!(%error, "cannot record the last backup: the next one may come early");
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Makes one backup, and returns how the schedule stands after it.
+async fn attempt(server: &Server, api: &Api, last: Option<&Schedule>) -> Schedule {
+    let config = &api.config.backup;
+    let (interval_ms, since_ms) = (whole_ms(config.interval), wall_ms());
+    let first = Schedule { interval_ms, since_ms, ..Schedule::default() };
+    let late = |_| format!("not finished within backup.timeout, {:?}", config.timeout);
+    let saved = timeout(config.timeout, save(server, api)).await.map_err(late);
+    match saved.and_then(|saved| saved.map_err(|error| error.to_string())) {
+        Ok(name) => {
+            tracing::info!(name, "saved a backup");
+            Schedule { last: Some((api.config.node.name.clone(), name)), ..first }
+        }
+        Err(error) => {
+            tracing::error!(error, "a backup failed; trying again within a minute");
+            api.operation.telemetry.registry().counter("backup.failed", Vec::new()).incr();
+            Schedule { interval_ms, error, ..last.cloned().unwrap_or(first) }
+        }
+    }
+}
+
+async fn save(server: &Server, api: &Api) -> io::Result<String> {
+    let read = Read { source: Source::Agent, ..Read::default() };
+    let export = server.export(read).await.map_err(io::Error::other)?;
+    let name = BackupName::new(server.view().system().cluster_id, export.head.index);
+    let parts = archive(export, api.operation.long_work.clone())?;
+    destination::store(&api.config.backup, &name, parts).await?;
+    Ok(name.file)
+}
+
+async fn warn_if_late(server: &Server) {
+    let mut was_late = false;
+    loop {
+        let late = server.view().backup_schedule().filter(|schedule| schedule.is_late(wall_ms()));
+        let late = late.filter(|_| server.status().is_leader);
+        // A server that has just begun to lead gets a moment to make one.
+        if std::mem::replace(&mut was_late, late.is_some())
+            && let Some(schedule) = late
+        {
+            tracing::warn!(
+                last = schedule.last.as_ref().map(|(_, name)| name),
+                error = schedule.error,
+                "the backup is late: check the block `backup` of this server, or set its interval \
+                 to \"0s\" to end scheduled backups"
+            );
+            sleep(WARNING_INTERVAL).await;
+        }
+        sleep(2 * CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,61 @@
+//! The JSON types of backups and restores. Consul has none of them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::GoTime;
+
+/// What a restore takes from an archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct RestoreReport {
+    /// The index of the archive.
+    pub index: u64,
+    pub is_from_consul: bool,
+    /// The number of rows of each kind.
+    pub taken: BTreeMap<String, u64>,
+    pub left_out: BTreeMap<String, LeftOut>,
+}
+
+impl RestoreReport {
+    /// Makes this the report of a restore that takes only so many keys.
+    ///
+    /// # Errors
+    /// If there are none. The prefix is then more likely a mistake than a wish to delete its keys.
+    pub fn keep_keys(&mut self, prefix: &str, count: u64) -> Result<(), String> {
+        (self.taken, self.left_out) = ([("keys".to_owned(), count)].into(), BTreeMap::new());
+        if count > 0 {
+            Ok(())
+        } else {
+            Err(format!("no key in the snapshot begins with {prefix:?}"))
+        }
+    }
+}
+
+/// The records of one kind that a restore does not take.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LeftOut {
+    pub count: u64,
+    pub reason: String,
+}
+
+/// The answer of `operator/backup`: how scheduled backups go.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BackupStatus {
+    /// The time between two backups.
+    pub interval: String,
+    /// The start of the last backup that succeeded; the zero time without one.
+    pub last_success: GoTime,
+    /// The server that made it.
+    pub node: String,
+    /// The name of its file.
+    pub name: String,
+    /// True if a backup is due for a whole interval.
+    pub is_late: bool,
+    /// Why the last attempt failed; empty if it did not.
+    pub error: String,
+}

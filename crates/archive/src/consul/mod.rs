@@ -1,0 +1,62 @@
+//! The rows in Consul's archives: a header, and then records. Each is a byte for its type and one
+//! value in MessagePack.
+//!
+//! Source: archives of Consul 1.8.7 and 1.23, compared with the answers of their HTTP API.
+
+pub(crate) mod msgpack;
+pub(crate) mod read;
+mod rows;
+pub(crate) mod write;
+
+/// The version of Consul's archives.
+pub(crate) const VERSION: u64 = 1;
+
+const REGISTER: u8 = 0;
+const KEY: u8 = 2;
+const SESSION: u8 = 3;
+const COORDINATES: u8 = 6;
+const AUTOPILOT: u8 = 9;
+const INDEX: u8 = 16;
+const CONFIG_ENTRY: u8 = 22;
+
+const NO_ACL: &str = "Tribune has no access control yet";
+const NO_MESH: &str = "Tribune has no service mesh yet";
+const NO_PEERING: &str = "Tribune has no cluster peering";
+const OWN_CA: &str = "the cluster keeps its own CA";
+const INTERNAL: Option<(&str, &str)> = Some(("internal records", "only Consul needs them"));
+
+/// A number and a name. If a restore leaves such records out: what they are, and why.
+type RecordType = (u8, &'static str, Option<(&'static str, &'static str)>);
+
+const RECORD_TYPES: &[RecordType] = &[
+    (REGISTER, "Register", None),
+    (KEY, "KVS", None),
+    (SESSION, "Session", None),
+    (4, "ACL", Some(("ACL tokens", NO_ACL))),
+    (5, "Tombstone", INTERNAL),
+    (COORDINATES, "CoordinateBatchUpdate", None),
+    (7, "PreparedQuery", Some(("prepared queries", "Tribune has no prepared queries yet"))),
+    (AUTOPILOT, "Autopilot", None),
+    (11, "ACLBootstrap", INTERNAL),
+    (12, "Intention", Some(("intentions", NO_MESH))),
+    (13, "ConnectCA", Some(("CA records", OWN_CA))),
+    (14, "ConnectCAProviderState", Some(("CA records", OWN_CA))),
+    (15, "ConnectCAConfig", Some(("CA records", OWN_CA))),
+    (INDEX, "Index", INTERNAL),
+    (17, "ACLToken", Some(("ACL tokens", NO_ACL))),
+    (19, "ACLPolicy", Some(("ACL policies", NO_ACL))),
+    (CONFIG_ENTRY, "ConfigEntry", Some(("configuration entries", NO_MESH))),
+    (23, "ACLRole", Some(("ACL roles", NO_ACL))),
+    (25, "ACLBindingRule", Some(("ACL binding rules", NO_ACL))),
+    (27, "ACLAuthMethod", Some(("ACL auth methods", NO_ACL))),
+    (29, "ChunkingState", INTERNAL),
+    (30, "FederationState", INTERNAL),
+    (31, "SystemMetadata", INTERNAL),
+    // The rows of services have their virtual addresses too.
+    (32, "ServiceVirtualIP", INTERNAL),
+    (33, "FreeVirtualIP", INTERNAL),
+    (35, "Peering", Some(("peering records", NO_PEERING))),
+    (38, "PeeringTrustBundle", Some(("peering records", NO_PEERING))),
+    (40, "PeeringSecrets", Some(("peering records", NO_PEERING))),
+    (42, "Resource", Some(("resources", "Tribune does not have Consul's experimental API"))),
+];

@@ -1,0 +1,185 @@
+//! MessagePack as Consul has it: texts and bytes are one type, and keys of maps may be any value.
+//! Values become JSON, so that the decoder of the HTTP API can read them.
+
+use std::io::{self, Read};
+
+use rmp::{Marker, encode};
+use serde_json::{Map, Value};
+use tribune_state::backup::ROW_BYTES_MAX;
+
+use crate::invalid;
+
+/// Deeper than any configuration of a proxy.
+const DEPTH_MAX: usize = 64;
+/// A value of one byte takes hundreds as JSON.
+const VALUES_MAX: usize = 200_000;
+/// Above this, floats have no exact integers.
+const EXACT_MAX: f64 = 9e15;
+
+/// Reads the values of one record.
+pub(crate) struct Decoder<'a> {
+    input: &'a mut dyn Read,
+    /// What was read so far.
+    pub bytes: usize,
+    values: usize,
+}
+
+/// A value, or the beginning of one with so many parts.
+enum Head {
+    Plain(Value),
+    Bytes(Vec<u8>),
+    Array(usize),
+    Map(usize),
+}
+
+impl<'a> Decoder<'a> {
+    pub fn new(input: &'a mut dyn Read) -> Self {
+        Decoder { input, bytes: 0, values: 0 }
+    }
+
+    pub fn value(&mut self) -> io::Result<Value> {
+        self.nested(0)
+    }
+
+    /// A text that need not be UTF-8.
+    pub fn bytes(&mut self) -> io::Result<Vec<u8>> {
+        match self.head()? {
+            Head::Bytes(bytes) => Ok(bytes),
+            Head::Plain(Value::Null) => Ok(Vec::new()),
+            _ => Err(invalid("a value has the wrong type: it must be a text")),
+        }
+    }
+
+    /// The number of pairs that follow.
+    pub fn map(&mut self) -> io::Result<usize> {
+        match self.head()? {
+            Head::Map(pairs) => Ok(pairs),
+            _ => Err(invalid("a value has the wrong type: it must be a map")),
+        }
+    }
+
+    fn nested(&mut self, depth: usize) -> io::Result<Value> {
+        if depth > DEPTH_MAX {
+            return Err(invalid(format!("values are nested deeper than {DEPTH_MAX} levels")));
+        }
+        match self.head()? {
+            Head::Plain(value) => Ok(value),
+            Head::Bytes(bytes) => Ok(String::from_utf8_lossy(&bytes).into()),
+            Head::Array(items) => (0..items).map(|_| self.nested(depth + 1)).collect(),
+            Head::Map(pairs) => {
+                let mut map = Map::new();
+                for number in 0..pairs {
+                    // Only records that are not stored have other keys than texts.
+                    let key = match self.nested(depth + 1)? {
+                        Value::String(key) => key,
+                        _ => number.to_string(),
+                    };
+                    map.insert(key, self.nested(depth + 1)?);
+                }
+                // Consul writes them in any order.
+                map.sort_keys();
+                Ok(map.into())
+            }
+        }
+    }
+
+    fn head(&mut self) -> io::Result<Head> {
+        self.values += 1;
+        if self.values > VALUES_MAX {
+            return Err(invalid(format!("it has more than {VALUES_MAX} values")));
+        }
+        let [byte] = self.take()?;
+        Ok(Head::Plain(match Marker::from_u8(byte) {
+            Marker::Null => Value::Null,
+            Marker::True => true.into(),
+            Marker::False => false.into(),
+            Marker::FixPos(number) => number.into(),
+            Marker::FixNeg(number) => number.into(),
+            Marker::U8 => self.length::<1>()?.into(),
+            Marker::U16 => self.length::<2>()?.into(),
+            Marker::U32 => self.length::<4>()?.into(),
+            Marker::U64 => u64::from_be_bytes(self.take()?).into(),
+            Marker::I8 => i8::from_be_bytes(self.take()?).into(),
+            Marker::I16 => i16::from_be_bytes(self.take()?).into(),
+            Marker::I32 => i32::from_be_bytes(self.take()?).into(),
+            Marker::I64 => i64::from_be_bytes(self.take()?).into(),
+            Marker::F32 => float(f32::from_be_bytes(self.take()?).into()),
+            Marker::F64 => float(f64::from_be_bytes(self.take()?)),
+            Marker::FixStr(length) => return self.text(length.into()),
+            Marker::Str8 | Marker::Bin8 => return self.length::<1>().and_then(|n| self.text(n)),
+            Marker::Str16 | Marker::Bin16 => return self.length::<2>().and_then(|n| self.text(n)),
+            Marker::Str32 | Marker::Bin32 => return self.length::<4>().and_then(|n| self.text(n)),
+            Marker::FixArray(items) => return Ok(Head::Array(items.into())),
+            Marker::Array16 => return self.length::<2>().map(Head::Array),
+            Marker::Array32 => return self.length::<4>().map(Head::Array),
+            Marker::FixMap(pairs) => return Ok(Head::Map(pairs.into())),
+            Marker::Map16 => return self.length::<2>().map(Head::Map),
+            Marker::Map32 => return self.length::<4>().map(Head::Map),
+            _ => return Err(invalid(format!("no value begins with the byte {byte:#04x}"))),
+        }))
+    }
+
+    fn length<const N: usize>(&mut self) -> io::Result<usize> {
+        Ok(self.take::<N>()?.into_iter().fold(0, |sum, byte| sum << 8 | usize::from(byte)))
+    }
+
+    fn text(&mut self, length: usize) -> io::Result<Head> {
+        if self.bytes.saturating_add(length) > ROW_BYTES_MAX {
+            let limit = format!("the limit of a record is {ROW_BYTES_MAX}");
+            return Err(invalid(format!("a value of {length} bytes is too large: {limit}")));
+        }
+        let mut bytes = vec![0; length];
+        self.fill(&mut bytes).map(|()| Head::Bytes(bytes))
+    }
+
+    fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    fn fill(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        self.bytes += buffer.len();
+        self.input.read_exact(buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => invalid("the data ends before the value is complete"),
+            _ => error,
+        })
+    }
+}
+
+/// Consul stores all numbers of free settings as floats, and shows whole ones without a fraction.
+#[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
+fn float(number: f64) -> Value {
+    let is_whole = number.fract() == 0.0 && number.abs() < EXACT_MAX;
+    if is_whole { (number as i64).into() } else { number.into() }
+}
+
+pub(crate) fn put(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
+    match value {
+        Value::Null => encode::write_nil(out)?,
+        Value::Bool(value) => encode::write_bool(out, *value)?,
+        Value::Number(number) => match (number.as_u64(), number.as_i64()) {
+            (Some(number), _) => _ = encode::write_uint(out, number)?,
+            (_, Some(number)) => _ = encode::write_sint(out, number)?,
+            _ => encode::write_f64(out, number.as_f64().unwrap_or_default())?,
+        },
+        Value::String(text) => put_bytes(out, text.as_bytes())?,
+        Value::Array(items) => {
+            encode::write_array_len(out, items.len().try_into().map_err(invalid)?)?;
+            items.iter().try_for_each(|item| put(out, item))?;
+        }
+        Value::Object(pairs) => {
+            encode::write_map_len(out, pairs.len().try_into().map_err(invalid)?)?;
+            for (key, value) in pairs {
+                put_bytes(out, key.as_bytes())?;
+                put(out, value)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
+    encode::write_str_len(out, bytes.len().try_into().map_err(invalid)?)?;
+    out.extend_from_slice(bytes);
+    Ok(())
+}

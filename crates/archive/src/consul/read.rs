@@ -1,0 +1,83 @@
+//! Reads the records of Consul. An unknown one is an error, since it may hold data.
+//!
+//! Invariant: no error quotes a value of a record that is left out: those have the secrets.
+
+use std::io::{self, BufRead};
+
+use serde_json::Value;
+use tribune_api::connect::ENTRY_KINDS;
+
+use super::msgpack::Decoder;
+use super::{
+    AUTOPILOT, CONFIG_ENTRY, COORDINATES, KEY, NO_PEERING, RECORD_TYPES, REGISTER, SESSION, rows,
+};
+use crate::{Contents, Row, invalid};
+
+/// The types of Consul Enterprise begin here.
+const ENTERPRISE: u8 = 64;
+
+pub(crate) fn read(
+    state: &mut dyn BufRead,
+    contents: &mut Contents,
+    visit: &mut dyn FnMut(Row) -> io::Result<()>,
+) -> io::Result<()> {
+    let header = Decoder::new(state).value().and_then(expect_map);
+    header.map_err(|why| invalid(format!("the header of state.bin: {why}")))?;
+    let mut number = 0_u64;
+    while let &[code, ..] = state.fill_buf()? {
+        state.consume(1);
+        number += 1;
+        let Some((_, name, left_out)) = RECORD_TYPES.iter().find(|known| known.0 == code) else {
+            let source = if code < ENTERPRISE { "a later Consul" } else { "Consul Enterprise" };
+            return Err(invalid(format!(
+                "record {number} of state.bin has the unknown type {code}: the snapshot is \
+                 damaged, or from {source}"
+            )));
+        };
+        let failed = |why| invalid(format!("record {number} of state.bin ({name}): {why}"));
+        let mut decoder = Decoder::new(state);
+        for row in record(code, &mut decoder, contents).map_err(failed)? {
+            row.check().map_err(invalid).map_err(failed)?;
+            contents.count_taken(&row);
+            visit(row)?;
+        }
+        contents.count_record(name, decoder.bytes as u64 + 1);
+        if let Some((what, why)) = left_out {
+            contents.count_left_out(what, why);
+        }
+    }
+    Ok(())
+}
+
+fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::Result<Vec<Row>> {
+    Ok(match code {
+        REGISTER => {
+            let record = expect_map(decoder.value()?)?;
+            if record.get("PeerName").and_then(Value::as_str).is_none_or(str::is_empty) {
+                return rows::register(record);
+            }
+            contents.count_left_out("nodes, services and checks of peers", NO_PEERING);
+            Vec::new()
+        }
+        KEY => vec![rows::key(decoder)?],
+        SESSION => vec![rows::session(decoder.value()?)?],
+        COORDINATES => rows::coordinates(decoder.value()?)?,
+        AUTOPILOT => vec![rows::autopilot(decoder.value()?)?],
+        CONFIG_ENTRY => config_entry(&decoder.bytes()?).map(|()| Vec::new())?,
+        _ => decoder.value().map(|_| Vec::new())?,
+    })
+}
+
+/// An entry is a text that holds two values: its kind and its content.
+fn config_entry(mut bytes: &[u8]) -> io::Result<()> {
+    let mut decoder = Decoder::new(&mut bytes);
+    let kind = String::from_utf8_lossy(&decoder.bytes()?).into_owned();
+    if !ENTRY_KINDS.contains(&kind.as_str()) {
+        return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
+    }
+    decoder.value().and_then(expect_map).map(drop)
+}
+
+fn expect_map(value: Value) -> io::Result<Value> {
+    if value.is_object() { Ok(value) } else { Err(invalid("it is not a map")) }
+}

@@ -1,0 +1,180 @@
+//! Turns records of Consul into rows. A missing field is zero, and an unknown one is skipped.
+
+use std::io;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use tribune_api::catalog::{CatalogRegistration, Node, NodeService};
+use tribune_api::coordinate::CoordinateEntry;
+use tribune_api::decode::{Unknown, from_value};
+use tribune_api::duration::GoDuration;
+use tribune_api::health::HealthCheck;
+use tribune_api::operator::AutopilotConfiguration;
+use tribune_state::catalog::ServiceRow;
+use tribune_state::coordinate::{Coordinate, CoordinateRow};
+use tribune_state::kv::{KvRow, Lock};
+use tribune_state::session::{Behavior, SessionRow};
+use tribune_state::system::AutopilotRow;
+use tribune_state::{Index, SessionId, Tenancy};
+use uuid::Uuid;
+
+use super::msgpack::Decoder;
+use crate::{Row, invalid};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct KeyRecord {
+    flags: u64,
+    session: String,
+    lock_index: u64,
+    create_index: u64,
+    modify_index: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SessionRecord {
+    id: String,
+    name: String,
+    node: String,
+    lock_delay: i64,
+    behavior: String,
+    ttl: String,
+    checks: Vec<String>,
+    node_checks: Option<Vec<String>>,
+    service_checks: Option<Vec<ServiceCheck>>,
+    create_index: u64,
+    modify_index: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ServiceCheck {
+    id: String,
+    namespace: String,
+}
+
+fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
+    for part in [Some(&record), record.get("Service"), record.get("Check")].into_iter().flatten() {
+        let named = |field| part.get(field).and_then(Value::as_str).unwrap_or_default();
+        if ["Namespace", "Partition"].map(named).iter().any(|name| !["", "default"].contains(name))
+        {
+            return Err(invalid("it has a namespace or partition of Consul Enterprise"));
+        }
+    }
+    from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is wrong: {why}")))
+}
+
+fn require(text: &str, what: &str) -> io::Result<()> {
+    if text.is_empty() { Err(invalid(format!("{what} is missing"))) } else { Ok(()) }
+}
+
+/// A node has a record of its own. Those of its services and checks repeat its fields.
+pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
+    let record: CatalogRegistration = decode(record)?;
+    require(&record.node, "the name of the node")?;
+    let mut rows = Vec::new();
+    if let Some(service) = record.service {
+        rows.push(instance(&record.node, service)?);
+    }
+    for mut check in record.check.into_iter().chain(record.checks.into_iter().flatten()) {
+        require(&check.check_id, "the id of the check")?;
+        check.definition.header.take_if(|headers| headers.is_empty());
+        check.definition.script_args.take_if(|words| words.is_empty());
+        rows.push(Row::Check(Arc::new(HealthCheck { node: record.node.clone(), ..check }.into())));
+    }
+    if rows.is_empty() {
+        let node = Node {
+            id: record.id,
+            node: record.node,
+            address: record.address,
+            datacenter: record.datacenter,
+            tagged_addresses: record.tagged_addresses,
+            meta: record.node_meta,
+            locality: record.locality,
+            create_index: record.create_index,
+            modify_index: record.modify_index,
+            ..Node::default()
+        };
+        rows.push(Row::Node(Arc::new(node.into())));
+    }
+    Ok(rows)
+}
+
+fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
+    require(&service.id, "the id of the service")?;
+    require(&service.service, "the name of the service")?;
+    // The API leaves these out if they are empty.
+    let proxy = &mut service.proxy;
+    proxy.envoy_extensions.take_if(|all| all.is_empty());
+    proxy.config.take_if(|all| all.is_empty());
+    proxy.upstreams.take_if(|all| all.is_empty());
+    proxy.expose.paths.take_if(|all| all.is_empty());
+    let row = ServiceRow { node: node.into(), uuid: Uuid::new_v4(), ..service.into() };
+    Ok(Row::Service(Arc::new(row)))
+}
+
+pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
+    let (mut key, mut value, mut others) = (Vec::new(), Vec::new(), Map::new());
+    for _ in 0..decoder.map()? {
+        match &*String::from_utf8_lossy(&decoder.bytes()?) {
+            "Key" => key = decoder.bytes()?,
+            "Value" => value = decoder.bytes()?,
+            name => _ = others.insert(name.to_owned(), decoder.value()?),
+        }
+    }
+    let record: KeyRecord = decode(others.into())?;
+    require(&String::from_utf8_lossy(&key), "the name of the key")?;
+    // A write with `cas=0` takes a key with the index 0 for an absent one.
+    let index = Index(record.modify_index.max(1));
+    let mut row = KvRow::new(Tenancy::default(), &key, &value, record.flags, index);
+    row.create_index = Index(record.create_index);
+    let session = Uuid::try_parse(&record.session).ok().map(SessionId);
+    row.set_lock(Lock { session, lock_index: record.lock_index });
+    Ok(Row::Key(Arc::new(row)))
+}
+
+pub(super) fn session(record: Value) -> io::Result<Row> {
+    let record: SessionRecord = decode(record)?;
+    let id = Uuid::try_parse(&record.id).map_err(|_| invalid("the id is not a UUID"))?;
+    let ttl = match record.ttl.as_str() {
+        "" => GoDuration::ZERO,
+        text => text.parse().map_err(|_| invalid("the TTL is not a duration"))?,
+    };
+    let ids = |checks: Vec<String>| checks.into_iter().map(Into::into).collect();
+    let pair = |check: ServiceCheck| (check.id.into(), check.namespace);
+    Ok(Row::Session(Arc::new(SessionRow {
+        id: SessionId(id),
+        name: record.name,
+        node: record.node.into(),
+        lock_delay_ns: record.lock_delay.try_into().unwrap_or_default(),
+        behavior: if record.behavior == "delete" { Behavior::Delete } else { Behavior::Release },
+        ttl: record.ttl,
+        ttl_ms: ttl.to_std().as_millis().try_into().map_err(invalid)?,
+        node_checks: record.node_checks.map(ids),
+        service_checks: record.service_checks.map(|all| all.into_iter().map(pair).collect()),
+        checks: ids(record.checks),
+        create_index: Index(record.create_index),
+        modify_index: Index(record.modify_index),
+    })))
+}
+
+/// A coordinate with other dimensions is of no use. Its agent measures a new one.
+pub(super) fn coordinates(record: Value) -> io::Result<Vec<Row>> {
+    let row = |entry: CoordinateEntry| {
+        let point = entry.coord?;
+        let (error, adjustment, height) = (point.error, point.adjustment, point.height);
+        let coordinate = Coordinate { vec: point.vec.try_into().ok()?, error, adjustment, height };
+        let row = CoordinateRow { node: entry.node.into(), segment: entry.segment, coordinate };
+        Some(Row::Coordinate(Arc::new(row)))
+    };
+    Ok(decode::<Vec<CoordinateEntry>>(record)?.into_iter().filter_map(row).collect())
+}
+
+pub(super) fn autopilot(record: Value) -> io::Result<Row> {
+    let record: AutopilotConfiguration = decode(record)?;
+    let (create_index, modify_index) = (Index(record.create_index), Index(record.modify_index));
+    Ok(Row::Autopilot(AutopilotRow { settings: record.into(), create_index, modify_index }))
+}

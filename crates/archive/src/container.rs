@@ -1,0 +1,237 @@
+//! The container: a compressed tar file with `meta.json`, `state.bin` and their checksums.
+//!
+//! Invariant: nothing is unpacked to a path, and no length in the file reserves memory.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Read, Write};
+
+use flate2::Compression;
+use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
+use ring::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
+use tribune_state::backup::{INDEX_MAX, RESTORE_BYTES_MAX};
+
+use crate::{VERSION, consul, invalid};
+
+const META: &str = "meta.json";
+const STATE: &str = "state.bin";
+const SUMS: &str = "SHA256SUMS";
+/// The limit of the other two files, and of the zeros after the last one.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
+const BLOCK_BYTES: u64 = 512;
+const BUFFER_BYTES: usize = 128 << 10;
+
+/// The content of `meta.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Meta {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The bytes of `state.bin`.
+    pub size: u64,
+    pub index: u64,
+    pub term: u64,
+    pub version: u64,
+}
+
+/// Writes an archive. It takes the bytes of `state.bin`.
+pub struct ArchiveWriter<W: Write> {
+    out: GzEncoder<W>,
+    size: u64,
+    meta: Checksum,
+    state: Checksum,
+}
+
+impl<W: Write> ArchiveWriter<W> {
+    pub(crate) fn new(out: W, meta: &Meta) -> io::Result<Self> {
+        let mut out = GzEncoder::new(out, Compression::fast());
+        let (text, mut sum) = (serde_json::to_string(meta)? + "\n", Checksum::new());
+        sum.add(text.as_bytes());
+        put_file(&mut out, META, text.as_bytes())?;
+        put_header(&mut out, STATE, meta.size)?;
+        Ok(ArchiveWriter { out, size: meta.size, meta: sum, state: Checksum::new() })
+    }
+
+    /// Where the archive goes.
+    pub fn output(&mut self) -> &mut W {
+        self.out.get_mut()
+    }
+
+    /// Writes the end.
+    ///
+    /// # Errors
+    /// If bytes are missing, and those of the output.
+    pub fn finish(mut self) -> io::Result<W> {
+        let (have, want) = (self.state.bytes, self.size);
+        if have != want {
+            return Err(invalid(format!("only {have} of {want} bytes of the state have arrived")));
+        }
+        put_padding(&mut self.out, self.size)?;
+        let sums = format!("{}  {META}\n{}  {STATE}\n", self.meta.hex(), self.state.hex());
+        put_file(&mut self.out, SUMS, sums.as_bytes())?;
+        io::copy(&mut io::repeat(0).take(2 * BLOCK_BYTES), &mut self.out)?;
+        self.out.finish()
+    }
+}
+
+impl<W: Write> Write for ArchiveWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.state.add(bytes);
+        self.out.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+pub(crate) fn put_file(out: &mut dyn Write, name: &str, bytes: &[u8]) -> io::Result<()> {
+    put_header(out, name, bytes.len() as u64)?;
+    out.write_all(bytes)?;
+    put_padding(out, bytes.len() as u64)
+}
+
+fn put_header(out: &mut dyn Write, name: &str, size: u64) -> io::Result<()> {
+    let mut header = tar::Header::new_ustar();
+    header.set_path(name)?;
+    header.set_entry_type(tar::EntryType::Regular);
+    header.set_size(size);
+    header.set_mode(0o600);
+    header.set_cksum();
+    out.write_all(header.as_bytes())
+}
+
+fn put_padding(out: &mut dyn Write, size: u64) -> io::Result<()> {
+    io::copy(&mut io::repeat(0).take(size.next_multiple_of(BLOCK_BYTES) - size), out).map(drop)
+}
+
+type StateReader<'a> = dyn FnMut(&mut dyn BufRead) -> io::Result<()> + 'a;
+
+/// Reads and checks a whole archive. `state` gets the content of `state.bin`.
+pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Result<Meta> {
+    let mut start = Vec::new();
+    input.take(2).read_to_end(&mut start)?;
+    if start != [0x1f, 0x8b] {
+        // Source: transcripts/status/basic.txt.
+        let why = if start.is_empty() { "it is empty" } else { "gzip: invalid header" };
+        return Err(invalid(format!("failed to decompress snapshot: {why}")));
+    }
+    let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
+    let (mut meta, mut listed, mut files) = (Meta::default(), Vec::new(), BTreeMap::new());
+    for entry in archive.entries()?.raw(true) {
+        let entry = entry?;
+        let (name, size) = (checked_name(&entry)?, entry.size());
+        if files.contains_key(name) {
+            return Err(invalid(format!("{name} is in the snapshot twice")));
+        }
+        let mut file = BufReader::with_capacity(BUFFER_BYTES, Summed(entry, Checksum::new()));
+        match name {
+            META => meta = read_meta(&mut file)?,
+            SUMS => _ = file.read_to_end(&mut listed)?,
+            _ => state(&mut file)?,
+        }
+        io::copy(&mut file, &mut io::sink())?;
+        let Summed(_, sum) = file.into_inner();
+        if sum.bytes != size {
+            return Err(invalid(format!("the snapshot ends in the middle of {name}")));
+        }
+        files.insert(name, sum);
+    }
+    // The checksum of the compression is at the very end.
+    let rest = io::copy(&mut archive.into_inner().take(SMALL_BYTES_MAX), &mut io::sink())?;
+    if rest == SMALL_BYTES_MAX {
+        return Err(invalid("the snapshot goes on after its last file"));
+    }
+    check_files(&meta, &String::from_utf8_lossy(&listed), &files)?;
+    Ok(meta)
+}
+
+fn checked_name(entry: &tar::Entry<'_, impl Read>) -> io::Result<&'static str> {
+    let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+    let name = [META, STATE, SUMS].into_iter().find(|name| *name == path);
+    let name = name.ok_or_else(|| invalid(format!("unexpected file {path:?} in snapshot")))?;
+    let limit = if name == STATE { RESTORE_BYTES_MAX } else { SMALL_BYTES_MAX };
+    if !entry.header().entry_type().is_file() {
+        return Err(invalid(format!("{name} in the snapshot is not a regular file")));
+    }
+    if entry.size() > limit {
+        return Err(invalid(format!("{name} has {} bytes, the limit is {limit}", entry.size())));
+    }
+    Ok(name)
+}
+
+fn read_meta(file: &mut dyn Read) -> io::Result<Meta> {
+    let meta: Meta = serde_json::from_reader(file)
+        .map_err(|error| invalid(format!("cannot read {META} of the snapshot: {error}")))?;
+    if meta.version > consul::VERSION && meta.version != VERSION {
+        return Err(invalid(format!("unsupported snapshot version {}", meta.version)));
+    }
+    if meta.index > INDEX_MAX {
+        return Err(invalid(format!("the index of the snapshot is above {INDEX_MAX}")));
+    }
+    Ok(meta)
+}
+
+fn check_files(meta: &Meta, listed: &str, files: &BTreeMap<&str, Checksum>) -> io::Result<()> {
+    let file = |name| files.get(name).ok_or_else(|| invalid(format!("the snapshot lacks {name}")));
+    file(SUMS)?;
+    for name in [META, STATE] {
+        let wanted = format!("{}  {name}", file(name)?.hex());
+        if !listed.lines().any(|line| line == wanted) {
+            return Err(invalid(format!("the checksum of {name} in {SUMS} is wrong or missing")));
+        }
+    }
+    if listed.lines().count() != 2 {
+        return Err(invalid(format!("{SUMS} has a line that is no checksum of its two files")));
+    }
+    let size = file(STATE)?.bytes;
+    if size != meta.size {
+        return Err(invalid(format!(
+            "the size of {STATE} is {size}, but {META} says {}",
+            meta.size
+        )));
+    }
+    Ok(())
+}
+
+/// The hash and the number of some bytes.
+struct Checksum {
+    hash: Context,
+    bytes: u64,
+}
+
+impl Checksum {
+    fn new() -> Checksum {
+        Checksum { hash: Context::new(&SHA256), bytes: 0 }
+    }
+
+    fn add(&mut self, bytes: &[u8]) {
+        self.hash.update(bytes);
+        self.bytes += bytes.len() as u64;
+    }
+
+    fn hex(&self) -> String {
+        self.hash.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+}
+
+struct Summed<R>(R, Checksum);
+
+impl<R: Read> Read for Summed<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        self.1.add(buffer.get(..count).unwrap_or_default());
+        Ok(count)
+    }
+}
+
+/// Says in each error that it is one of the compression.
+struct Gzip<R>(R);
+
+impl<R: Read> Read for Gzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let failed = |error| invalid(format!("failed to decompress snapshot: {error}"));
+        self.0.read(buffer).map_err(failed)
+    }
+}

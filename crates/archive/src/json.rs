@@ -1,0 +1,79 @@
+//! Rows as JSON, with the names of the HTTP API. Consul's records have the same ones.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+use tribune_api::catalog::{Node, NodeService};
+use tribune_api::health::HealthCheck;
+use tribune_state::session::{Behavior, SessionRow};
+use tribune_state::system::AutopilotRow;
+
+use crate::Row;
+
+/// A row as a JSON object.
+pub fn to_json(row: &Row) -> Value {
+    match row {
+        Row::Node(row) => json!(Node::from(&**row)),
+        Row::Service(row) => json!({ "Node": row.node, "Service": NodeService::from(&**row) }),
+        Row::Check(row) => json!({ "Node": row.node, "Check": HealthCheck::from(&**row) }),
+        Row::Coordinate(row) => {
+            let point = &row.coordinate;
+            let point = json!({
+                "Vec": point.vec,
+                "Error": point.error,
+                "Adjustment": point.adjustment,
+                "Height": point.height,
+            });
+            json!({ "Node": row.node, "Segment": row.segment, "Coord": point })
+        }
+        Row::Session(row) => session(row),
+        Row::Key(row) => json!({
+            "Key": String::from_utf8_lossy(row.key()),
+            "Value": BASE64_STANDARD.encode(row.value()),
+            "Flags": row.flags,
+            "Session": row.session(),
+            "LockIndex": row.lock().lock_index,
+            "CreateIndex": row.create_index,
+            "ModifyIndex": row.modify_index,
+        }),
+        Row::Autopilot(row) => autopilot(row),
+        Row::FeatureGates(row) => {
+            row.gates.iter().map(|(name, gate)| (name.as_str(), gate.is_enabled)).collect()
+        }
+    }
+}
+
+fn session(row: &SessionRow) -> Value {
+    let service_checks = row.service_checks.as_ref().map(|checks| {
+        let check = |(id, namespace): &(_, _)| json!({ "ID": id, "Namespace": namespace });
+        checks.iter().map(check).collect::<Value>()
+    });
+    json!({
+        "ID": row.id,
+        "Name": row.name,
+        "Node": row.node,
+        "LockDelay": row.lock_delay_ns,
+        "Behavior": if row.behavior == Behavior::Delete { "delete" } else { "release" },
+        "TTL": row.ttl,
+        "Checks": Some(&row.checks).filter(|checks| !checks.is_empty()),
+        "NodeChecks": row.node_checks,
+        "ServiceChecks": service_checks,
+        "CreateIndex": row.create_index,
+        "ModifyIndex": row.modify_index,
+    })
+}
+
+fn autopilot(AutopilotRow { settings, create_index, modify_index }: &AutopilotRow) -> Value {
+    let nanos = |time: std::time::Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
+    json!({
+        "CleanupDeadServers": settings.cleanup_dead_servers,
+        "LastContactThreshold": nanos(settings.last_contact_threshold),
+        "MaxTrailingLogs": settings.max_trailing_logs,
+        "MinQuorum": settings.min_quorum,
+        "ServerStabilizationTime": nanos(settings.server_stabilization_time),
+        "RedundancyZoneTag": settings.redundancy_zone_tag,
+        "DisableUpgradeMigration": settings.disable_upgrade_migration,
+        "UpgradeVersionTag": settings.upgrade_version_tag,
+        "CreateIndex": create_index,
+        "ModifyIndex": modify_index,
+    })
+}

@@ -1,0 +1,107 @@
+//! The archives of backups: Tribune's own, and those of Consul. Both have the same container, so
+//! that Consul's tools can save and verify ours. Only the rows in it differ.
+//!
+//! Invariant: any bytes give rows or an error, within bounded memory. Rows count only after the
+//! whole archive was read without an error, since its checksums are at the end.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
+mod consul;
+mod container;
+mod contents;
+mod json;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, BufRead, Read, Write};
+
+pub use tribune_state::backup::Row;
+use tribune_state::backup::RowDecoder;
+
+pub use self::consul::write::convert as convert_for_consul;
+pub use self::container::{ArchiveWriter, Meta};
+pub use self::contents::{Contents, Count};
+pub use self::json::to_json;
+
+/// The first bytes of the rows of our archives.
+const MAGIC: &[u8] = b"TRIBUNE\n";
+/// The version of our archives. Consul refuses it, instead of reading rows that it does not know.
+const VERSION: u64 = 1001;
+
+/// Begins one of our archives. The caller writes so many bytes of rows, and then finishes it.
+///
+/// # Errors
+/// Those of `out`.
+pub fn begin<W: Write>(out: W, meta: Meta) -> io::Result<ArchiveWriter<W>> {
+    let meta = Meta { version: VERSION, size: meta.size + MAGIC.len() as u64, ..meta };
+    let mut writer = ArchiveWriter::new(out, &meta)?;
+    writer.write_all(MAGIC)?;
+    Ok(writer)
+}
+
+/// Checks that an archive is complete and has its checksums, without decoding its rows.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn verify(mut input: impl Read) -> io::Result<Meta> {
+    container::read(&mut input, &mut |_| Ok(()))
+}
+
+/// Reads an archive of either kind, and passes each row that Tribune can store to `visit`.
+///
+/// # Errors
+/// What is wrong with it, or the error of `visit`.
+pub fn read(
+    input: &mut dyn Read,
+    visit: &mut dyn FnMut(Row) -> io::Result<()>,
+) -> io::Result<Contents> {
+    let mut contents = Contents::default();
+    let meta = container::read(input, &mut |state| {
+        let mut start = Vec::new();
+        state.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+        contents.report.is_from_consul = start != MAGIC;
+        match contents.report.is_from_consul {
+            true => consul::read::read(&mut start.chain(state), &mut contents, visit),
+            false => read_rows(state, &mut contents, visit),
+        }
+    })?;
+    if contents.report.is_from_consul == (meta.version == VERSION) {
+        return Err(invalid("the version in meta.json is not that of state.bin"));
+    }
+    contents.report.index = meta.index;
+    Ok(Contents { meta, ..contents })
+}
+
+fn read_rows(
+    state: &mut dyn BufRead,
+    contents: &mut Contents,
+    visit: &mut dyn FnMut(Row) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut decoder = RowDecoder::default();
+    while let part @ [_, ..] = state.fill_buf()? {
+        for row in decoder.decode(part).map_err(invalid)? {
+            contents.count_record(record_name(&row), row.bytes() as u64);
+            contents.count_taken(&row);
+            visit(row)?;
+        }
+        let length = part.len();
+        state.consume(length);
+    }
+    decoder.finish().map_err(invalid)
+}
+
+/// The name that Consul's commands have for the record of a row.
+pub fn record_name(row: &Row) -> &'static str {
+    match row {
+        Row::Node(_) | Row::Service(_) | Row::Check(_) => "Register",
+        Row::Coordinate(_) => "CoordinateBatchUpdate",
+        Row::Session(_) => "Session",
+        Row::Key(_) => "KVS",
+        Row::Autopilot(_) => "Autopilot",
+        Row::FeatureGates(_) => "FeatureGates",
+    }
+}
+
+fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}

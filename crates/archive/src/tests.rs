@@ -1,0 +1,128 @@
+//! Archives of both kinds, whole and damaged.
+
+use std::io::Cursor;
+
+use flate2::write::GzEncoder;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::*;
+
+/// The `state.bin` of Consul with these records.
+fn state(records: &[(u8, Value)]) -> Vec<u8> {
+    let mut bytes = vec![0x80];
+    for (code, value) in records {
+        bytes.push(*code);
+        consul::msgpack::put(&mut bytes, value).unwrap();
+    }
+    bytes
+}
+
+fn sample() -> Vec<u8> {
+    let id = "11111111-2222-3333-4444-555555555555";
+    let service = json!({ "ID": "w", "Service": "web", "Tags": null, "Port": 80, "New": [1] });
+    let check = json!({ "CheckID": "c", "Definition": { "Interval": 5_000_000_000_u64 } });
+    state(&[
+        (0, json!({ "Node": "n", "Address": "10.0.0.1", "NodeMeta": { "rack": "1" } })),
+        (0, json!({ "Node": "n", "Service": service })),
+        (0, json!({ "Node": "n", "Check": check })),
+        (0, json!({ "Node": "n", "PeerName": "east" })),
+        (6, json!([{ "Node": "n", "Coord": { "Vec": vec![0.5; 8], "Error": 1 } }])),
+        (3, json!({ "ID": id, "Node": "n", "TTL": "10s", "Behavior": "delete" })),
+        (17, json!({ "SecretID": "secret" })),
+        (2, json!({ "Key": "k", "Value": "v", "Flags": u64::MAX, "Session": id })),
+        (9, json!({ "MinQuorum": 3, "LastContactThreshold": 1000 })),
+    ])
+}
+
+fn of_consul(state: &[u8]) -> Vec<u8> {
+    let meta = Meta { version: 1, size: state.len() as u64, index: 7, ..Meta::default() };
+    let mut writer = ArchiveWriter::new(Vec::new(), &meta).unwrap();
+    writer.write_all(state).unwrap();
+    writer.finish().unwrap()
+}
+
+fn rows_of(mut archive: &[u8]) -> io::Result<(Vec<Row>, Contents)> {
+    let mut rows = Vec::new();
+    let contents = read(&mut archive, &mut |row| {
+        rows.push(row);
+        Ok(())
+    })?;
+    Ok((rows, contents))
+}
+
+fn check_refused(archive: &[u8], why: &str) {
+    let error = rows_of(archive).unwrap_err().to_string();
+    assert!(error.contains(why), "{error:?} lacks {why:?}");
+}
+
+#[test]
+fn rows_are_the_same_from_consul_to_tribune_and_back() {
+    let (rows, contents) = rows_of(&of_consul(&sample())).unwrap();
+    let shown: Vec<Value> = rows.iter().map(to_json).collect();
+    assert_eq!(shown[2]["Check"]["Definition"]["Interval"], "5s");
+    assert_eq!((&shown[5]["Flags"], &shown[5]["Session"]), (&json!(u64::MAX), &shown[4]["ID"]));
+    let left_out: Vec<&String> = contents.report.left_out.keys().collect();
+    assert_eq!(left_out, ["ACL tokens", "nodes, services and checks of peers"]);
+
+    let mut bytes = Vec::new();
+    rows.iter().for_each(|row| row.put(&mut bytes));
+    let mut ours = begin(Vec::new(), Meta { size: bytes.len() as u64, ..contents.meta }).unwrap();
+    ours.write_all(&bytes).unwrap();
+    let (ours, mut back) = (ours.finish().unwrap(), Vec::new());
+    assert_eq!(rows_of(&ours).unwrap().0, rows);
+    convert_for_consul(&mut Cursor::new(&ours), verify(&*ours).unwrap(), &mut back).unwrap();
+    let (rows, contents) = rows_of(&back).unwrap();
+    assert_eq!(rows.iter().map(to_json).collect::<Vec<_>>(), shown);
+    assert!(contents.report.is_from_consul && contents.meta.index == 7);
+}
+
+#[test]
+fn bad_records_are_named() {
+    for (state, why) in [
+        (Vec::new(), "header"),
+        (b"\x80\x02".to_vec(), "record 1 of state.bin (KVS): the data ends"),
+        (b"\x80\x10\xc1".to_vec(), "0xc1"),
+        (b"\x80\x10\xdb\xff\xff\xff\xff".to_vec(), "too large"),
+        ([b"\x80\x10".as_slice(), &[0x91; 100]].concat(), "nested"),
+        ([b"\x80\x10\xdd\xff\xff\xff\xff".to_vec(), vec![0; 300_000]].concat(), "more than"),
+        (b"\x80\x16\xa3\xa1x\x80".to_vec(), "unknown kind"),
+        (state(&[(70, json!({}))]), "unknown type 70"),
+        (state(&[(2, json!({ "Key": "k", "Flags": "1" }))]), "Flags"),
+        (state(&[(2, json!({ "Key": "k", "Namespace": "team" }))]), "Enterprise"),
+        (state(&[(2, json!({ "Key": "k", "ModifyIndex": u64::MAX }))]), "out of range"),
+        (state(&[(0, json!({ "Node": "n", "Service": {} }))]), "id of the service"),
+    ] {
+        check_refused(&of_consul(&state), why);
+    }
+}
+
+#[test]
+fn a_bad_container_is_named() {
+    let (meta, state): ((_, &[u8]), (_, &[u8])) = (("meta.json", b"{}"), ("state.bin", b"\x80"));
+    for (files, why) in [
+        (vec![meta, state], "lacks SHA256SUMS"),
+        (vec![meta, state, ("SHA256SUMS", b"")], "checksum of meta.json"),
+        (vec![state, state], "twice"),
+        (vec![("other", b"".as_slice())], "unexpected file"),
+        (vec![("meta.json", br#"{"Version":2}"#.as_slice())], "version 2"),
+    ] {
+        let mut out = GzEncoder::new(Vec::new(), Default::default());
+        files.iter().for_each(|(name, bytes)| container::put_file(&mut out, name, bytes).unwrap());
+        check_refused(&out.finish().unwrap(), why);
+    }
+    let whole = of_consul(&sample());
+    (0..whole.len()).for_each(|length| check_refused(&whole[..length], "failed to decompress"));
+    check_refused(&[&whole, b"more".as_slice()].concat(), "failed to decompress");
+}
+
+proptest! {
+    #[test]
+    fn a_changed_record_gives_an_error_or_rows_that_servers_read(at: prop::sample::Index, byte: u8) {
+        let (mut state, mut bytes) = (sample(), Vec::new());
+        *at.get_mut(&mut state) = byte;
+        let (rows, _) = rows_of(&of_consul(&state)).unwrap_or_default();
+        rows.iter().for_each(|row| row.put(&mut bytes));
+        prop_assert_eq!(RowDecoder::default().decode(&bytes), Ok(rows));
+    }
+}

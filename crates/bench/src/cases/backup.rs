@@ -1,0 +1,87 @@
+//! Saves a server while a client writes, and restores the archive into three new ones.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use tempfile::TempDir;
+use tribune_testkit::{Agent, AgentCommand, command, wait_until};
+
+use super::catalog::instance;
+use super::run::{SETTLE, mib, millis};
+use crate::Options;
+use crate::load::{self, Request, Until};
+use crate::report::Report;
+
+pub async fn usual(options: &Options, report: &mut Report) -> Result<()> {
+    save_and_restore(options.size(100_000), options, report).await
+}
+
+pub async fn tenfold(options: &Options, report: &mut Report) -> Result<()> {
+    save_and_restore(options.size(1_000_000), options, report).await
+}
+
+/// With half as many instances as keys.
+async fn save_and_restore(keys: usize, options: &Options, report: &mut Report) -> Result<()> {
+    let folder = TempDir::new_in(std::env::current_exe()?.parent().context("no folder")?)?;
+    let snapshot = |verb, agent: &Agent| {
+        let mut run = command(&options.program);
+        run.args(["snapshot", verb, &format!("-http-addr={}", agent.http), "backup.snap"]);
+        run.current_dir(&folder).stdout(Stdio::null()).spawn()
+    };
+    let mut note = |what, unit, figure| report.note(format!("{keys} keys: {what}"), unit, figure);
+    let mut source = AgentCommand::server(&options.program, &folder.path().join("one")).spawn()?;
+    source.first_write()?;
+    load::run(source.http, 64, Until::Sent(keys), put).await?;
+    load::run(source.http, 64, Until::Sent(keys / 2), register).await?;
+    tokio::time::sleep(2 * SETTLE).await;
+
+    let state = mib(&source, "VmRSS")?;
+    let (mut writer, mut pause, mut peak) = (source.connect()?, Duration::ZERO, state);
+    let (began, mut save) = (Instant::now(), snapshot("save", &source)?);
+    while save.try_wait()?.is_none() {
+        let sent = Instant::now();
+        writer.send("PUT", "/v1/kv/writer", format!("{sent:?}").as_bytes())?.good()?;
+        (pause, peak) = (pause.max(sent.elapsed()), peak.max(mib(&source, "VmRSS")?));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    ensure!(save.wait()?.success(), "the save failed");
+    note("save and verify", "s", began.elapsed().as_secs_f64());
+    note("slowest write meanwhile", "ms", millis(pause));
+    note("memory for the save", "MiB", peak - state);
+    note("memory of the server", "MiB", state);
+    drop(source);
+
+    let servers = cluster(&options.program, folder.path())?;
+    let began = Instant::now();
+    ensure!(snapshot("restore", &servers[0])?.wait()?.success(), "the restore failed");
+    for server in &servers {
+        wait_until("the keys", || server.get("/v1/kv/0/0?stale").map(drop))?;
+    }
+    note("restore into three servers", "s", began.elapsed().as_secs_f64());
+    for server in &servers {
+        note("memory for the restore", "MiB", mib(server, "VmHWM")? - state);
+    }
+    Ok(())
+}
+
+fn cluster(program: &Path, folder: &Path) -> Result<Vec<Agent>> {
+    let commands = AgentCommand::cluster(program, folder, 3);
+    let mut servers = commands.iter().map(AgentCommand::spawn).collect::<Result<Vec<_>>>()?;
+    servers.iter_mut().try_for_each(|server| server.first_write().map(drop))?;
+    Ok(servers)
+}
+
+/// 256 hexadecimal digits, which compress no better than usual settings.
+fn put(number: usize) -> Request {
+    let word =
+        |at: usize| format!("{:016x}", (16 * number + at).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let body = (0..16).map(word).collect::<String>().into_bytes();
+    Request { method: "PUT", path: format!("/v1/kv/{}/{number}", number % 100), body }
+}
+
+fn register(number: usize) -> Request {
+    let body = instance(number / 10, number % 10, "passing");
+    Request { method: "PUT", path: "/v1/catalog/register".into(), body }
+}

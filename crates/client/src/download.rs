@@ -1,0 +1,67 @@
+//! An answer that is long, or has no end. Only one part of it is in memory.
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+
+use crate::call::Call;
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::error::Error;
+
+/// An answer that arrives in parts; see [`Client::download`]. Dropping it ends the request.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let first_part = client.download("/v1/agent/monitor").await?.next().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Download {
+    body: Incoming,
+    path: String,
+    _connection: Connection,
+}
+
+impl Download {
+    pub(crate) async fn open(client: &Client, call: &Call) -> Result<Download, Error> {
+        let (connection, response) = client.open(call).await?;
+        let (head, body) = response.into_parts();
+        if head.status == 200 {
+            return Ok(Download { body, path: call.path.clone(), _connection: connection });
+        }
+        let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        Err(Error::refusal(head.status.as_u16(), &body))
+    }
+
+    /// The next part; none at the end of the answer.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut log = client.download("/v1/agent/monitor").await?;
+    /// while let Some(part) = log.next().await? {
+    ///     print!("{}", String::from_utf8_lossy(&part));
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        while let Some(frame) = self.body.frame().await {
+            let frame = frame.map_err(|error| Error::Transport {
+                method: "Get",
+                url: self.path.clone(),
+                cause: error.into(),
+            })?;
+            if let Ok(data) = frame.into_data() {
+                return Ok(Some(data));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A refusal is one line.
+const REFUSAL_BYTES_MAX: usize = 64 * 1024;

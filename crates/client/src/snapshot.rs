@@ -1,0 +1,112 @@
+//! Backups of the whole state. Archives are streams, so their size does not matter for the memory.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::stream;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tribune_api::operator::backup::{BackupStatus, RestoreReport};
+
+use crate::call::{Call, Read, optional};
+use crate::client::Client;
+use crate::download::Download;
+use crate::error::Error;
+
+const PART_BYTES: usize = 256 << 10;
+/// Many times what the largest restore takes.
+const RESTORE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
+
+/// See [`Client::snapshot`].
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let archive = client.snapshot().save().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Snapshots<'a>(pub(crate) &'a Client);
+
+impl Snapshots<'_> {
+    /// An archive of the present state.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut file = std::fs::File::create("backup.snap")?;
+    /// let mut archive = client.snapshot().save().await?;
+    /// while let Some(part) = archive.next().await? {
+    ///     std::io::Write::write_all(&mut file, &part)?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The agent cannot be reached, or has no leader.
+    pub async fn save(&self) -> Result<Download, Error> {
+        self.0.download("/v1/snapshot").await
+    }
+
+    /// Replaces the state by that of an archive. An agent of Consul returns an empty report.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.snapshot().restore(tokio::fs::File::open("backup.snap").await?).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The archive is damaged, or the cluster cannot take it.
+    pub async fn restore(
+        &self,
+        archive: impl AsyncRead + Unpin + Send + 'static,
+    ) -> Result<RestoreReport, Error> {
+        self.upload(Call::new("PUT", "/v1/snapshot", ""), archive).await
+    }
+
+    /// Makes the keys with a prefix equal to those of an archive. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let file = tokio::fs::File::open("backup.snap").await?;
+    /// client.snapshot().restore_keys("web/", file).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Snapshots::restore`], or the archive has no such key.
+    pub async fn restore_keys(
+        &self,
+        prefix: &str,
+        archive: impl AsyncRead + Unpin + Send + 'static,
+    ) -> Result<RestoreReport, Error> {
+        self.upload(Call::new("PUT", "/v1/snapshot/keys", "").with("prefix", prefix), archive).await
+    }
+
+    /// How scheduled backups go; none without them. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let is_late = client.snapshot().schedule().await?.is_none_or(|status| status.is_late);
+    /// # Ok(()) }
+    /// ```
+    pub fn schedule(&self) -> Read<Option<BackupStatus>> {
+        Read::new(self.0, Call::new("GET", "/v1/operator/backup", ""), optional)
+    }
+
+    async fn upload(
+        &self,
+        call: Call,
+        archive: impl AsyncRead + Unpin + Send + 'static,
+    ) -> Result<RestoreReport, Error> {
+        let parts = stream::try_unfold(archive, |mut archive| async {
+            let mut part = BytesMut::with_capacity(PART_BYTES);
+            let count = archive.read_buf(&mut part).await?;
+            io::Result::Ok((count > 0).then(|| (Frame::data(part.freeze()), archive)))
+        });
+        let call = Call { time_max: Some(RESTORE_TIME_MAX), ..call.with_bare("report") };
+        let reply = self.0.upload(&call, StreamBody::new(parts)).await?.success()?;
+        if reply.body.is_empty() { Ok(RestoreReport::default()) } else { reply.json() }
+    }
+}

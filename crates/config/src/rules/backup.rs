@@ -1,0 +1,37 @@
+//! The rules of the block `backup`. A mistake in it would show only when a backup is needed.
+
+use std::time::Duration;
+
+use crate::error::Findings;
+use crate::runtime::RuntimeConfig;
+use crate::settings::Settings;
+
+const TIME_MIN: Duration = Duration::from_secs(1);
+
+pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings: &mut Findings) {
+    let backup = &mut config.backup;
+    let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));
+    let keeps = is_set("keep") || is_set("keep_for");
+    if backup.interval.is_zero() {
+        return;
+    }
+    match (backup.directory.is_some(), !backup.command.is_empty()) {
+        (true, true) => findings.rule("backup has a directory and a command: choose one"),
+        (false, true) if keeps => findings.rule(
+            "backup.keep and backup.keep_for need a directory: a command deletes old backups itself",
+        ),
+        (false, false) if keeps || ["interval", "timeout", "directory", "command"].into_iter().any(is_set) => {
+            findings.rule("backup needs a directory or a command");
+        }
+        (true, _) | (_, true) if !config.role.server => {
+            findings.warnings.push("backup has no effect on a client agent".to_owned());
+        }
+        _ => {}
+    }
+    if backup.interval.min(backup.timeout) < TIME_MIN {
+        findings.rule("backup.interval and backup.timeout must be at least 1s");
+    }
+    if is_set("keep_for") && !is_set("keep") {
+        backup.keep = 0;
+    }
+}

@@ -1,0 +1,70 @@
+//! The backups of a server: for its own clients, and part by part for client agents.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use tribune_replica::requests::ServerAccess as _;
+use tribune_state::Query;
+
+use super::Server;
+use crate::cluster::{Cluster as _, ClusterError, Read};
+use crate::export::{EXPORTS_MAX, Export};
+use crate::rpc::agent_message::{ExportStep, Reply};
+
+/// How often a server that is behind compares its state with that of the leader's answer.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
+    let shared = &server.shared;
+    let at = server.ask(Query::Autopilot, Read { wait: None, ..read }).await?.answer().at;
+    let until = shared.now() + shared.leader_wait();
+    while shared.view().at() < at {
+        if shared.now() >= until {
+            return Err(ClusterError::AnswerTooLong);
+        }
+        tokio::time::sleep(CATCH_UP_INTERVAL).await;
+    }
+    Export::of(server.view(), shared.role().term).await
+}
+
+/// The backups of one client agent, each with its id and the offset of its next part.
+#[derive(Default)]
+pub(super) struct AgentExports(Mutex<VecDeque<((u64, u64), Export)>>);
+
+impl AgentExports {
+    pub async fn answer(
+        &self,
+        server: &Server,
+        id: u64,
+        step: ExportStep,
+    ) -> Result<Reply, ClusterError> {
+        let open = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (reply, offset, export) = match step {
+            ExportStep::Begin(consistency) => {
+                let export = begin(server, Read { consistency, ..Read::default() }).await?;
+                (Reply::ExportHead(export.head), 0, export)
+            }
+            ExportStep::Part(offset) => {
+                let found = {
+                    let mut open = open();
+                    let at = open.iter().position(|(next, _)| *next == (id, offset));
+                    at.and_then(|at| open.remove(at))
+                };
+                let Some((_, mut export)) = found else { return Ok(Reply::ExportPart(None)) };
+                let Some(part) = export.parts.next().await.transpose()? else {
+                    return Ok(Reply::ExportPart(None));
+                };
+                let next = offset + part.len() as u64;
+                (Reply::ExportPart(Some(part)), next, export)
+            }
+        };
+        if offset < export.head.bytes {
+            let mut open = open();
+            open.push_front(((id, offset), export));
+            open.truncate(EXPORTS_MAX);
+        }
+        Ok(reply)
+    }
+}

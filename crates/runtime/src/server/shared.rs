@@ -1,0 +1,114 @@
+//! What the threads of a server share: its newest state, its role, and the waiting queries.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tribune_replica::clusters::ClusterTag;
+use tribune_replica::disk_health::DiskHealth;
+use tribune_replica::requests::answer_cache::AnswerCache;
+use tribune_replica::requests::waiters::Waiters;
+use tribune_replica::requests::{RequestLimits, ServerAccess, Wakeup};
+use tribune_replica::{NoLeaderCause, Role};
+use tribune_state::View;
+
+use crate::clock::Clock;
+use crate::shared::SharedAnswer;
+
+type Waker = oneshot::Sender<Wakeup<SharedAnswer>>;
+
+/// The data that the threads of a server share.
+pub(crate) struct Shared {
+    clock: Clock,
+    pub leader_wait: Duration,
+    view: ArcSwap<View>,
+    pub role: watch::Sender<Role>,
+    pub cluster: watch::Sender<ClusterTag>,
+    pub disk: watch::Sender<DiskHealth>,
+    /// Why there is no leader; none if there is one.
+    no_leader: Mutex<Option<NoLeaderCause>>,
+    answers: Mutex<AnswerCache<SharedAnswer>>,
+    waiters: Mutex<Waiters<Waker>>,
+    /// Cancelled when the server is about to stop, to end all blocking queries.
+    pub ending: CancellationToken,
+    /// None if there are none, so that requests take no lock.
+    pub limits: ArcSwapOption<Mutex<RequestLimits>>,
+    /// See [`crate::cluster::ClusterLimits::agents_per_address_max`].
+    pub agents_per_address_max: AtomicUsize,
+}
+
+impl Shared {
+    pub fn new(view: View, clock: Clock, leader_wait: Duration) -> Shared {
+        Shared {
+            clock,
+            leader_wait,
+            view: ArcSwap::from_pointee(view),
+            role: watch::Sender::default(),
+            cluster: watch::Sender::default(),
+            disk: watch::Sender::default(),
+            no_leader: Mutex::default(),
+            answers: Mutex::default(),
+            waiters: Mutex::default(),
+            ending: CancellationToken::new(),
+            limits: ArcSwapOption::empty(),
+            agents_per_address_max: AtomicUsize::new(0),
+        }
+    }
+
+    /// Sets the cluster of this server.
+    pub fn set_cluster(&self, cluster: ClusterTag) {
+        self.cluster.send_replace(cluster);
+    }
+
+    /// Sets the reason why there is no leader.
+    pub fn set_no_leader(&self, cause: Option<NoLeaderCause>) {
+        *self.no_leader.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+    }
+
+    pub fn no_leader(&self) -> Option<String> {
+        let cause = self.no_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        cause.as_ref().map(ToString::to_string)
+    }
+
+    /// Sets the role and returns the previous one.
+    pub fn set_role(&self, role: Role) -> Role {
+        self.disk.send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);
+        self.role.send_replace(role)
+    }
+}
+
+impl ServerAccess for Shared {
+    type Shared = SharedAnswer;
+    type Waker = Waker;
+
+    fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    fn role(&self) -> Role {
+        *self.role.borrow()
+    }
+
+    fn leader_wait(&self) -> Duration {
+        self.leader_wait
+    }
+
+    fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    fn set_view(&self, view: View) {
+        self.view.store(Arc::new(view));
+    }
+
+    fn with_answers<T>(&self, access: impl FnOnce(&mut AnswerCache<SharedAnswer>) -> T) -> T {
+        access(&mut self.answers.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn with_waiters<T>(&self, access: impl FnOnce(&mut Waiters<Waker>) -> T) -> T {
+        access(&mut self.waiters.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

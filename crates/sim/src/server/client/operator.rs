@@ -1,0 +1,63 @@
+//! An operator who saves backups at any server, and restores one of them now and then. As an agent
+//! does, it repeats each entry until it has the outcome. Sometimes it stops in the middle.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use tribune_replica::requests::ServerAccess as _;
+use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::level::LEVEL_BACKUP;
+use tribune_state::{Command, Index, Outcome};
+
+use super::{Action, Response};
+use crate::server::world::World;
+
+/// The rates at which it begins a restore, and at which it gives one up.
+const BEGINS_PER_MILLE: u32 = 50;
+const STOPS_PER_MILLE: u32 = 10;
+const PARTS_MAX: usize = 12;
+
+#[derive(Debug, Default)]
+pub struct Operator {
+    /// The index and the rows of each backup.
+    backups: Vec<(Index, Bytes)>,
+    /// The rest of the restore that is under way.
+    commands: VecDeque<BackupCommand>,
+}
+
+impl Operator {
+    pub fn receive(&mut self, action: &Action, response: &Response) {
+        if let (Action::Write(Command::Backup(sent)), Response::Wrote(outcome)) = (action, response)
+            && self.commands.pop_front_if(|next| next == sent).is_some()
+            && *outcome != Outcome::Done
+        {
+            self.commands.clear();
+        }
+    }
+}
+
+/// The next request of the operator, if it has one. `id` is unique.
+pub(super) fn action(world: &mut World, id: u64) -> Option<Action> {
+    let (operator, rng) = (&mut world.clients.operator, &mut world.rng.clients);
+    if rng.chance(STOPS_PER_MILLE) {
+        operator.commands.clear();
+    }
+    if operator.commands.is_empty() && rng.chance(BEGINS_PER_MILLE) {
+        let view = rng.pick(&world.servers)?.process.as_ref()?.access.view();
+        // Before its first session, the cluster may lack the node that sessions need.
+        view.sessions().iter().next().filter(|_| view.system().level >= LEVEL_BACKUP)?;
+        let mut rows = Vec::new();
+        view.backup_rows().for_each(|row| row.put(&mut rows));
+        operator.backups.push((view.index(), rows.into()));
+
+        let (index, rows) = rng.pick(&operator.backups)?;
+        let size = rows.len() / (1 + rng.place(PARTS_MAX)) + 1;
+        for (offset, part) in (0..).step_by(size).zip(rows.chunks(size)) {
+            let bytes = rows.slice_ref(part);
+            operator.commands.push_back(BackupCommand::Part { id, offset, bytes });
+        }
+        let (bytes, scope) = (rows.len() as u64, RestoreScope::All(*index));
+        operator.commands.push_back(BackupCommand::Finish { id, bytes, scope });
+    }
+    Some(Action::Write(Command::Backup(operator.commands.front()?.clone())))
+}

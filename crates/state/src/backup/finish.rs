@@ -1,0 +1,86 @@
+//! The last entry of a restore. The data goes back in time, but the world around the cluster does
+//! not: clients wait on indexes, agents run, and programs believe that they hold locks.
+
+use std::mem::replace;
+
+use bytes::Bytes;
+
+use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVICE, TableIndexes};
+use crate::event::Event;
+use crate::ids::{Index, Key};
+use crate::kv::{self, KvCommand, KvRow, KvSet, KvTables};
+use crate::session;
+use crate::store::{Tables, Writer};
+use crate::table::seconds_of;
+
+/// Replaces the tables of users. Later indexes are above `highest`, and above all earlier ones.
+pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
+    let Writer { tables, index, events } = writer;
+    let gap = (highest.0 + 1).saturating_sub(index.0);
+    tables.system.index_base += gap;
+    index.0 += gap;
+    let index = *index;
+    tables.backup.history.restored = index;
+
+    // A lock that its holder loses has its lock delay.
+    for row in tables.sessions.iter() {
+        let is_lost = |key: &&Key| staged.kv.lock(key).session != Some(row.id);
+        let released = seconds_of(&tables.kv.held, row.id).filter(is_lost).cloned().collect();
+        events.push(session::ended(row, released));
+    }
+    events.extend(staged.sessions.iter().map(|row| session::begun(row.id)));
+
+    let earlier = replace(&mut tables.catalog, staged.catalog);
+    (tables.kv, tables.sessions) = (staged.kv, staged.sessions);
+    tables.coordinates = staged.coordinates;
+    tables.autopilot = staged.autopilot.or(tables.autopilot.take());
+    tables.feature_gates = staged.feature_gates.or(tables.feature_gates.take());
+    (tables.kv.index, tables.sessions.index, tables.coordinates.index) = (index, index, index);
+    tables.catalog.indexes.all =
+        TableIndexes { nodes: index, services: index, checks: index, ..TableIndexes::default() };
+    keep_running_agents(writer, &earlier);
+    writer.events.extend([Event::Restored, Event::Reset]);
+}
+
+/// An agent that runs keeps its node, so that its programs can create sessions at once. If the
+/// backup has a node of that name, the agent takes its place, with its services and sessions.
+fn keep_running_agents(writer: &mut Writer<'_>, earlier: &CatalogTables) {
+    for node in earlier.all_nodes() {
+        let health = earlier.check(&node.node, &SERF_HEALTH.into());
+        let Some(health) = health.filter(|check| check.status == CheckStatus::Passing) else {
+            continue;
+        };
+        let tables = &mut writer.tables.catalog;
+        if tables.node(&node.node).is_some_and(|restored| restored.id != node.id) {
+            tables.unload_node(&node.node);
+        }
+        // No other id has the name, so none of these is refused.
+        let _ = catalog::put_node(writer, node);
+        let _ = catalog::put_check(writer, &node.node, health);
+        if let Some(server) = earlier.service(&node.node, &SERVER_SERVICE.into()) {
+            let _ = catalog::put_service(writer, &node.node, server);
+        }
+    }
+}
+
+/// Writes and deletes keys as a client would, until a prefix is as in the backup. A key that a
+/// session holds stays as it is.
+pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
+    let earlier = writer.tables.kv.clone();
+    for row in earlier.under(prefix).filter(|row| row.session().is_none()) {
+        let key = row.key_owned();
+        if staged.get(&key).is_none() {
+            kv::apply(writer, &KvCommand::Delete(key));
+        }
+    }
+    for row in staged.under(prefix) {
+        let (key, flags) = (row.key_owned(), row.flags);
+        let stays = |now: &KvRow| {
+            now.session().is_some() || (now.value(), now.flags) == (row.value(), flags)
+        };
+        if !earlier.get(&key).is_some_and(|now| stays(now)) {
+            let value = Bytes::copy_from_slice(row.value());
+            kv::apply(writer, &KvCommand::Set(KvSet { key, value, flags }));
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The content of a backup: the rows of users, one after the other, each after its length.
+//!
+//! What makes a cluster this cluster is not in it: its id, its servers, its CA.
+//! Invariant: a row comes after those that it refers to.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{CheckRow, NodeRow, ServiceRow};
+use crate::codec::encoded_bytes;
+use crate::coordinate::CoordinateRow;
+use crate::ids::Index;
+use crate::kv::KvRow;
+use crate::session::SessionRow;
+use crate::store::Tables;
+use crate::system::{AutopilotRow, FeatureGates};
+
+/// The longest row: several times what one entry of the log can write.
+pub const ROW_BYTES_MAX: usize = 4 << 20;
+/// The most bytes of all rows of a restore.
+pub const RESTORE_BYTES_MAX: u64 = 8 << 30;
+/// A restored cluster continues above the indexes of the backup, and must stay below 2^53.
+pub const INDEX_MAX: u64 = 1 << 52;
+
+/// One row. Variants are appended, never reordered: archives have their numbers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Row {
+    Node(Arc<NodeRow>),
+    Service(Arc<ServiceRow>),
+    Check(Arc<CheckRow>),
+    Coordinate(Arc<CoordinateRow>),
+    Session(Arc<SessionRow>),
+    Key(Arc<KvRow>),
+    Autopilot(AutopilotRow),
+    FeatureGates(FeatureGates),
+}
+
+impl Row {
+    /// The name of its table, for people.
+    pub fn table(&self) -> &'static str {
+        match self {
+            Row::Node(_) => "nodes",
+            Row::Service(_) => "service instances",
+            Row::Check(_) => "checks",
+            Row::Coordinate(_) => "coordinates",
+            Row::Session(_) => "sessions",
+            Row::Key(_) => "keys",
+            Row::Autopilot(_) | Row::FeatureGates(_) => "settings",
+        }
+    }
+
+    /// A row refers only to rows of a lower rank.
+    pub fn rank(&self) -> usize {
+        match self {
+            Row::Node(_) => 0,
+            Row::Service(_) => 1,
+            Row::Check(_) | Row::Coordinate(_) | Row::Session(_) => 2,
+            Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) => 3,
+        }
+    }
+
+    /// The number of bytes that [`Row::put`] appends.
+    pub fn bytes(&self) -> usize {
+        size_of::<u32>() + encoded_bytes(self)
+    }
+
+    /// Appends its length and its bytes.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        let length = u32::try_from(encoded_bytes(self)).unwrap_or(u32::MAX);
+        out.extend_from_slice(&length.to_le_bytes());
+        *out = postcard::to_extend(self, std::mem::take(out)).unwrap_or_default();
+        assert!(!out.is_empty(), "a row encodes: its types have no failing serialiser");
+    }
+
+    /// Its highest index.
+    pub(super) fn index(&self) -> Index {
+        match self {
+            Row::Node(row) => row.create_index.max(row.modify_index),
+            Row::Service(row) => row.create_index.max(row.modify_index),
+            Row::Check(row) => row.create_index.max(row.modify_index),
+            Row::Session(row) => row.create_index.max(row.modify_index),
+            Row::Key(row) => row.create_index.max(row.modify_index),
+            Row::Autopilot(row) => row.create_index.max(row.modify_index),
+            Row::FeatureGates(row) => row.index,
+            Row::Coordinate(_) => Index(0),
+        }
+    }
+
+    /// Refuses numbers that no cluster writes, and that servers could not compute with.
+    ///
+    /// # Errors
+    /// A text that names the table.
+    pub fn check(&self) -> Result<(), String> {
+        let is_valid = match self {
+            Row::Key(row) => row.lock().lock_index <= INDEX_MAX,
+            Row::Coordinate(row) => row.coordinate.is_finite(),
+            Row::Autopilot(AutopilotRow { settings, .. }) => {
+                let time = settings.last_contact_threshold.max(settings.server_stabilization_time);
+                time.as_secs() <= INDEX_MAX
+            }
+            _ => true,
+        };
+        if is_valid && self.index().0 <= INDEX_MAX {
+            return Ok(());
+        }
+        Err(format!("one of the {} has a number that is out of range", self.table()))
+    }
+}
+
+/// Decodes rows from bytes that arrive in parts of any length.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowDecoder {
+    /// The beginning of the next row.
+    rest: Vec<u8>,
+}
+
+impl RowDecoder {
+    /// The rows that end in the next part.
+    ///
+    /// # Errors
+    /// What is wrong with one of them.
+    pub fn decode(&mut self, part: &[u8]) -> Result<Vec<Row>, String> {
+        self.rest.extend_from_slice(part);
+        let (mut rest, mut rows) = (self.rest.as_slice(), Vec::new());
+        while let Some((length, after)) = rest.split_first_chunk() {
+            let length = u32::from_le_bytes(*length) as usize;
+            if length > ROW_BYTES_MAX {
+                return Err(format!("a row has {length} bytes, the limit is {ROW_BYTES_MAX}"));
+            }
+            let Some((bytes, after)) = after.split_at_checked(length) else { break };
+            let Ok((row, [])) = postcard::take_from_bytes::<Row>(bytes) else {
+                return Err("a row is damaged, or a later version wrote it".to_owned());
+            };
+            row.check()?;
+            rows.push(row);
+            rest = after;
+        }
+        self.rest = rest.to_vec();
+        Ok(rows)
+    }
+
+    /// To be called after the last part.
+    ///
+    /// # Errors
+    /// If a row is incomplete.
+    pub fn finish(&self) -> Result<(), String> {
+        if self.rest.is_empty() { Ok(()) } else { Err("the last row is incomplete".to_owned()) }
+    }
+}
+
+/// Every row, by rank.
+pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
+    let Tables { kv, sessions, catalog, coordinates, autopilot, feature_gates, .. } = tables;
+    (catalog.all_nodes().cloned().map(Row::Node))
+        .chain(catalog.all_services().cloned().map(Row::Service))
+        .chain(catalog.checks.values().cloned().map(Row::Check))
+        .chain(coordinates.iter().cloned().map(Row::Coordinate))
+        .chain(sessions.iter().cloned().map(Row::Session))
+        .chain(kv.rows.iter().map(|item| Row::Key(item.0.clone())))
+        .chain(autopilot.clone().map(Row::Autopilot))
+        .chain(feature_gates.clone().map(Row::FeatureGates))
+}

@@ -1,0 +1,120 @@
+//! The tables of a restore that is under way.
+//!
+//! Invariant: they are as consistent as those in use, whatever rows arrive.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
+use crate::ids::Index;
+use crate::kv::Lock;
+use crate::store::Tables;
+
+/// How far a restore is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreProgress {
+    pub id: u64,
+    /// The bytes that have arrived.
+    pub bytes: u64,
+    /// The highest index of any row.
+    highest: Index,
+    decoder: RowDecoder,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StagedRestore {
+    pub progress: RestoreProgress,
+    pub tables: Tables,
+}
+
+impl StagedRestore {
+    pub fn new(id: u64) -> StagedRestore {
+        let progress = RestoreProgress { id, ..RestoreProgress::default() };
+        StagedRestore { progress, tables: Tables::default() }
+    }
+
+    /// Loads a part, unless it has arrived before.
+    pub fn add(&mut self, offset: u64, part: &[u8]) -> Result<(), String> {
+        if offset < self.progress.bytes {
+            return Ok(());
+        }
+        self.check_has(offset)?;
+        self.progress.bytes += part.len() as u64;
+        if self.progress.bytes > RESTORE_BYTES_MAX {
+            return Err(format!("it has more than {RESTORE_BYTES_MAX} bytes"));
+        }
+        self.progress.decoder.decode(part)?.into_iter().try_for_each(|row| self.load(row))
+    }
+
+    /// The tables with their highest index, if all bytes have arrived.
+    pub fn end(self, bytes: u64) -> Result<(Tables, Index), String> {
+        self.check_has(bytes)?;
+        self.progress.decoder.finish()?;
+        Ok((self.tables, self.progress.highest))
+    }
+
+    fn check_has(&self, bytes: u64) -> Result<(), String> {
+        let have = self.progress.bytes;
+        if have == bytes { Ok(()) } else { Err(format!("{have} of {bytes} bytes have arrived")) }
+    }
+
+    /// Adds a row. A session without its node has ended, and so has a lock without its session.
+    pub fn load(&mut self, row: Row) -> Result<(), String> {
+        self.progress.highest = self.progress.highest.max(row.index());
+        let Tables { catalog, sessions, .. } = &mut self.tables;
+        // Each answer has at least the index of the restore.
+        let index = Index(1);
+        match row {
+            Row::Node(row) => {
+                if catalog.node(&row.node).or(catalog.node_by_id(&row.id)).is_some() {
+                    return Err(format!("the name or id of node {:?} is in it twice", row.node));
+                }
+                catalog.indexes.set_node(&row.node, index);
+                catalog.load_node(row);
+            }
+            Row::Service(row) => {
+                if catalog.node(&row.node).is_none()
+                    || catalog.service(&row.node, &row.id).is_some()
+                {
+                    return Err(format!("service {:?} lacks its node, or is in it twice", row.id));
+                }
+                let row = catalog.load_service(Arc::unwrap_or_clone(row));
+                catalog.indexes.set_service(&row.service, index);
+                if let Some(service) = row.connect_destination() {
+                    catalog.indexes.set_connect(&service, index);
+                }
+            }
+            Row::Check(row) => {
+                let has_owner = match row.service_id.is_empty() {
+                    true => catalog.node(&row.node).is_some(),
+                    false => catalog.service(&row.node, &row.service_id).is_some(),
+                };
+                if !has_owner || catalog.check(&row.node, &row.id).is_some() {
+                    let id = &row.id;
+                    return Err(format!(
+                        "check {id:?} lacks its node or service, or is in it twice"
+                    ));
+                }
+                catalog.load_check(Arc::unwrap_or_clone(row));
+            }
+            Row::Coordinate(row) if catalog.node(&row.node).is_none() => {}
+            Row::Coordinate(row) => self.tables.coordinates.load(row),
+            Row::Session(row) if catalog.node(&row.node).is_none() => {}
+            Row::Session(row) => {
+                sessions.remove(row.id);
+                sessions.put(row);
+            }
+            Row::Key(mut row) => {
+                if row.session().is_some_and(|id| sessions.get(id).is_none()) {
+                    let lock = Lock { session: None, ..row.lock() };
+                    Arc::make_mut(&mut row).set_lock(lock);
+                }
+                self.tables.kv.put(row);
+            }
+            Row::Autopilot(row) => self.tables.autopilot = Some(row),
+            Row::FeatureGates(row) => self.tables.feature_gates = Some(row),
+        }
+        Ok(())
+    }
+}

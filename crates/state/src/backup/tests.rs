@@ -1,0 +1,143 @@
+//! Restores, with a restart after each entry.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, serf_health};
+use crate::kv::{KvCommand, KvQuery, KvSet};
+use crate::session::{SessionCommand, SessionRow};
+use crate::{
+    AppliedEntry, Command, Entry, Event, LogIndex, Query, Restore, SessionId, Store, Visible,
+};
+
+fn write(store: &mut Store, command: Command) -> AppliedEntry {
+    let at = LogIndex(store.at().0 + 1);
+    let applied = store.apply(&Entry { at, stamp: Default::default(), command });
+    let (mut bytes, mut restart) = (Vec::new(), Restore::default());
+    store.view().records().for_each(|record| record.put(&mut bytes));
+    restart.load(&bytes).unwrap();
+    *store = restart.finish().unwrap();
+    applied
+}
+
+fn set(key: &str, value: &'static str) -> KvSet {
+    KvSet { key: key.into(), value: value.into(), flags: 0 }
+}
+
+fn cluster(node_id: &str, keys: &[(&str, &'static str)]) -> Store {
+    let mut store = Store::default();
+    let node = NodeRow { node: "n".into(), id: node_id.into(), ..NodeRow::default() };
+    let checks = vec![serf_health("n".into(), true)];
+    let register = Register { node, skip_node_update: false, service: None, checks };
+    write(&mut store, Command::Catalog(CatalogCommand::Register(register.into())));
+    for (key, value) in keys {
+        write(&mut store, Command::Kv(KvCommand::Set(set(key, value))));
+    }
+    store
+}
+
+fn lock(store: &mut Store, key: &str, number: u128) -> SessionId {
+    let id = SessionId(uuid::Uuid::from_u128(number));
+    let row = SessionRow { id, node: "n".into(), lock_delay_ns: 5_000_000, ..Default::default() };
+    write(store, Command::Session(SessionCommand::Create(row)));
+    write(store, Command::Kv(KvCommand::Lock(set(key, "held"), id.to_string())));
+    id
+}
+
+fn rows_of(store: &Store) -> Vec<Row> {
+    store.view().backup_rows().collect()
+}
+
+fn commands(id: u64, rows: &[Row], scope: RestoreScope) -> Vec<Command> {
+    let mut all = Vec::new();
+    rows.iter().for_each(|row| row.put(&mut all));
+    let parts = (0..).step_by(7).zip(all.chunks(7));
+    let parts =
+        parts.map(|(offset, part)| BackupCommand::Part { id, offset, bytes: part.to_vec().into() });
+    let finish = BackupCommand::Finish { id, bytes: all.len() as u64, scope };
+    parts.chain([finish]).map(Command::Backup).collect()
+}
+
+fn restore(store: &mut Store, rows: &[Row], scope: RestoreScope) -> AppliedEntry {
+    commands(1, rows, scope).into_iter().fold(None, |_, next| Some(write(store, next))).unwrap()
+}
+
+const ALL: RestoreScope = RestoreScope::All(Index(5000));
+
+#[test]
+fn nothing_changes_before_the_last_entry_and_each_may_be_repeated() {
+    let backup = rows_of(&cluster("1", &[("a", "old"), ("b", "old")]));
+    let mut store = cluster("1", &[("a", "new"), ("c", "new")]);
+    let before = rows_of(&store);
+    for command in commands(1, &backup, ALL) {
+        assert_eq!(rows_of(&store), before);
+        assert_eq!(write(&mut store, command.clone()).outcome, Outcome::Done);
+        assert_eq!(write(&mut store, command).outcome, Outcome::Done);
+    }
+    assert_eq!(rows_of(&store), backup);
+    let answer = store.view().answer(&Query::Kv(KvQuery::Get("a".into())), &Visible::All);
+    assert_eq!(answer.index, Index(5001));
+    assert!(write(&mut store, Command::Kv(KvCommand::Set(set("a", "next")))).index > answer.index);
+}
+
+#[test]
+fn a_lost_lock_has_its_delay_and_a_running_agent_inherits_the_sessions_of_its_name() {
+    let (mut saved, mut store) = (cluster("1", &[]), cluster("2", &[]));
+    let (kept, id) = (lock(&mut saved, "kept", 1), lock(&mut store, "lost", 2));
+    let events = restore(&mut store, &rows_of(&saved), ALL).events;
+    let released = vec!["lost".into()];
+    assert!(events.contains(&Event::Session { id, removed: true, released, lock_delay_ms: 5 }));
+    assert!(events.contains(&crate::session::begun(kept)));
+    assert_eq!(store.view().kv().lock(&"kept".into()).session, Some(kept));
+    assert_eq!(store.view().catalog().node(&"n".into()).unwrap().id, "2");
+}
+
+#[test]
+fn a_prefix_leaves_other_keys_and_locks_alone() {
+    let backup = rows_of(&cluster("1", &[("a/1", "old"), ("a/2", "old"), ("b", "old")]));
+    let mut store = cluster("1", &[("a/3", "new"), ("b", "new")]);
+    lock(&mut store, "a/2", 1);
+    restore(&mut store, &backup, RestoreScope::Keys("a/".into()));
+    let view = store.view();
+    let rows = view.kv().under(&Key::default()).map(|row| [row.key(), row.value()].join(&b'='));
+    assert_eq!(rows.collect::<Vec<_>>().join(&b' '), b"a/1=old a/2=held b=new");
+}
+
+#[test]
+fn a_second_restore_cancels_the_first() {
+    let mut store = cluster("1", &[]);
+    let (first, second) = (commands(1, &rows_of(&store), ALL), commands(2, &rows_of(&store), ALL));
+    write(&mut store, first[0].clone());
+    write(&mut store, second[0].clone());
+    assert!(matches!(write(&mut store, first[1].clone()).outcome, Outcome::Refused(_)));
+    assert_eq!(write(&mut store, second[1].clone()).outcome, Outcome::Done);
+}
+
+#[test]
+fn inconsistent_rows_change_nothing() {
+    let node = Row::Node(Arc::default());
+    let late = Row::Node(NodeRow { modify_index: Index(u64::MAX), ..Default::default() }.into());
+    let (service, check) = (ServiceRow::default().into(), CheckRow::default().into());
+    for rows in [vec![node; 2], vec![late], vec![Row::Service(service)], vec![Row::Check(check)]] {
+        let mut store = cluster("1", &[("a", "1")]);
+        let before = rows_of(&store);
+        assert!(matches!(restore(&mut store, &rows, ALL).outcome, Outcome::Refused(_)));
+        assert_eq!((rows_of(&store), store.view().restore_progress()), (before, None));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_byte_gives_a_refusal_or_a_state_that_starts(at: prop::sample::Index, byte: u8) {
+        let mut store = cluster("1", &[("a", "1")]);
+        lock(&mut store, "b", 1);
+        let (before, mut all) = (rows_of(&store), Vec::new());
+        before.iter().for_each(|row| row.put(&mut all));
+        *at.get_mut(&mut all) = byte;
+        let finish = BackupCommand::Finish { id: 1, bytes: all.len() as u64, scope: ALL };
+        let part = BackupCommand::Part { id: 1, offset: 0, bytes: all.into() };
+        write(&mut store, Command::Backup(part));
+        let outcome = write(&mut store, Command::Backup(finish)).outcome;
+        prop_assert!(outcome == Outcome::Done || rows_of(&store) == before);
+    }
+}

@@ -1,0 +1,87 @@
+//! Scheduled backups that fail: the agent goes on, says so, and leaves nothing incomplete.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
+
+use crate::commands::output;
+use crate::{PROGRAM, is_root, start, temp_dir};
+
+fn agent(settings: &str) -> Agent {
+    start(&AgentCommand::dev(PROGRAM).config(&format!("backup {{ interval = \"1s\" {settings} }}")))
+}
+
+fn with_script(script: &str) -> Agent {
+    agent(&format!("timeout = \"5s\" command = [\"sh\", \"-c\", {script:?}]"))
+}
+
+fn wait_for_status(agent: &Agent, text: &str) {
+    let found = wait_until(text, || {
+        let status = agent.get("/v1/operator/backup")?;
+        anyhow::ensure!(status.contains(text), "{status}");
+        Ok(())
+    });
+    found.expect("in time");
+    agent.put("/v1/kv/goes-on", text).expect("a write");
+}
+
+#[test]
+fn a_directory_that_disappears_is_reported_until_it_is_back() {
+    let folder = temp_dir();
+    let path = folder.path().join("backups");
+    let mut agent = agent(&format!("directory = {path:?}"));
+    wait_for_status(&agent, ".snap");
+    fs::rename(&path, folder.path().join("gone")).unwrap();
+    wait_for_status(&agent, "No such file");
+    agent.process.wait_for_log("the backup is late").unwrap();
+    assert!(agent.get("/v1/agent/metrics").unwrap().contains("backup.last_success"));
+    assert!(output(&agent, "operator autopilot state").unwrap().contains("Last Backup:"));
+    fs::create_dir(&path).unwrap();
+    wait_for_status(&agent, r#""Error": """#);
+}
+
+#[test]
+fn a_disk_that_fills_up_keeps_no_incomplete_file() {
+    struct Mount<'a>(&'a Path);
+    impl Drop for Mount<'_> {
+        fn drop(&mut self) {
+            let _ = Command::new("umount").arg("-l").arg(self.0).status();
+        }
+    }
+    if !is_root() {
+        return;
+    }
+    let folder = temp_dir();
+    let (disk, mut mount) = (Mount(folder.path()), Command::new("mount"));
+    mount.args(["-t", "tmpfs", "-o", "size=32k", "tmpfs"]).arg(disk.0);
+    assert!(mount.status().unwrap().success());
+    let agent = agent(&format!("directory = {:?} keep = 1", disk.0));
+    wait_for_status(&agent, ".snap");
+    agent.put("/v1/kv/long", &(0..90_000).map(|n| n.to_string()).collect::<String>()).unwrap();
+    wait_for_status(&agent, "No space left");
+    wait_until_equal("only the last backup", &1, || Ok(fs::read_dir(disk.0)?.count())).unwrap();
+}
+
+#[test]
+fn a_command_counts_only_if_it_reads_everything_and_succeeds() {
+    let whole = format!("{PROGRAM} snapshot inspect /dev/stdin");
+    for (script, status) in [
+        (whole.as_str(), ".snap"),
+        ("echo no bucket; exit 3", "no bucket"),
+        ("true", "before it read"),
+    ] {
+        wait_for_status(&with_script(script), status);
+    }
+}
+
+#[test]
+fn a_command_that_hangs_is_killed() {
+    let folder = temp_dir();
+    let file = folder.path().join("ids");
+    let agent = with_script(&format!("echo $$ >> {}; exec sleep 60", file.display()));
+    wait_for_status(&agent, "backup.timeout");
+    let first = Path::new("/proc").join(fs::read_to_string(file).unwrap().lines().next().unwrap());
+    wait_until_equal("its end", &false, || Ok(first.join("cwd").exists())).unwrap();
+}

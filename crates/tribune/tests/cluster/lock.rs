@@ -1,0 +1,52 @@
+//! The command `lock` with real programs.
+
+use tribune_testkit::{Agent, AgentCommand, Process, Signal, command};
+
+use crate::commands::output;
+use crate::{PROGRAM, start};
+
+fn hold(agent: &Agent, limit: usize) -> Process {
+    let script = "trap 'echo ended; exit' TERM; trap 'echo reloads' USR1; echo holds; \
+        for _ in $(seq 600); do sleep 0.1; done";
+    let mut lock = command(PROGRAM);
+    lock.args([
+        "lock",
+        &format!("-n={limit}"),
+        &format!("-http-addr={}", agent.http),
+        "job",
+        script,
+    ]);
+    let mut holder = Process::spawn("lock", lock.env("SHELL", "sh"), None).expect("it starts");
+    holder.wait_for_log("holds").expect("the lock");
+    holder
+}
+
+#[test]
+fn holders_are_limited_get_signals_and_leave_nothing_behind() {
+    let agent = start(&AgentCommand::dev(PROGRAM));
+    for limit in [1, 2] {
+        let holders: Vec<_> = (0..limit).map(|_| hold(&agent, limit)).collect();
+        let another = format!("lock -n={limit} -timeout=1s job echo -h");
+        assert_eq!(output(&agent, &another), None);
+        for mut holder in holders {
+            holder.signal(Signal::USR1).unwrap();
+            holder.wait_for_log("reloads").unwrap();
+            holder.signal(Signal::TERM).unwrap();
+            assert!(holder.wait().unwrap().success() && holder.log().contains("ended"));
+        }
+        assert_eq!(output(&agent, &another).as_deref(), Some("-h\n"));
+        assert_eq!(agent.get("/v1/session/list").unwrap().trim(), "[]");
+        assert_eq!(output(&agent, "kv get -keys job/").as_deref(), Some(""));
+    }
+}
+
+#[test]
+fn a_lost_lock_ends_the_program() {
+    let agent = start(&AgentCommand::dev(PROGRAM));
+    for limit in [1, 2] {
+        let mut holder = hold(&agent, limit);
+        output(&agent, "kv delete job/.lock").unwrap();
+        assert_eq!(holder.wait().unwrap().code(), Some(1));
+        assert!(holder.log().contains("Lock lost"));
+    }
+}

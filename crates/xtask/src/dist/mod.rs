@@ -1,0 +1,182 @@
+//! Writes everything that users download. The files in `packaging/` describe the packages, and the
+//! usual tool of each format packs them.
+
+mod image;
+mod licenses;
+mod packages;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use sha2::{Digest as _, Sha256};
+
+use crate::workspace;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The first glibc that resolves names without loading a module.
+const GLIBC_MIN: (u32, u32) = (2, 34);
+
+#[derive(Args)]
+pub struct Options {
+    /// Only for the processor of this machine
+    #[arg(long)]
+    native: bool,
+    /// Pack this program of this machine, instead of building one
+    #[arg(long)]
+    program: Option<PathBuf>,
+}
+
+/// A processor, by its names.
+#[derive(Clone, Copy)]
+struct Architecture {
+    /// In Debian and in containers.
+    name: &'static str,
+    /// In Linux, RPM and Rust.
+    machine: &'static str,
+}
+
+const ARCHITECTURES: [Architecture; 2] = [
+    Architecture { name: "amd64", machine: "x86_64" },
+    Architecture { name: "arm64", machine: "aarch64" },
+];
+
+impl Architecture {
+    fn is_native(self) -> bool {
+        self.machine == std::env::consts::ARCH
+    }
+
+    fn target(self) -> String {
+        format!("{}-unknown-linux-gnu", self.machine)
+    }
+
+    fn compiler(self) -> String {
+        if self.is_native() { "cc".to_owned() } else { format!("{}-linux-gnu-gcc", self.machine) }
+    }
+}
+
+/// What the packages of one architecture are made of.
+struct Release<'a> {
+    architecture: Architecture,
+    program: &'a Path,
+    /// One that runs on this machine. It writes the manual and the completions.
+    native_program: &'a Path,
+    licenses: &'a str,
+    /// An empty folder.
+    work: PathBuf,
+    out: &'a Path,
+}
+
+impl Release<'_> {
+    fn file(&self, extension: &str) -> PathBuf {
+        self.out.join(format!("tribune_{VERSION}_linux_{}.{extension}", self.architecture.name))
+    }
+
+    fn put_program(&self, path: &Path) -> Result<()> {
+        put(path, fs::read(self.program)?)?;
+        Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
+    }
+}
+
+pub fn run(options: &Options) -> Result<()> {
+    let mut architectures = ARCHITECTURES.to_vec();
+    architectures.sort_by_key(|architecture| !architecture.is_native());
+    if options.native || options.program.is_some() {
+        architectures.truncate(1);
+    }
+    check_tools(&architectures)?;
+    let programs = match &options.program {
+        Some(program) => vec![std::path::absolute(program)?],
+        None => architectures.iter().copied().map(build).collect::<Result<_>>()?,
+    };
+    let out = &workspace::root().join("dist");
+    workspace::empty_folder(out)?;
+    let parts = licenses::Parts::find(&architectures)?;
+    fs::write(out.join(format!("tribune_{VERSION}.cdx.json")), format!("{:#}\n", parts.sbom()))?;
+    let (licenses, native_program) = (&parts.texts()?, &programs[0]);
+    for (architecture, program) in architectures.into_iter().zip(&programs) {
+        let work = std::path::absolute(workspace::target().join("packaging"))?;
+        workspace::empty_folder(&work)?;
+        let release = Release { architecture, program, native_program, licenses, work, out };
+        packages::archives(&release)?;
+        packages::deb(&release)?;
+        packages::rpm(&release)?;
+        image::write(&release)?;
+    }
+    let mut sums = String::new();
+    for file in files(out)? {
+        sums += &format!("{}  {}\n", sha256(&fs::read(&file)?), file.strip_prefix(out)?.display());
+    }
+    print!("{sums}");
+    Ok(fs::write(out.join("SHA256SUMS"), sums)?)
+}
+
+/// Names all that this machine lacks, before the long build.
+fn check_tools(architectures: &[Architecture]) -> Result<()> {
+    let lacks = |tool: &str| Command::new(tool).arg("--version").output().is_err();
+    let tools = [("zip", "zip"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
+    let tools = tools.into_iter().filter(|(tool, _)| lacks(tool));
+    let mut missing: Vec<_> = tools.map(|(_, package)| format!("apt install {package}")).collect();
+    for architecture in architectures {
+        let target = architecture.target();
+        let library =
+            tool(&workspace::root(), "rustc", &["--print=target-libdir", "--target", &target])?;
+        if !Path::new(library.trim()).exists() {
+            missing.push(format!("rustup target add {target}"));
+        }
+        if lacks(&architecture.compiler()) {
+            missing.push(format!("apt install crossbuild-essential-{}", architecture.name));
+        }
+    }
+    ensure!(missing.is_empty(), "tools are missing; on Debian, run:\n  {}", missing.join("\n  "));
+    Ok(())
+}
+
+fn glibc_version() -> Result<(u32, u32)> {
+    let text = tool(&workspace::root(), "getconf", &["GNU_LIBC_VERSION"])?;
+    let mut numbers = text.split([' ', '.', '\n']).filter_map(|word| word.parse().ok());
+    numbers.next().zip(numbers.next()).context("cannot read the version of glibc")
+}
+
+fn build(architecture: Architecture) -> Result<PathBuf> {
+    ensure!(glibc_version()? >= GLIBC_MIN, "the build needs glibc 2.34 or later, as in Debian 12");
+    let (target, mut build) = (architecture.target(), workspace::cargo());
+    build.args(["build", "--quiet", "--locked", "--profile", "dist", "--target", &target]);
+    build.env("RUSTFLAGS", "-C target-feature=+crt-static");
+    if !architecture.is_native() {
+        build.arg(format!("--config=target.{target}.linker='{}'", architecture.compiler()));
+    }
+    workspace::step(&format!("build for {}", architecture.name), &mut build)?;
+    Ok(std::path::absolute(workspace::target().join(target).join("dist/tribune"))?)
+}
+
+/// Runs a tool in a folder, and returns its output.
+fn tool(folder: &Path, program: impl AsRef<Path>, words: &[&str]) -> Result<String> {
+    workspace::output(Command::new(program.as_ref()).args(words).current_dir(folder))
+}
+
+/// Gives the files of a folder their usual modes, whatever the umask is.
+fn set_modes(folder: &Path) -> Result<()> {
+    tool(folder, "chmod", &["-R", "u=rwX,go=rX,g-s", "."]).map(drop)
+}
+
+/// Writes a file, and its folders.
+fn put(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
+    fs::create_dir_all(path.parent().context("no folder")?)?;
+    fs::write(path, content).with_context(|| path.display().to_string())
+}
+
+/// The paths in a folder, in order.
+fn files(folder: &Path) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(folder).with_context(|| folder.display().to_string())?;
+    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    paths.sort();
+    Ok(paths)
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    format!("{:x}", Sha256::digest(bytes))
+}

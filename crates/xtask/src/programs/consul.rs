@@ -1,0 +1,88 @@
+//! Consul 1.8.7 of Debian 11: data moves there and back, by snapshots.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tribune_testkit::{Agent, AgentCommand, command, wait_until};
+
+use super::Absent;
+use super::stage::Stage;
+use crate::workspace;
+
+const PACKAGE: &str = "pool/main/c/consul/consul_1.8.7+dfsg1-2+b3_amd64.deb";
+const NODE: &str = r#"{"Node": "printer", "Address": "10.0.0.9", "NodeMeta": {"floor": "2"},
+    "Service": {"Service": "print", "Port": 631, "Tags": ["colour"], "Meta": {"paper": "a4"}},
+    "Check": {"Name": "ink", "Status": "warning", "ServiceID": "print",
+        "Definition": {"TCP": "10.0.0.9:631", "Interval": "10s"}}}"#;
+
+/// Takes the package from the mirror that this machine uses.
+pub fn prepare(folder: &Path) -> Result<()> {
+    let run = |words: &[&str]| {
+        workspace::output(Command::new(words[0]).args(&words[1..]).current_dir(folder))
+    };
+    workspace::once(&folder.join("unpacked"), PACKAGE, || {
+        let other = run(&["apt-get", "download", "--print-uris", "hostname"]).context(Absent)?;
+        let (mirror, _) = other.trim_start_matches('\'').split_once("pool/").context(Absent)?;
+        let url = format!("{mirror}{PACKAGE}");
+        run(&["curl", "-sSfL", "--max-time", "120", "-o", "consul.deb", &url]).context(Absent)?;
+        run(&["dpkg", "-x", "consul.deb", "."]).map(drop)
+    })
+}
+
+pub fn attempt(stage: &Stage) -> Result<String> {
+    let (ours, theirs) = (&stage.tribune, &stage.folder.join("usr/bin/consul"));
+    let snapshot = |program: &Path, agent: &Agent, words: &str| {
+        let mut command = command(program);
+        command.arg("snapshot").args(words.split(' ')).current_dir(&stage.folder);
+        workspace::output(command.env("CONSUL_HTTP_ADDR", agent.http.to_string()))
+    };
+    workspace::empty_folder(&stage.folder.join("data"))?;
+    let mut start = command(theirs);
+    start.args(["agent", "-server", "-bootstrap", "-bind=127.0.0.1", "-data-dir=data"]);
+    start.arg("-hcl=disable_update_check = true performance { raft_multiplier = 1 }");
+    start.current_dir(&stage.folder);
+    let consul =
+        Agent::spawn("consul", &mut start, "127.0.0.1:8500".parse()?, Some(&stage.folder))?;
+    wait_until("Consul", || consul.put("/v1/kv/replaced", "1").map(drop))?;
+
+    let (first, second) = (AgentCommand::dev(ours).start()?, AgentCommand::dev(ours).start()?);
+    first.put("/v1/catalog/register", NODE)?;
+    let session = first.put("/v1/session/create", r#"{"Node": "printer", "Checks": []}"#)?;
+    let session: Value = serde_json::from_str(&session)?;
+    first.put(&format!("/v1/kv/lock?acquire={}", session["ID"].as_str().context("no id")?), "1")?;
+    for length in [0, 31, 32, 255, 256, 70_000] {
+        first.put(&format!("/v1/kv/long/{length}?flags={}", u64::MAX), &"x".repeat(length))?;
+    }
+    snapshot(theirs, &first, "save ours.snap")?;
+    ensure!(snapshot(theirs, &consul, "restore ours.snap").is_err(), "Consul takes our format");
+    snapshot(ours, &first, "save -format=consul there.snap")?;
+    snapshot(theirs, &consul, "restore there.snap")?;
+    snapshot(theirs, &consul, "save back.snap")?;
+    snapshot(ours, &second, "restore back.snap")?;
+    let (wanted, found) = (content(&first)?, [content(&consul)?, content(&second)?]);
+    for found in found {
+        ensure!(
+            found == wanted,
+            "{:.2000} instead of {:.2000}",
+            found.to_string(),
+            wanted.to_string()
+        );
+    }
+    Ok("keys, locks, nodes, services and checks are equal there and back".to_owned())
+}
+
+/// The fields that both versions show.
+fn content(agent: &Agent) -> Result<Value> {
+    let get = |path| anyhow::Ok(serde_json::from_str::<Value>(&agent.get(path)?)?);
+    let (health, sessions) = (get("/v1/health/service/print")?, get("/v1/session/list")?);
+    let pick = |row: &Value, names: &str| names.split(' ').map(|name| row[name].clone()).collect();
+    let rows: [Value; 4] = [
+        pick(&health[0]["Node"], "Node Address Datacenter Meta"),
+        pick(&health[0]["Service"], "ID Service Port Tags Meta Weights"),
+        pick(&health[0]["Checks"][0], "CheckID Status ServiceID Definition"),
+        pick(&sessions[0], "ID Node LockDelay Behavior"),
+    ];
+    Ok(json!([rows, get("/v1/kv/?recurse")?]))
+}

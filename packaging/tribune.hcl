@@ -1,0 +1,20 @@
+# The agent reads all .hcl and .json files of this folder.
+# Check them with: tribune validate /etc/tribune.d
+
+data_dir = "/var/lib/tribune"
+
+# A single server that only this machine can reach.
+server           = true
+bootstrap_expect = 1
+bind_addr        = "127.0.0.1"
+
+# For a cluster, replace those three lines before the first start.
+# On each of three servers:
+#   server           = true
+#   bootstrap_expect = 3
+# On every machine, with one key of `tribune keygen` for all:
+#   retry_join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+#   encrypt    = "..."
+
+# On each server, for a backup every hour. The user tribune must be able to write there.
+#   backup { directory = "/mnt/backups/tribune" }
