@@ -45,6 +45,11 @@ pub struct ArchiveWriter<W: Write> {
 
 impl<W: Write> ArchiveWriter<W> {
     pub(crate) fn new(out: W, meta: &Meta) -> io::Result<Self> {
+        if meta.size > RESTORE_BYTES_MAX || meta.index > INDEX_MAX {
+            return Err(invalid(
+                "the size or the index of the state is above what a restore takes",
+            ));
+        }
         let mut out = GzEncoder::new(out, Compression::fast());
         let (text, mut sum) = (serde_json::to_string(meta)? + "\n", Checksum::new());
         sum.add(text.as_bytes());
@@ -120,7 +125,11 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
     let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
     let (mut meta, mut listed, mut files) = (Meta::default(), Vec::new(), BTreeMap::new());
     for entry in archive.entries()?.raw(true) {
-        let entry = entry?;
+        // The library's own errors quote the bytes that it has found.
+        let entry = entry.map_err(|error| match error.kind() {
+            io::ErrorKind::Other => invalid("the unpacked snapshot is no complete tar file"),
+            _ => error,
+        })?;
         let (name, size) = (checked_name(&entry)?, entry.size());
         if files.contains_key(name) {
             return Err(invalid(format!("{name} is in the snapshot twice")));

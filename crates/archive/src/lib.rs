@@ -31,7 +31,7 @@ const VERSION: u64 = 1001;
 /// Begins one of our archives. The caller writes so many bytes of rows, and then finishes it.
 ///
 /// # Errors
-/// Those of `out`.
+/// If it could not be restored, and those of `out`.
 pub fn begin<W: Write>(out: W, meta: Meta) -> io::Result<ArchiveWriter<W>> {
     let meta = Meta { version: VERSION, size: meta.size + MAGIC.len() as u64, ..meta };
     let mut writer = ArchiveWriter::new(out, &meta)?;

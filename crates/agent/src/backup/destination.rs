@@ -19,7 +19,7 @@ use tribune_config::runtime::BackupConfig;
 
 use super::ArchiveParts;
 
-/// So much of the output of a command that fails is in the error.
+/// So much of the output of a command that fails is in the log.
 const OUTPUT_BYTES_MAX: usize = 1024;
 const COMPLETE: &str = ".snap";
 const INCOMPLETE: &str = ".incomplete";
@@ -150,7 +150,9 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
     };
     if let Some(status) = status.filter(|status| !status.success()) {
         let output = String::from_utf8_lossy(&output);
-        return Err(io::Error::other(format!("{status}: {}", output.trim())));
+        // It may have secrets, and every client can read the error.
+        tracing::warn!(output = output.trim(), "the backup command has failed");
+        return Err(io::Error::other(status.to_string()));
     }
     if sender.is_some() || rustix::io::ioctl_fionread(unread)? > 0 {
         return Err(io::Error::other("the command has ended before it read the whole archive"));

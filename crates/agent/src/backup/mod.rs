@@ -3,6 +3,7 @@
 
 mod destination;
 pub mod restore;
+pub mod resync;
 pub mod schedule;
 
 use std::io::{self, Write as _};

@@ -23,6 +23,8 @@ const PART_BYTES: usize = 256 << 10;
 const MEMORY_BYTES_MAX: usize = 2 << 20;
 /// How long one entry is repeated while the cluster has no leader or is overloaded.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a new cluster may take to learn the versions of its servers.
+const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The rows of an archive that has passed its checks.
@@ -122,10 +124,15 @@ async fn send_parts(
 
 async fn write(cluster: &dyn Cluster, command: BackupCommand) -> Result<(), RestoreError> {
     use ClusterError::{LeadershipLost, NoLeader, Overloaded, RateLimited};
-    let until = Instant::now() + RETRY_TIME_MAX;
+    let began = Instant::now();
     loop {
         let options = Write { datacenter: None, source: Source::Http };
         let why = match cluster.propose(Command::Backup(command.clone()), options).await {
+            Ok(Outcome::Refused(why @ Refusal::Level { .. }))
+                if began.elapsed() < LEVEL_TIME_MAX =>
+            {
+                why.to_string()
+            }
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
                 let why = "a server has an earlier version, which cannot restore: upgrade it";
                 return Err(RestoreError::Unchanged(why.to_owned()));
@@ -136,7 +143,7 @@ async fn write(cluster: &dyn Cluster, command: BackupCommand) -> Result<(), Rest
             Err(why @ (NoLeader | LeadershipLost | Overloaded | RateLimited)) => why.to_string(),
             Err(why) => return Err(RestoreError::Unknown(why.to_string())),
         };
-        if Instant::now() >= until {
+        if began.elapsed() >= RETRY_TIME_MAX {
             return Err(RestoreError::Unknown(why));
         }
         sleep(RETRY_PAUSE).await;

@@ -13,7 +13,7 @@ use tribune_runtime::cluster::{Read, Write};
 use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
 use tribune_runtime::server::Server;
 use tribune_state::backup::{BackupCommand, Schedule};
-use tribune_state::{Command, Source};
+use tribune_state::{Command, Outcome, Source};
 
 use super::archive;
 use super::destination::{self, BackupName};
@@ -37,7 +37,11 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
         put("backup.last_success", count_as_f64(seconds));
         put("backup.late", schedule.is_late(wall_ms()).into());
     });
-    tokio::join!(make_backups(&server, &handle), warn_if_late(&server));
+    tokio::join!(
+        make_backups(&server, &handle),
+        warn_if_late(&server),
+        warn_if_none(&server, &handle)
+    );
 }
 
 async fn make_backups(server: &Server, handle: &ApiHandle) {
@@ -50,17 +54,19 @@ async fn make_backups(server: &Server, handle: &ApiHandle) {
             (known, not_before) = (Some(config.clone()), Instant::now());
         }
         let (last, interval_ms) = (server.view().backup_schedule(), whole_ms(config.interval));
-        let has_destination = config.directory.is_some() || !config.command.is_empty();
         let is_due = last.as_ref().is_none_or(|last| last.is_due(wall_ms(), interval_ms));
         let next = if !server.status().is_leader {
             last.clone()
         } else if interval_ms == 0 {
             None
-        } else if !has_destination || Instant::now() < not_before {
+        } else if !has_destination(config) || Instant::now() < not_before {
             last.clone()
         } else if is_due {
             let began = Instant::now();
-            let next = attempt(server, &api, last.as_deref()).await;
+            let next = tokio::select! {
+                next = attempt(server, &api, last.as_deref()) => next,
+                () = config_changed(handle, config) => continue,
+            };
             // The cluster may fail to record the result.
             let pause_max = if next.error.is_empty() { Duration::MAX } else { RETRY_PAUSE_MAX };
             not_before = began + config.interval.min(pause_max);
@@ -70,12 +76,38 @@ async fn make_backups(server: &Server, handle: &ApiHandle) {
         };
         if next != last {
             let command = Command::Backup(BackupCommand::Schedule(next));
-            if let Err(error) = server.propose(command, Write::default()).await {
-                tracing::warn!(%error, "cannot record the last backup: the next one may come early");
+            let error = match server.propose(command, Write::default()).await {
+                Ok(Outcome::Refused(_)) => Some("a server has an earlier version".to_owned()),
+                result => result.err().map(|error| error.to_string()),
+            };
+            if let Some(error) = error {
+                tracing::warn!(error, "cannot record the last backup: the next one may come early");
             }
         }
         sleep(CHECK_INTERVAL).await;
     }
+}
+
+async fn config_changed(handle: &ApiHandle, config: &BackupConfig) {
+    while handle.api().config.backup == *config {
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Without a first backup none is late, for example if only the leader lacks the block.
+async fn warn_if_none(server: &Server, handle: &ApiHandle) {
+    loop {
+        let config = handle.api().config.backup.clone();
+        let is_wanted = has_destination(&config) && !config.interval.is_zero();
+        let is_same = timeout(WARNING_INTERVAL, config_changed(handle, &config)).await.is_err();
+        if is_wanted && is_same && server.view().backup_schedule().is_none() {
+            tracing::warn!("no backup is recorded: give all servers the block `backup`");
+        }
+    }
+}
+
+fn has_destination(config: &BackupConfig) -> bool {
+    config.directory.is_some() || !config.command.is_empty()
 }
 
 /// Makes one backup, and returns how the schedule stands after it.

@@ -21,6 +21,7 @@ use tribune_state::filter::{Budget, FilterError, Pattern};
 use super::meta::INDEX;
 use super::options::{self, Options};
 use super::{Api, Call, HttpError, Reply, lookup};
+use crate::backup::resync;
 
 /// Source: Consul 2.1 documentation, `consul event`.
 const EVENTS_MAX: usize = 256;
@@ -93,6 +94,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
     let Some(mut events) = api.operation.pool.events() else { return };
     while let Some(received) = shutdown.run_until_cancelled(events.recv()).await {
         match received {
+            Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
+                resync::begin(&api)
+            }
             Ok(event) => remember(&api, event).await,
             Err(RecvError::Lagged(lost)) => {
                 tracing::warn!(lost, "this agent missed user events: too many came at a time");

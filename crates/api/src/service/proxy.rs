@@ -99,7 +99,7 @@ pub struct EnvoyExtension {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Upstream {
-    #[serde(skip_serializing_if = "is_default", alias = "destination_type")]
+    #[serde(alias = "destination_type")]
     pub destination_type: String,
     #[serde(skip_serializing_if = "is_default", alias = "destination_namespace")]
     pub destination_namespace: String,
@@ -124,6 +124,8 @@ pub struct Upstream {
     pub config: Option<Map<String, Value>>,
     #[serde(alias = "mesh_gateway")]
     pub mesh_gateway: MeshGateway,
+    #[serde(skip_serializing_if = "is_default")]
+    pub centrally_configured: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

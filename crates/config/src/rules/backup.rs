@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::error::Findings;
 use crate::runtime::RuntimeConfig;
 use crate::settings::Settings;
+use crate::shown::setting;
 
 const TIME_MIN: Duration = Duration::from_secs(1);
 
@@ -12,6 +13,14 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     let backup = &mut config.backup;
     let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));
     let keeps = is_set("keep") || is_set("keep_for");
+    for key in ["backup.interval", "backup.keep_for"] {
+        if setting(settings, key).is_some_and(|time| time.to_string().contains('-')) {
+            findings.rule(format!("{key} must not be negative"));
+        }
+    }
+    if backup.command.first().is_some_and(String::is_empty) {
+        findings.rule("backup.command must begin with a program");
+    }
     if backup.interval.is_zero() {
         return;
     }

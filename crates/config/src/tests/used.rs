@@ -65,6 +65,10 @@ const VALUES: &[(&str, &str)] = &[
 const REQUIRED: &[(&str, &str)] = &[
     ("advertise_addr_ipv6", "bind_addr = \"::1\""),
     ("advertise_addr_wan_ipv6", "bind_addr = \"::1\""),
+    ("backup.interval", BACKUP),
+    ("backup.keep", BACKUP),
+    ("backup.keep_for", BACKUP),
+    ("backup.timeout", BACKUP),
     ("server_name", CHECK_TLS),
     ("tls.internal_rpc.ca_file", CHECK_TLS),
     ("tls.internal_rpc.ca_path", CHECK_TLS),
@@ -72,6 +76,7 @@ const REQUIRED: &[(&str, &str)] = &[
     ("tls.internal_rpc.key_file", CHECK_TLS),
 ];
 
+const BACKUP: &str = "backup { directory = \"b\" }";
 const CHECK_TLS: &str = "enable_agent_tls_for_checks = true";
 
 /// Used keys without a reader.

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reset_replaces_too_many_events_except_those_is_for_leaders() {
+    fn a_reset_replaces_too_many_events_except_those_for_leaders() {
         let key = |n: usize| Event::Kv { key: Key::from(n.to_string().as_str()), removed: false };
         let session = Event::Session {
             id: SessionId(uuid::Uuid::nil()),

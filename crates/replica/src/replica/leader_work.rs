@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use tribune_state::Command::Backup;
+use tribune_state::backup::BackupCommand::{Cancel, Part};
 use tribune_state::stamp::Origin;
+use tribune_state::{Outcome, level};
 
 use super::open_requests::client_effect;
 use super::{Replica, members, transfer};
 use crate::effect::{Effect, RemoteQuery};
+use crate::forwarding::ClientAnswer;
 use crate::leader::writes::{LostWrite, Requester, Write, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
@@ -29,6 +33,13 @@ pub(super) fn request(
         let origin = origin.or_else(begin);
         carry_out(replica, request, work, origin, effects);
         return;
+    }
+    // A leader of an earlier version cannot read these, so it would not even refuse them.
+    if let LeaderWork::Write(command @ Backup(Part { offset: 0, .. } | Cancel { .. }), _) = &work
+        && let Err(why) = level::may_write(replica.log.apply.view().system().level, command)
+    {
+        return effects
+            .push(client_effect(ClientAnswer::Write(request, Ok(Outcome::Refused(why)))));
     }
     let deadline = replica.clock.now() + replica.config.leader_wait;
     effects.extend(

@@ -177,6 +177,7 @@ async fn send_signal(shared: &Arc<Shared>, signal: Signal) -> Result<SignalOutco
 
 async fn export(shared: Arc<Shared>, read: Read) -> Result<Export, ClusterError> {
     check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
+    check_rate(&shared, true)?;
     let id = random_u64();
     let kind =
         if read.consistency == Consistency::Stale { RequestKind::Stale } else { RequestKind::Read };

@@ -258,7 +258,7 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
         let is_replaced = published.events.contains(&Event::Reset)
             || restore(&previous) != restore(&published.view);
         if published.events.contains(&Event::Restored) {
-            tracing::info!(index = published.view.index().0, "a backup has replaced the data");
+            tracing::info!("applied the restore of a backup");
         }
         if requests::publish(&*self.shared, published) {
             let _ = self.notifier.send(());

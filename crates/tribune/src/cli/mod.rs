@@ -70,8 +70,12 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     console.arguments = arguments;
-    match if is_container { container::words(&console, &words) } else { Ok(words) } {
-        Ok(words) => ExitCode::from(run(&mut console, &words)),
+    let words = if is_container { container::words(&console, &words) } else { Ok(words) };
+    let code = words.map(|words| run(&mut console, &words));
+    let lost =
+        |error| Err(format!("Error writing the output: {}", tribune_client::io_text(&error)));
+    match console.write_error.take().map_or(code, lost) {
+        Ok(code) => ExitCode::from(code),
         Err(why) => {
             console.error(&why);
             ExitCode::FAILURE

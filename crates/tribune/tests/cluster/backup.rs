@@ -67,11 +67,9 @@ fn a_disk_that_fills_up_keeps_no_incomplete_file() {
 #[test]
 fn a_command_counts_only_if_it_reads_everything_and_succeeds() {
     let whole = format!("{PROGRAM} snapshot inspect /dev/stdin");
-    for (script, status) in [
-        (whole.as_str(), ".snap"),
-        ("echo no bucket; exit 3", "no bucket"),
-        ("true", "before it read"),
-    ] {
+    for (script, status) in
+        [(whole.as_str(), ".snap"), ("exit 3", "exit status: 3"), ("true", "before it read")]
+    {
         wait_for_status(&with_script(script), status);
     }
 }

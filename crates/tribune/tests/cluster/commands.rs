@@ -50,7 +50,11 @@ fn an_agent_without_arguments_says_how_to_start() {
 fn a_debug_archive_has_profiles_and_no_secrets() {
     const KEY: &str = "c2VjcmV0LXNlY3JldC0xNg==";
     let dir = temp_dir();
-    let config = format!("enable_debug = true backup {{ command = [\"false\", \"{KEY}\"] }}");
+    let config = r#"enable_debug = true
+        backup { interval = "1s" command = ["sh", "-c", "echo KEY; false"] }
+        check { name = "c" http = "http://u:KEY@127.0.0.1:1/?KEY" body = "KEY" interval = "1s" }
+        watches = [{ type = "nodes", args = ["true", "KEY"] }]"#
+        .replace("KEY", KEY);
     let agent = server(&dir.path().join("data")).config(&config).arg(format!("-encrypt={KEY}"));
     let (agent, name) = (start(&agent), dir.path().join("debug").display().to_string());
     let mut client = agent.connect().unwrap();
@@ -63,10 +67,20 @@ fn a_debug_archive_has_profiles_and_no_secrets() {
     let mut unpack = std::process::Command::new("zcat");
     let content = unpack.arg(format!("{name}.tar.gz")).output().unwrap().stdout;
     let content = agent.get("/debug/pprof/cmdline").unwrap() + &String::from_utf8_lossy(&content);
-    for part in ["-encrypt", "DebugConfig", "Request finished", "Gauges", "profile.prof"] {
+    for part in
+        ["-encrypt", "DebugConfig", "Request finished", "Gauges", "output=hidden", "profile.prof"]
+    {
         assert!(content.contains(part), "{part}");
     }
     assert!(!content.contains(KEY));
+}
+
+#[test]
+fn output_to_a_full_disk_is_an_error() {
+    let full = std::fs::File::create("/dev/full").unwrap();
+    let done = program(&["keygen"]).stdout(full).stderr(Stdio::piped()).output().unwrap();
+    assert!(!done.status.success());
+    assert!(String::from_utf8_lossy(&done.stderr).contains("no space left"));
 }
 
 #[test]

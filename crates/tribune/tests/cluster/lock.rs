@@ -29,6 +29,7 @@ fn holders_are_limited_get_signals_and_leave_nothing_behind() {
         let another = format!("lock -n={limit} -timeout=1s job echo -h");
         assert_eq!(output(&agent, &another), None);
         for mut holder in holders {
+            holder.signal(Signal::TSTP).unwrap();
             holder.signal(Signal::USR1).unwrap();
             holder.wait_for_log("reloads").unwrap();
             holder.signal(Signal::TERM).unwrap();

@@ -287,6 +287,7 @@ mod tests {
     const OTHERWISE: &[&str] = &[
         "addresses.",
         "advertise_addr",
+        "backup.",
         "bind_addr",
         "client_addr",
         "ports.",

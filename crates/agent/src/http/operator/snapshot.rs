@@ -14,8 +14,8 @@ use tribune_api::time::GoTime;
 use tribune_runtime::clock::wall_ms;
 use tribune_state::{Key, query};
 
-use crate::backup::archive;
 use crate::backup::restore::CheckedArchive;
+use crate::backup::{archive, resync};
 use crate::http::meta::Meta;
 use crate::http::options::{self, Options};
 use crate::http::{Api, Call, HttpError, Reply};
@@ -70,6 +70,9 @@ async fn restore_rows(api: Arc<Api>, call: Call, prefix: Option<Key>) -> Result<
     let report = checked?.restore(&*api.cluster).await;
     let report =
         report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
+    if shown_prefix.is_none() {
+        resync::announce(&api).await;
+    }
     let client = call.transfer.client;
     tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
     for (what, left) in &report.left_out {

@@ -112,6 +112,10 @@ pub fn write(
 fn without_entry(world: &mut World, request: RequestId, outcome: &Outcome) -> RuleResult {
     let Some(op) = world.clients.op(request) else { return Ok(()) };
     let may_refuse = match &op.action {
+        // A server that is far behind does not know the level yet.
+        Action::Write(Command::Backup(_)) => {
+            matches!(outcome, Outcome::Refused(tribune_state::Refusal::Level { .. }))
+        }
         Action::Write(Command::Kv(KvCommand::Lock(set, session)))
             if *outcome == Outcome::Flag(false) =>
         {

@@ -30,6 +30,8 @@ pub(crate) struct Console {
     pub(crate) arguments: Vec<OsString>,
     out: Box<dyn Write>,
     out_is_terminal: bool,
+    /// Why some output is lost, such as a full disk.
+    pub(crate) write_error: Option<io::Error>,
     err: Box<dyn Write>,
     input: Box<dyn Read>,
     variables: Box<Variables>,
@@ -42,6 +44,7 @@ impl Console {
             arguments: Vec::new(),
             out: Box::new(io::stdout()),
             out_is_terminal: io::stdout().is_terminal(),
+            write_error: None,
             err: Box::new(io::stderr()),
             input: Box::new(io::stdin()),
             variables: Box::new(|name| std::env::var(name).ok()),
@@ -72,7 +75,7 @@ impl Console {
 
     /// A line of output, and never more than one.
     pub(crate) fn line(&mut self, text: &str) {
-        let _ = writeln!(self.out, "{}", visible::line(text));
+        self.write(format!("{}\n", visible::line(text)).as_bytes());
     }
 
     /// Lines of output.
@@ -100,8 +103,11 @@ impl Console {
 
     /// Bytes as they are.
     pub(crate) fn write(&mut self, bytes: &[u8]) {
-        let _ = self.out.write_all(bytes);
-        let _ = self.out.flush();
+        if let Err(error) = self.out.write_all(bytes).and_then(|()| self.out.flush())
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            self.write_error = Some(error);
+        }
     }
 
     /// A line to standard error, or several.
@@ -150,6 +156,7 @@ impl Console {
             arguments: Vec::new(),
             out: Box::new(out),
             out_is_terminal: false,
+            write_error: None,
             err: Box::new(err),
             input: Box::new(input),
             variables: Box::new(variables),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_client::Client;
 
-use super::FILE_BYTES_MAX;
+use super::{FILE_BYTES_MAX, redact};
 
 /// How long answers may take beyond the duration.
 const LATE_MAX: Duration = Duration::from_secs(20);
@@ -43,7 +43,7 @@ impl<'a> Capture<'a> {
 
     pub async fn all(&self) {
         tokio::join!(
-            self.target("agent", self.fetch("agent", "agent.json", "/v1/agent/self?pretty")),
+            self.target("agent", self.agent()),
             self.target("host", self.fetch("host", "host.json", "/v1/agent/host?pretty")),
             self.target("members", self.fetch("members", "members.json", "/v1/agent/members")),
             self.target("metrics", self.metrics()),
@@ -63,6 +63,11 @@ impl<'a> Capture<'a> {
         if let Err(why) = done.unwrap_or_else(|_| Err("no answer in time".into())) {
             self.problems.borrow_mut().push(format!("{name}: {why}"));
         }
+    }
+
+    async fn agent(&self) -> CaptureResult {
+        let answer = self.client.get("/v1/agent/self").await?;
+        self.append("agent", "agent.json", redact::agent(&answer)?.as_bytes())
     }
 
     async fn metrics(&self) -> CaptureResult {
@@ -101,13 +106,17 @@ impl<'a> Capture<'a> {
         self.append(target, file, &self.client.get(path).timeout(self.interval + LATE_MAX).await?)
     }
 
-    /// Writes an answer without an end, for the duration.
+    /// Writes the lines of an answer without an end, for the duration.
     async fn follow(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
         self.append(target, file, &[])?;
         let follow = async {
             let mut stream = self.client.download(path).await?;
-            while let Some(part) = stream.next().await? {
-                self.append(target, file, &part)?;
+            let mut rest = Vec::new();
+            while let Some(part) = stream.next().await?.filter(|_| rest.len() < FILE_BYTES_MAX) {
+                rest.extend_from_slice(&part);
+                let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                let lines = redact::log(&String::from_utf8_lossy(rest.drain(..end).as_slice()));
+                self.append(target, file, lines.as_bytes())?;
             }
             Err("the agent has ended its answer".into())
         };

@@ -2,6 +2,7 @@
 //! Invariant: it has no stored values and no secrets, and at most [`FILE_BYTES_MAX`] of each kind.
 
 mod capture;
+mod redact;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,10 +23,10 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Collects metrics, logs and profiles in an archive",
     arguments: "[options]",
     help: "
-Watches an agent for a while, and writes its metrics, its log, its profiles and
-its configuration without secrets to one archive. The log has the names of keys
-and services. Profiles need enable_debug. Ctrl-C ends it early, and keeps what
-it has.
+Watches an agent for a while, and writes its metrics, its log, its profiles
+and its configuration without secrets to one archive. The log has the names of
+keys and services. Profiles need enable_debug. Ctrl-C ends it early, and keeps
+what it has.
 
     $ {program} debug -duration=1m
 ",
@@ -77,7 +78,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let folder = folder.tempdir_in(path.with_file_name(".")).map_err(unwritable)?;
     let client = console.client(flags)?;
     console.wait(client.agent().itself(), "Capture validation failed: error querying the agent")?;
-    console.line(&format!("Capturing {} for {duration:?}", targets.join(", ")));
+    console.line(&format!("Capturing {} for up to {duration:?}", targets.join(", ")));
     let capture = Capture::new(client, folder.path(), &targets, (duration, interval));
     runtime()?.block_on(async {
         let mut signals = Signals::listen()?;

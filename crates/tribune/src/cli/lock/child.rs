@@ -1,18 +1,20 @@
-//! The program that runs under a lock. It has a process group of its own, so that signals also
-//! reach what a shell has started.
+//! The program that runs under a lock. Signals reach all that it has started.
 
+use std::cell::Cell;
 use std::future::pending;
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
-use tokio::process::Command;
+use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_client::io_text;
 
+use super::processes::Processes;
 use crate::cli::base::signals::Signals;
 use crate::cli::base::{Console, Parsed};
 
@@ -23,7 +25,7 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The same after a loss. A holder that is cut off notices it 1.5 s before another may begin.
 const LOST_TIME_MAX: Duration = Duration::from_secs(1);
 /// How often to check whether the rest of a group has ended.
-const GROUP_INTERVAL: Duration = Duration::from_millis(20);
+const GROUP_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum End {
@@ -32,7 +34,11 @@ pub(super) enum End {
     LockLost,
 }
 
-pub(super) fn command(console: &Console, flags: &Parsed, words: &[String]) -> Command {
+pub(super) fn start(
+    console: &Console,
+    flags: &Parsed,
+    words: &[String],
+) -> io::Result<(Child, Processes)> {
     let shell = console.variable("SHELL").filter(|shell| !shell.is_empty());
     let with_shell = [shell.unwrap_or("/bin/sh".to_owned()), "-c".to_owned(), words.join(" ")];
     let words =
@@ -42,33 +48,45 @@ pub(super) fn command(console: &Console, flags: &Parsed, words: &[String]) -> Co
     let reads = flags.bool("pass-stdin");
     command.stdin(if reads { Stdio::inherit() } else { Stdio::null() });
     // Only the group in the foreground may read from a terminal.
-    if !(reads && std::io::stdin().is_terminal()) {
-        command.process_group(0);
+    if reads && io::stdin().is_terminal() {
+        set_child_subreaper(Some(getpid()))?;
+        return Ok((command.spawn()?, Processes::Descendants));
     }
-    command
+    // Ctrl-Z would stop only this process, and the program would run on without the lock.
+    drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
+    let child = command.process_group(0).spawn()?;
+    let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    Ok((child, id.map_or(Processes::Descendants, Processes::Group)))
 }
 
 pub(super) async fn run(
-    mut command: Command,
+    started: io::Result<(Child, Processes)>,
     signals: &mut Signals,
     lost: impl Future<Output = ()>,
 ) -> End {
-    let mut child = match command.spawn() {
-        Ok(child) => child,
+    let (mut child, processes) = match started {
+        Ok(started) => started,
         Err(error) => return End::Failed(format!("Error starting handler: {}", io_text(&error))),
     };
-    let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    let has_signal = Cell::new(false);
     let send = |signal| {
-        // It may have ended already.
-        let _ = id.map(|id| kill_process_group(id, signal).or_else(|_| kill_process(id, signal)));
+        has_signal.set(true);
+        processes.send(signal);
     };
+    let mut ended = pin!(async {
+        let status = child.wait().await;
+        while has_signal.get() && !processes.running().is_empty() {
+            sleep(GROUP_INTERVAL).await;
+        }
+        status
+    });
     let (mut lost, mut is_lost, mut kill_at) = (pin!(lost), false, None);
     let status = loop {
         let is_overdue = async move {
             if let Some(at) = kill_at { sleep_until(at).await } else { pending().await }
         };
         tokio::select! {
-            status = child.wait() => break status,
+            status = &mut ended => break status,
             signal = signals.next() => {
                 send(signal);
                 if [Signal::INT, Signal::TERM].contains(&signal) {
@@ -81,17 +99,10 @@ pub(super) async fn run(
             }
             () = is_overdue => {
                 send(Signal::KILL);
-                break child.wait().await;
+                kill_at = Some(Instant::now() + GROUP_INTERVAL);
             }
         }
     };
-    // A shell ends before the programs that it has started.
-    if let Some((id, at)) = id.zip(kill_at) {
-        while test_kill_process_group(id).is_ok() && Instant::now() < at {
-            sleep(GROUP_INTERVAL).await;
-        }
-        let _ = kill_process_group(id, Signal::KILL);
-    }
     match status {
         _ if is_lost => End::LockLost,
         Ok(status) if status.success() => End::Succeeded,

@@ -4,6 +4,7 @@
 //! Source: transcripts/cli/lock.txt; Consul 2.1 documentation, `consul lock`.
 
 mod child;
+mod processes;
 mod semaphore;
 
 use std::time::Duration;
@@ -23,9 +24,9 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Runs a program while it holds a lock",
     arguments: "[options] PREFIX PROGRAM...",
     help: "
-Waits for the lock PREFIX/.lock, runs a program, and releases the lock when the
-program has ended. Signals are passed on to it. If the lock is lost, the program
-gets SIGTERM, and a second later SIGKILL.
+Waits for the lock PREFIX/.lock, runs a program, and releases the lock when
+the program has ended. Signals are passed on to it. If the lock is lost, the
+program gets SIGTERM, and a second later SIGKILL.
 
     $ {program} lock jobs/report ./report.sh
     $ {program} lock -n=3 -child-exit-code jobs/restart systemctl restart web
@@ -119,7 +120,7 @@ async fn hold_and_run(
             Holding::Slot(slot) => slot.lost(wanted).await,
         }
     };
-    let end = child::run(child::command(console, flags, words), &mut signals, lost).await;
+    let end = child::run(child::start(console, flags, words), &mut signals, lost).await;
     if let End::Failed(why) = &end {
         console.error(why);
     }

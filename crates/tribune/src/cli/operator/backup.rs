@@ -26,7 +26,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
     let status = console.wait(client.snapshot().schedule(), "Error querying backups")?;
     show(console, as_json, &status, |status| match status {
-        None => "No scheduled backups: add a block `backup` to the servers.\n".to_owned(),
+        None => "No scheduled backups yet: all servers need this version and a block `backup`.\n"
+            .to_owned(),
         Some(status) => {
             let mut rows = vec![
                 ("Last Backup", summary(status)),

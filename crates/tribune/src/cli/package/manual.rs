@@ -13,8 +13,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Writes the manual pages",
     arguments: "FOLDER",
     help: "
-Writes a manual page for each command into a folder. The packages install these
-pages.
+Writes a manual page for each command into a folder. The packages install
+these pages.
 
     $ {program} manual ~/.local/share/man/man1
 ",

@@ -27,7 +27,7 @@ network coordinates and the output of checks are not compared.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (hasher, prefix) = (RandomState::new(), flags.text("prefix"));
+    let (hasher, prefix) = (RandomState::new(), super::prefix(flags));
     // The hash of each row in the file, and in the cluster.
     let mut rows = BTreeMap::<_, [Option<u64>; 2]>::new();
     let mut add = |side: usize, row: Row| {

@@ -53,6 +53,11 @@ fn read(mut archive: impl Read, mut visit: impl FnMut(Row)) -> Result<Contents, 
     tribune_archive::read(&mut archive, &mut visit).map_err(failed("Error reading snapshot"))
 }
 
+/// Keys have no slash at their start.
+fn prefix(flags: &Parsed) -> Option<&str> {
+    flags.text("prefix").map(|text| text.strip_prefix('/').unwrap_or(text))
+}
+
 /// True for a key with the prefix. Without a prefix, for every row.
 fn is_selected(row: &Row, prefix: Option<&str>) -> bool {
     prefix.is_none_or(|text| matches!(row, Row::Key(row) if row.key().starts_with(text.as_bytes())))

@@ -35,7 +35,7 @@ Consul has saved. A damaged file changes nothing.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (file, prefix) = (super::open(flags)?, flags.text("prefix"));
+    let (file, prefix) = (super::open(flags)?, super::prefix(flags));
     if prefix == Some("") {
         return Err(Failure::text("Error restoring snapshot: -prefix is empty"));
     }
@@ -82,6 +82,11 @@ fn dry_run(console: &mut Console, file: File, prefix: Option<&str>) -> Result<()
     let source = if report.is_from_consul { "Consul" } else { "Tribune" };
     console.line(&format!("A valid snapshot of {source}, at index {}", report.index));
     console.print(&text(&report));
+    console.print(match prefix {
+        Some(_) => "\nOther keys with the prefix are deleted. Those that a session holds stay.",
+        None => "\nThis replaces all data of the cluster.",
+    });
+    console.print(" `snapshot diff` lists the changes.");
     console.print("\nThis was a dry run: nothing was changed.\n");
     Ok(())
 }

@@ -44,8 +44,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let path = file_name(console, flags)?;
     // The new file would take the place of a device such as /dev/stdout.
-    if path.metadata().is_ok_and(|found| !found.is_file()) || path.parent() == Some("/dev".as_ref())
-    {
+    let is_stream = path.as_os_str() == "-" || path.parent() == Some("/dev".as_ref());
+    if is_stream || path.metadata().is_ok_and(|found| !found.is_file()) {
         return Err(Failure::text(format!("{UNWRITABLE}: {} is no regular file", path.display())));
     }
     let mut archive = LiveArchive::open(console, flags)?;

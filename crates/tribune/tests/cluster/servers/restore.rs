@@ -1,4 +1,4 @@
-//! Backups of a cluster: through a client agent, with a server away, and by one leader after another.
+//! Backups of a cluster: through a client agent, with a server away, and by several leaders.
 
 use tribune_testkit::{AgentCommand, wait_until, wait_until_equal};
 
@@ -20,6 +20,7 @@ fn a_restore_reaches_waiting_queries_and_a_server_that_was_away() {
 
     client.put("/v1/kv/long/3", "changed").unwrap();
     client.put("/v1/kv/new", "1").unwrap();
+    client.put("/v1/agent/service/register", r#"{"Name": "later"}"#).unwrap();
     cluster.agents.remove(2).process.kill();
     let index = client.connect().unwrap().send("GET", "/v1/kv/new", b"").unwrap().index();
     let mut waiting = client.connect().unwrap();
@@ -28,6 +29,8 @@ fn a_restore_reaches_waiting_queries_and_a_server_that_was_away() {
     output(&client, &format!("snapshot restore {}", file.display())).expect("it is restored");
     let woken = waiting.join().unwrap();
     assert!(woken.index() > index && woken.body.len() == 400_000);
+    let is_back = || Ok(client.get("/v1/catalog/services")?.contains("later"));
+    wait_until_equal("the service of an agent that runs", &true, is_back).unwrap();
 
     cluster.agents.push(cluster.commands[2].spawn().unwrap());
     cluster.restart(0);

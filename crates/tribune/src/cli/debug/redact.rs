@@ -1,0 +1,47 @@
+//! Removes what may be secret from an archive that people pass on. The agent has hidden its keys
+//! and tokens already, but not what users write into URLs, arguments and the output of programs.
+
+use std::sync::LazyLock;
+
+use regex_lite::Regex;
+use serde_json::Value;
+
+/// The only texts that stay in the definitions of services, checks and watches.
+const SHOWN: [&str; 9] =
+    ["ID", "Name", "ServiceID", "Kind", "Interval", "Timeout", "TTL", "Status", "type"];
+
+/// The answer of `agent/self`.
+pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
+    let mut agent: Value = serde_json::from_slice(answer)?;
+    for name in ["Services", "Checks", "Watches"] {
+        agent.pointer_mut(&format!("/DebugConfig/{name}")).into_iter().for_each(hide_texts);
+    }
+    Ok(with_hosts_only(&serde_json::to_string_pretty(&agent)?))
+}
+
+pub(super) fn log(lines: &str) -> String {
+    let hide = |line: &str| match line.split_once(" output=") {
+        Some((start, _)) => format!("{start} output=hidden\n"),
+        None => format!("{line}\n"),
+    };
+    with_hosts_only(&lines.lines().map(hide).collect::<String>())
+}
+
+fn hide_texts(value: &mut Value) {
+    match value {
+        Value::String(text) if !text.is_empty() => *value = "hidden".into(),
+        Value::Array(items) => items.iter_mut().for_each(hide_texts),
+        Value::Object(fields) => {
+            let others = fields.iter_mut().filter(|(name, _)| !SHOWN.contains(&name.as_str()));
+            others.for_each(|(_, value)| hide_texts(value));
+        }
+        _ => {}
+    }
+}
+
+/// Cuts user, path and query from each URL.
+fn with_hosts_only(text: &str) -> String {
+    static URL: LazyLock<Result<Regex, regex_lite::Error>> =
+        LazyLock::new(|| Regex::new(r#"(?i)(https?://)(?:[^\s"/]*@)?([^\s"\\/?#]*)[^\s"\\]*"#));
+    URL.as_ref().map(|url| url.replace_all(text, "$1$2").into_owned()).unwrap_or_default()
+}
