@@ -239,7 +239,6 @@ async fn server_config(
         remembered_cluster: own_cluster::remembered(config).map(|known| known.id),
         own: self_registration::own_registration(config, &identity),
         identity,
-        datacenter: config.node.datacenter.clone(),
         rpc_address: SocketAddr::new(config.network.advertise, config.network.server.port())
             .to_string(),
         rpc: RpcConfig {

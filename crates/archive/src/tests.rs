@@ -118,7 +118,7 @@ fn a_bad_container_is_named() {
 
 proptest! {
     #[test]
-    fn a_changed_record_gives_an_error_or_rows_that_servers_read(at: prop::sample::Index, byte: u8) {
+    fn a_changed_record_gives_an_error_or_valid_rows(at: prop::sample::Index, byte: u8) {
         let (mut state, mut bytes) = (sample(), Vec::new());
         *at.get_mut(&mut state) = byte;
         let (rows, _) = rows_of(&of_consul(&state)).unwrap_or_default();

@@ -144,9 +144,10 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         sender = None;
         io::Result::Ok(())
     };
+    let run = program::run_with_stdin(command, input.into(), &[], Duration::MAX, keep);
     let status = tokio::select! {
         Err(error) = send => return Err(error),
-        status = program::run_with_stdin(command, input.into(), &[], Duration::MAX, keep) => status?,
+        status = run => status?,
     };
     if let Some(status) = status.filter(|status| !status.success()) {
         let output = String::from_utf8_lossy(&output);

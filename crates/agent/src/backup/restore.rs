@@ -1,5 +1,5 @@
-//! A restore has two halves. First this agent reads and checks the whole archive, and keeps its rows
-//! in temporary files. Only then does it write them to the log.
+//! A restore has two halves. First this agent reads and checks the whole archive, and keeps its
+//! rows in temporary files. Only then does it write them to the log.
 //!
 //! Invariant: the files have no name, so that nothing is left of them after a crash.
 

@@ -13,6 +13,7 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     let backup = &mut config.backup;
     let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));
     let keeps = is_set("keep") || is_set("keep_for");
+    let has_others = ["interval", "timeout", "directory", "command"].into_iter().any(is_set);
     for key in ["backup.interval", "backup.keep_for"] {
         if setting(settings, key).is_some_and(|time| time.to_string().contains('-')) {
             findings.rule(format!("{key} must not be negative"));
@@ -27,9 +28,9 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     match (backup.directory.is_some(), !backup.command.is_empty()) {
         (true, true) => findings.rule("backup has a directory and a command: choose one"),
         (false, true) if keeps => findings.rule(
-            "backup.keep and backup.keep_for need a directory: a command deletes old backups itself",
+            "backup.keep and backup.keep_for need a directory: a command deletes its own files",
         ),
-        (false, false) if keeps || ["interval", "timeout", "directory", "command"].into_iter().any(is_set) => {
+        (false, false) if keeps || has_others => {
             findings.rule("backup needs a directory or a command");
         }
         (true, _) | (_, true) if !config.role.server => {

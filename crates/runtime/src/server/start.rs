@@ -37,8 +37,6 @@ use crate::rpc::{AGENTS_WAITING_MAX, Connections, RpcConfig};
 pub struct ServerConfig {
     /// The identity of the data directory.
     pub identity: Identity,
-    /// The datacenter.
-    pub datacenter: String,
     /// The address for other servers.
     pub rpc_address: String,
     /// How it reaches them.
@@ -219,6 +217,7 @@ pub fn start<D: Disk + Clone + 'static>(
     let registry = &config.metrics;
     let (agents, accepted) = mpsc::channel(AGENTS_WAITING_MAX);
     let files = disk.as_ref().map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
+    let datacenter = config.rpc.datacenter.clone();
     let body = ReplicaThread {
         connections: Connections::start(id, config.rpc, sender.clone(), agents, registry, files)?,
         replica,
@@ -241,12 +240,8 @@ pub fn start<D: Disk + Clone + 'static>(
         }
         let _ = end.send(result);
     })?;
-    let profile = Arc::new(Profile {
-        datacenter: config.datacenter,
-        rpc_address: config.rpc_address,
-        raft_id: id,
-        process,
-    });
+    let profile =
+        Arc::new(Profile { datacenter, rpc_address: config.rpc_address, raft_id: id, process });
     let server = Server { shared, jobs: sender.clone(), profile, metrics: metrics.requests };
     register_gauges(&server, &config.metrics);
     let agents = Some(ClientConnections(accepted));
@@ -301,7 +296,7 @@ fn hello(config: &ServerConfig) -> Hello {
     };
     Hello {
         server,
-        datacenter: config.datacenter.clone(),
+        datacenter: config.rpc.datacenter.clone(),
         bootstrap_expect: config.bootstrap_expect,
         ..Hello::default()
     }

@@ -26,7 +26,6 @@ pub(crate) fn config() -> ServerConfig {
     ServerConfig {
         runtime: tokio::runtime::Handle::current(),
         identity: Identity::fresh(None),
-        datacenter: "dc1".into(),
         rpc_address: "127.0.0.1:8300".into(),
         rpc: RpcConfig {
             listener: std::net::TcpListener::bind("127.0.0.1:0").expect("a port"),
