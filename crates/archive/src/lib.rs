@@ -23,6 +23,9 @@ pub use self::container::{ArchiveWriter, Meta};
 pub use self::contents::{Contents, Count};
 pub use self::json::to_json;
 
+/// A file is synced after so many bytes. One sync at the end would hold up the log of a server on
+/// the same disk.
+pub const SYNC_BYTES: u64 = 1 << 20;
 /// The first bytes of the rows of our archives.
 const MAGIC: &[u8] = b"TRIBUNE\n";
 /// The version of our archives. Consul refuses it, instead of reading rows that it does not know.

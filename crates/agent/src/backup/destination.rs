@@ -92,8 +92,15 @@ async fn to_directory(
     };
     let (file, temporary) = spawn_blocking(create).await??.into_parts();
     let mut file = tokio::fs::File::from_std(file);
+    let mut unsynced = 0;
     while let Some(part) = parts.try_next().await? {
         file.write_all(&part).await?;
+        unsynced += part.len() as u64;
+        if unsynced >= tribune_archive::SYNC_BYTES {
+            file.flush().await?;
+            file.sync_data().await?;
+            unsynced = 0;
+        }
     }
     file.flush().await?;
     file.sync_all().await?;

@@ -30,6 +30,8 @@ pub(crate) struct Compaction {
     slow_changes: u64,
     covered_slow_changes: u64,
     is_running: bool,
+    /// The entries of a restore are its rows, so a snapshot of them saves the next start nothing.
+    pub is_restoring: bool,
     /// After a failure, no snapshot is due before this time.
     not_before: Duration,
 }
@@ -81,7 +83,8 @@ impl Compaction {
         if cannot || now < self.not_before || grown == 0 {
             return false;
         }
-        let bytes_max = (self.snapshot_bytes / 2).max(LOG_BYTES_MIN).min(config.snapshot_bytes);
+        let bytes_min = if self.is_restoring { u64::MAX } else { LOG_BYTES_MIN };
+        let bytes_max = (self.snapshot_bytes / 2).max(bytes_min).min(config.snapshot_bytes);
         let saves_time =
             self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= config.snapshot_entries;
         let is_due = is_wanted
@@ -150,6 +153,12 @@ mod tests {
     fn grown(compaction: &mut Compaction, mib: usize) -> bool {
         compaction.applied(mib << 20);
         is_due(compaction, NOW, 100, DiskSpace::Ample)
+    }
+
+    #[test]
+    fn during_a_restore_the_log_grows_to_its_limit() {
+        let mut compaction = Compaction { is_restoring: true, ..Compaction::default() };
+        assert!(!grown(&mut compaction, 255) && grown(&mut compaction, 1));
     }
 
     #[test]

@@ -48,6 +48,7 @@ pub(super) fn order(
         return None;
     }
     let is_wanted = consensus.tail().wants_snapshot.get();
+    snapshots.compaction.is_restoring = apply.view().restore_progress().is_some();
     if !snapshots.compaction.due(now, index, config, disk_space, is_wanted) {
         return None;
     }

@@ -59,7 +59,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(invalid("the interval must be between 5s and the duration"));
     }
     if !flags.words.is_empty() {
-        return Err(Failure::text("debug: Too many arguments provided, expected 0"));
+        return Err(Failure::text("==> debug: Too many arguments provided, expected 0"));
     }
     let targets = targets(flags).map_err(|word| invalid(&format!("target not found: {word}")))?;
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ");

@@ -2,7 +2,7 @@
 //! Invariant: the file has its name only when it is complete, verified and durable.
 
 use std::fs::File;
-use std::io::{self, Seek as _};
+use std::io::{self, Read, Seek as _};
 use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
@@ -50,7 +50,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let mut archive = LiveArchive::open(console, flags)?;
     let mut file = temporary(&path, "unverified")?;
-    io::copy(&mut archive, file.as_file_mut()).map_err(failed(UNWRITABLE))?;
+    copy(&mut archive, file.as_file_mut()).map_err(failed(UNWRITABLE))?;
     drop(archive);
     let meta = file.rewind().and_then(|()| tribune_archive::verify(&file));
     let meta = meta.map_err(failed("Error verifying snapshot file"))?;
@@ -62,6 +62,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     keep(file, &path).map_err(failed("Error writing snapshot file"))?;
     console.line(&format!("Saved and verified snapshot to index {index}"));
+    Ok(())
+}
+
+fn copy(archive: &mut impl Read, file: &mut File) -> io::Result<()> {
+    while io::copy(&mut archive.take(tribune_archive::SYNC_BYTES), file)? > 0 {
+        file.sync_data()?;
+    }
     Ok(())
 }
 
