@@ -131,8 +131,8 @@ fn allowed(name: &str) -> &'static str {
         "hash-" | "host" | "snapshot" => r"\S+?",
         // In the format of the API (`2024-05-06T07:08:09Z`) or of Go.
         "time" => r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:.*?\S",
-        // A number of the command line, or numbers joined by dots.
-        "n" => r"[0-9]+?(?:\.[0-9]+?)*?",
+        // A number of the command line with its unit, or numbers joined by dots.
+        "n" => r"[0-9]+?(?:\.[0-9]+?)*?(?:[mµ]?s|[KM]?B)??",
         "value" | "duration" => ".+?",
         // Indexes, ages, serials and ports.
         _ if name.starts_with('<') => "[0-9]+?",
@@ -181,6 +181,7 @@ mod tests {
         check("<time>", "yesterday", Err("expected"));
         check("Consul v1.23.0-dev", "Consul v2.1.0", Ok(()));
         check("Consul v1.23.0", "Consul v2", Err("expected"));
+        check("<n> <n>", "0s 5.5KB", Ok(()));
         check("<n>:<n>", "127.0.0.1:80", Ok(()));
         check("members = <value>", "members = 1 of 2", Ok(()));
         check("prerelease = <value>", "prerelease =", Ok(()));
