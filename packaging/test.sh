@@ -25,6 +25,8 @@ new_root() {
     mount -t overlay overlay -o "lowerdir=$system,upperdir=$root.upper,workdir=$root.work" "$root"
     mount -t proc proc "$root/proc"
     mount --rbind /dev "$root/dev"
+    rm -f "$root/etc/hosts"
+    echo '127.0.0.1 localhost' >"$root/etc/hosts"
     mkdir -p "$root/download"
     cp "$dist"/* "$root/download"
 }
