@@ -77,6 +77,7 @@ try_package() { # kind, the command for an upgrade
     block "install $1"
     inside 'test -s /usr/share/man/man1/tribune-snapshot-save.1.gz || grep -rq exclude.*man /etc/dpkg'
     [ "$(inside 'stat -c %U:%a /var/lib/tribune')" = tribune:700 ]
+    grep -q '^complete .* tribune$' "$root/usr/share/bash-completion/completions/tribune"
     local unit
     read -ra unit < <(sed -n 's/^ExecStart=//p' "$root"/lib/systemd/system/tribune.service)
     start tribune:tribune "${unit[@]}"

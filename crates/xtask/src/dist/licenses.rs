@@ -40,10 +40,14 @@ impl Parts {
         parts.retain(|part| linked.contains(format!("{} v{}", part.name, part.version).as_str()));
         let (major, minor) = glibc_version()?;
         let gcc = tool(&workspace::root(), "cc", &["-dumpfullversion"])?;
+        let roots =
+            tool(&workspace::root(), "dpkg-query", &["-Wf", "${Version}", "ca-certificates"])?;
         for (name, version, license) in [
             ("rust-std", env!("CARGO_PKG_RUST_VERSION"), "MIT OR Apache-2.0"),
             ("glibc", &format!("{major}.{minor}"), "LGPL-2.1-or-later"),
             ("libgcc", gcc.trim(), "GPL-3.0-or-later WITH GCC-exception-3.1"),
+            // Only the container image has them.
+            ("ca-certificates", roots.trim(), "MPL-2.0"),
         ] {
             let [name, version, license] = [name, version, license].map(str::to_owned);
             parts.push(Part { name, version, license, manifest_path: None });

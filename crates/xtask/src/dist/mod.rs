@@ -89,7 +89,11 @@ pub fn run(options: &Options) -> Result<()> {
     }
     check_tools(&architectures)?;
     let programs = match &options.program {
-        Some(program) => vec![std::path::absolute(program)?],
+        Some(program) => {
+            // The completions are for the name of the file.
+            ensure!(program.ends_with("tribune"), "the program must have the name tribune");
+            vec![std::path::absolute(program)?]
+        }
         None => architectures.iter().copied().map(build).collect::<Result<_>>()?,
     };
     let out = &workspace::root().join("dist");
