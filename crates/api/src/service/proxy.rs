@@ -213,6 +213,8 @@ pub struct AgentUpstream {
     #[serde(skip_serializing_if = "is_default")]
     pub config: Option<Map<String, Value>>,
     pub mesh_gateway: MeshGateway,
+    #[serde(skip_serializing_if = "is_default")]
+    pub centrally_configured: bool,
 }
 
 /// [`Expose`], as the agent prints it.

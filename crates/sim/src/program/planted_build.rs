@@ -39,7 +39,7 @@ pub fn build() -> Result<PathBuf> {
     rewrite("crates/sim/Cargo.toml", &|text| text + EXAMPLE)?;
     // With another version, the copy's crates do not replace the real ones in the target folder.
     let version = concat!("\nversion = \"", env!("CARGO_PKG_VERSION"));
-    rewrite("Cargo.toml", &|text| text.replacen(version, &format!("{version}-planted"), 1))?;
+    rewrite("Cargo.toml", &|text| text.replacen(version, &format!("{version}+planted"), 1))?;
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--quiet", "--workspace", "--example=planted-sim", "--target-dir"]);
     // Cargo's variables for this package must not reach the build.

@@ -201,7 +201,7 @@ fn full_rows() -> (NodeRow, ServiceRow, CheckRow) {
         "DestinationPeer": "x", "DestinationName": "x", "Datacenter": "x",
         "DestinationPort": "x",
         "LocalBindAddress": "x", "LocalBindPort": 7, "LocalBindSocketPath": "x",
-        "LocalBindSocketMode": "x", "MeshGateway": {"Mode": "x"},
+        "LocalBindSocketMode": "x", "CentrallyConfigured": true, "MeshGateway": {"Mode": "x"},
     });
     let path = json!({
         "ListenerPort": 7, "Path": "x", "LocalPathPort": 7, "Protocol": "x",

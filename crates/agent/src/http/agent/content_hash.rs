@@ -43,8 +43,6 @@ const GO_NAMES: [(&str, &str); 19] = [
 /// The fields that the hash ignores.
 const IGNORED: [(&str, &str); 3] =
     [("AgentService", "Datacenter"), ("AgentService", "Locality"), ("ServiceConnect", "PeerMeta")];
-/// A field of upstreams that only exists in Go. Agents do not set it.
-const CENTRALLY_CONFIGURED: &str = "CentrallyConfigured";
 
 fn hash(schema: &Schema, holds: &Type, value: &Value) -> u64 {
     match holds {
@@ -72,9 +70,7 @@ fn object(schema: &Schema, name: &str, value: &Value) -> u64 {
             value.get(field_name).filter(|_| *field_name != "ContentHash").unwrap_or(&Value::Null);
         Some(ordered(text(field_name), hash(schema, &field.holds, value)))
     });
-    let unsent =
-        (name == "AgentUpstream").then(|| ordered(text(CENTRALLY_CONFIGURED), flag(false)));
-    fields.chain(unsent).fold(text(go_name), |hash, field| hash ^ field)
+    fields.fold(text(go_name), |hash, field| hash ^ field)
 }
 
 /// Untyped JSON. Its numbers are floats, as in Go.
