@@ -128,10 +128,16 @@ pub(super) fn give_way(replica: &Replica, members: &Members, tag: ClusterTag) ->
     }
 }
 
-/// The number of servers in the cluster of this one.
+/// The number of servers in the cluster of this one. A server that was accepted while it had no
+/// data may have joined another cluster instead.
 pub(super) fn own_servers(replica: &Replica) -> usize {
     let members = replica.log.members();
-    (members.voters.len() + members.learners.len()).max(1)
+    let (view, pool) = (replica.log.view(), replica.leadership.tasks.pool.members());
+    let stays = |id: &&u64| {
+        let member = view.server(**id).and_then(|row| pool.get(&row.name.folded()));
+        member.is_none_or(|member| member.may_be_of(view.system().cluster_id))
+    };
+    (members.voters.len() + members.learners.iter().filter(stays).count()).max(1)
 }
 
 /// The number of servers of a cluster, as far as the pool knows them. Failed ones count too.

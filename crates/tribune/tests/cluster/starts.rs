@@ -93,8 +93,7 @@ fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
     let dir = temp_dir();
     let commands = AgentCommand::cluster(PROGRAM.as_ref(), dir.path(), 2);
     let mut others: Vec<_> = commands.iter().map(|one| one.spawn().expect("a server")).collect();
-    // A server that still joins may become a learner of the wrong cluster, for a minute.
-    others.iter_mut().for_each(|other| _ = other.first_write().expect("a write"));
+    others[0].first_write().expect("a write");
     let lost = server(&dir.path().join("lost")).arg("-node=lost");
     let agent = lost.clone().config(r#"service { name = "metrics" }"#).start().expect("a server");
     let has_service = |at: &Agent| Ok(get(at, "/v1/catalog/services").contains("metrics"));
