@@ -40,6 +40,10 @@ pub(crate) struct Compaction {
 /// would cost more than to read this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
+/// During a restore, the log may be so many times longer, and as long as the last snapshot. With a
+/// fixed length, the time for snapshots would grow with the square of the archive's size.
+const RESTORE_FACTOR: u64 = 4;
+
 /// The minimum time between two snapshots after a failure or on a full disk. Without it, the disk
 /// would constantly write the whole state.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -83,8 +87,10 @@ impl Compaction {
         if cannot || now < self.not_before || grown == 0 {
             return false;
         }
-        let bytes_min = if self.is_restoring { u64::MAX } else { LOG_BYTES_MIN };
-        let bytes_max = (self.snapshot_bytes / 2).max(bytes_min).min(config.snapshot_bytes);
+        let bytes_max = match self.is_restoring {
+            true => config.snapshot_bytes.saturating_mul(RESTORE_FACTOR).max(self.snapshot_bytes),
+            false => (self.snapshot_bytes / 2).max(LOG_BYTES_MIN).min(config.snapshot_bytes),
+        };
         let saves_time =
             self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= config.snapshot_entries;
         let is_due = is_wanted
@@ -158,7 +164,7 @@ mod tests {
     #[test]
     fn during_a_restore_the_log_grows_to_its_limit() {
         let mut compaction = Compaction { is_restoring: true, ..Compaction::default() };
-        assert!(!grown(&mut compaction, 255) && grown(&mut compaction, 1));
+        assert!(!grown(&mut compaction, 1023) && grown(&mut compaction, 1));
     }
 
     #[test]

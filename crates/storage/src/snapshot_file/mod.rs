@@ -39,6 +39,8 @@ const CHUNK_HEAD_BYTES: usize = 9;
 const END_BYTES: usize = 25;
 /// The writer collects this many bytes before each write, to reduce the number of calls.
 const WRITE_BYTES: usize = 256 << 10;
+/// It syncs after so many. One sync of a whole state would keep the log's syncs waiting.
+const UNSYNCED_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -336,9 +338,10 @@ impl Writer<'_> {
 
     fn flush(&mut self) -> Result<(), DiskError> {
         self.disk.write(TEMPORARY_NAME, self.offset, &self.buffer)?;
+        let part = self.offset / UNSYNCED_BYTES;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
-        Ok(())
+        if self.offset / UNSYNCED_BYTES > part { self.disk.sync(TEMPORARY_NAME) } else { Ok(()) }
     }
 }
 
