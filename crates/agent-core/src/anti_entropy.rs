@@ -22,8 +22,8 @@ use crate::effect::{Change, Effect, Note};
 use crate::input::{CatalogSnapshot, WriteResult};
 use crate::journal::Line;
 use crate::schedule::timer_queue::Timer;
-use crate::size;
 use crate::state::State;
+use crate::{access, size};
 
 /// A row of the catalog to write or to remove.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,8 +157,14 @@ pub(crate) fn flush(state: &mut State) {
         read_catalog(state, false);
         return;
     }
-    let mut bytes = 0;
-    while sync.under_way.len() < sync.items_max && bytes < ENTRY_BYTES_MAX {
+    // One write has one token.
+    let mut callers = state.sync.queue.values().map(|item| access::caller_of(state, item));
+    let caller = callers.next().unwrap_or_default();
+    let items =
+        1 + callers.take(state.sync.items_max - 1).take_while(|next| *next == caller).count();
+    state.tokens.of_write = caller;
+    let (sync, mut bytes) = (&mut state.sync, 0);
+    while sync.under_way.len() < items && bytes < ENTRY_BYTES_MAX {
         let Some((position, item)) = sync.queue.pop_first() else { break };
         bytes += match &item {
             Item::Service(id) => {
@@ -198,10 +204,14 @@ pub(crate) fn on_proposed(state: &mut State, result: WriteResult) {
     if written.is_empty() {
         return;
     }
+    if result == WriteResult::Denied {
+        return on_denied(state, written);
+    }
     if result == WriteResult::Written {
         sync.failures = 0;
         sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
-        sync.node_is_synced = true;
+        sync.node_is_synced |= writes_node(&state.tokens, &written);
+        state.tokens.of_removed.retain(|item, _| sync.is_queued(item));
         for (_, item) in &written {
             sync.uncertain.remove(item);
             if let Item::Service(id) = item
@@ -221,6 +231,33 @@ pub(crate) fn on_proposed(state: &mut State, result: WriteResult) {
     }
     // The write may still have been applied: compare, which also writes the rest.
     compare_after_failure(state);
+}
+
+/// Finds the item that is not allowed, and leaves it to a later comparison. The others do not wait.
+fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
+    let sync = &mut state.sync;
+    if let [(_, item)] = written.as_slice() {
+        state.tokens.of_removed.remove(item);
+        let due = state.now + RETRY_FIRST * 2_u32.saturating_pow(state.tokens.retries.min(16));
+        if state.schedule.timers.get(&Timer::FullSync).is_none_or(|at| due < at) {
+            state.tokens.retries += 1;
+            state.schedule.timers.set(Timer::FullSync, due);
+        }
+        return;
+    }
+    sync.items_max = written.len() / 2;
+    for (position, item) in written {
+        if let Some(later) = sync.positions.insert(item.clone(), position) {
+            sync.queue.remove(&later);
+        }
+        sync.queue.insert(position, item);
+    }
+}
+
+/// True if a write may also update the node. A token for a service lacks the right.
+fn writes_node(tokens: &access::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
+    (tokens.of_write == tokens.of_node() && tokens.retries == 0)
+        || items.iter().any(|(_, item)| *item == Item::Node)
 }
 
 /// The catalog could not be read.
@@ -356,12 +393,10 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut B
 /// The commands for the items under way. One registration has a service and its checks.
 fn commands(state: &State) -> Vec<CatalogCommand> {
     let node = &state.settings.node;
-    let register = || Register {
-        node: node.clone(),
-        skip_node_update: state.sync.node_is_synced,
-        service: None,
-        checks: Vec::new(),
-    };
+    let skip_node_update =
+        state.sync.node_is_synced || !writes_node(&state.tokens, &state.sync.under_way);
+    let register =
+        || Register { node: node.clone(), skip_node_update, service: None, checks: Vec::new() };
     let deregister = || Deregister { node: node.node.clone(), ..Deregister::default() };
     let mut registers: BTreeMap<ServiceId, Register> = BTreeMap::new();
     let mut deregisters = Vec::new();

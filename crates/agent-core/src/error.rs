@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Why a request failed. The HTTP API answers with the status 400, 404, 500 or 503, in this order.
+/// Why a request failed. The HTTP API answers with the status 400, 404, 500, 503 or 403.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RequestError {
     /// The request is invalid.
@@ -18,6 +18,8 @@ pub enum RequestError {
     /// The agent is stopping.
     #[error("agent is stopping")]
     Stopping,
+    #[error(transparent)]
+    Denied(tribune_state::acl::Denial),
 }
 
 impl RequestError {

@@ -48,6 +48,8 @@ pub enum WriteResult {
     Written,
     /// The write failed, or its answer was lost.
     Failed,
+    /// A token lacks a right. Nothing was written.
+    Denied,
 }
 
 /// The result of a probe, for the core.
@@ -127,6 +129,9 @@ pub enum Request {
         enable: bool,
         /// The reason for operators.
         reason: String,
+        /// Writes the check to the catalog.
+        #[serde(skip)]
+        token: tribune_state::Caller,
     },
     /// Compare the registrations with the catalog now.
     SyncNow,

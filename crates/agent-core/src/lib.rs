@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+mod access;
 mod anti_entropy;
 mod changes;
 mod check;
@@ -36,6 +37,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use tribune_api::why::WhyRuns;
+use tribune_state::acl::{AgentTokens, Caller, Denial, Rights};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 
 pub use self::changes::{ChangedField, changed_fields};
@@ -96,6 +98,35 @@ impl AgentCore {
     /// The agent's node.
     pub fn node_name(&self) -> &NodeName {
         &self.state.settings.node.node
+    }
+
+    /// Replaces the agent's tokens. They are no input or effect, so that no recorded run has them.
+    pub fn set_tokens(&mut self, tokens: AgentTokens) {
+        (self.state.tokens.of_agent, self.state.tokens.retries) = (tokens, 0);
+        anti_entropy::compare_soon(&mut self.state);
+    }
+
+    /// The token for the last [`Effect::Propose`].
+    pub fn caller_of_write(&self) -> Caller {
+        self.state.tokens.of_write.clone()
+    }
+
+    /// The token for [`Effect::ReadCatalog`].
+    pub fn caller_of_node(&self) -> Caller {
+        self.state.tokens.of_node()
+    }
+
+    /// The token for an [`Effect::Follow`].
+    pub fn caller_of_check(&self, id: &CheckId) -> Caller {
+        access::caller_of(&self.state, &anti_entropy::Item::Check(id.clone()))
+    }
+
+    /// To be called right before the step with a client's request.
+    ///
+    /// # Errors
+    /// If a right is missing.
+    pub fn authorize(&self, request: &Request, rights: &Rights) -> Result<(), Denial> {
+        access::authorize(&self.state, request, rights)
     }
 
     /// The time of the next [`Input::Tick`], unless another input comes first.
@@ -174,8 +205,8 @@ impl AgentCore {
             Request::RegisterCheck(check) => register::check(state, *check),
             Request::DeregisterCheck(id) => register::remove_check(state, &id),
             Request::UpdateTtl(update) => ttl::on_update(state, update),
-            Request::Maintain { service, enable, reason } => {
-                maintain::maintain(state, service, enable, reason)
+            Request::Maintain { service, enable, reason, token } => {
+                maintain::maintain(state, service, enable, reason, token)
             }
             Request::SyncNow => {
                 anti_entropy::compare_soon(state);

@@ -6,6 +6,7 @@
 
 use tribune_api::agent::CheckDefinition;
 use tribune_api::messages;
+use tribune_state::Caller;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::check::PersistedCheck;
@@ -21,6 +22,7 @@ pub(crate) fn maintain(
     service: Option<ServiceId>,
     enable: bool,
     reason: String,
+    token: Caller,
 ) -> Result<(), RequestError> {
     if service.as_ref().is_some_and(ServiceId::is_empty) {
         return Err(RequestError::Invalid(messages::MISSING_SERVICE_ID.to_owned()));
@@ -59,7 +61,7 @@ pub(crate) fn maintain(
     let plan = plan(&definition);
     let service = service.unwrap_or_default();
     let persisted =
-        PersistedCheck { definition, service, within_service: false, maintenance: true };
+        PersistedCheck { definition, service, within_service: false, maintenance: true, token };
     let ready = ReadyCheck { id: check, persisted, plan };
     register::put_check(state, ready, Origin::Request);
     Ok(())

@@ -29,8 +29,8 @@ use crate::journal::{Line, PersistedState};
 use crate::schedule::timer_queue::Timer;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;
-use crate::size;
 use crate::state::State;
+use crate::{access, size};
 
 /// Where a definition comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,8 +145,12 @@ fn ready_checks(
         let plan = plan.map_err(named)?;
         size::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
         let (check_id, service) = (check.check_id.as_str().into(), id.into());
-        let persisted =
-            PersistedCheck { definition: check, service, within_service: true, maintenance: false };
+        let persisted = PersistedCheck {
+            definition: check,
+            service,
+            within_service: true,
+            ..PersistedCheck::default()
+        };
         Ok(ReadyCheck { id: check_id, persisted, plan })
     });
     RequestError::collect_invalid_first(ready)
@@ -365,6 +369,7 @@ fn drop_others(state: &mut State, service: &ServiceId, ids: &BTreeSet<CheckId>) 
 }
 
 pub(crate) fn drop_check(state: &mut State, id: &CheckId) {
+    access::keep_token(state, Item::Check(id.clone()));
     if state.remove_check(id) {
         state.journal.put(&Line::CheckGone(id.clone()));
         state.check_changed(id);
@@ -392,6 +397,7 @@ pub(crate) fn ready_check(
         return Err(RequestError::Invalid(messages::MISSING_CHECK_NAME.to_owned()));
     }
     let service: ServiceId = check.service_id.as_str().into();
+    let token = check.token.as_str().into();
     let mut definition = check.into_definition();
     if definition.check_id.is_empty() {
         definition.check_id.clone_from(&definition.name);
@@ -409,13 +415,18 @@ pub(crate) fn ready_check(
     };
     size::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
     let id = definition.check_id.as_str().into();
-    let persisted =
-        PersistedCheck { definition, service, within_service: false, maintenance: false };
+    let persisted = PersistedCheck { definition, service, token, ..PersistedCheck::default() };
     Ok(ReadyCheck { id, persisted, plan })
 }
 
 /// Deregisters a service, its checks and its sidecar.
 pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), RequestError> {
+    if state.services.contains_key(id) {
+        access::keep_token(state, Item::Service(id.clone()));
+        for check in state.checks.of_service(id) {
+            access::keep_token(state, Item::Check(check));
+        }
+    }
     if state.services.remove(id).is_none() {
         return Err(RequestError::NotFound(messages::unknown_service_id(id.as_str())));
     }

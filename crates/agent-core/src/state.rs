@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tribune_state::ids::{CheckId, ServiceId};
 
+use crate::access::SyncTokens;
 use crate::anti_entropy::{AntiEntropy, ITEMS_PER_ENTRY_MAX, Item};
 use crate::check::table::CheckTable;
 use crate::effect::{Change, Effects};
@@ -26,6 +27,7 @@ pub(crate) struct State {
     pub checks: CheckTable,
     pub schedule: Schedule,
     pub sync: AntiEntropy,
+    pub tokens: SyncTokens,
     pub journal: Journal,
     pub effects: Effects,
 }
@@ -38,6 +40,7 @@ impl State {
             checks: CheckTable::default(),
             schedule: Schedule::new(settings.seed, settings.probes_max),
             sync: AntiEntropy::default(),
+            tokens: SyncTokens::default(),
             journal: Journal::default(),
             effects: Effects::default(),
             settings,

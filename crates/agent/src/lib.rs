@@ -2,6 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+mod access;
 mod backup;
 mod client_slots;
 mod coordinate;
@@ -15,6 +16,7 @@ mod listeners;
 pub mod load_balancers;
 mod local_services;
 mod log;
+mod login;
 mod own_cluster;
 mod participant;
 mod pool;

@@ -20,8 +20,11 @@ use tribune_runtime::server::{
 };
 use tribune_runtime::{Cluster, PortAccess, RpcConfig, ca};
 
-use crate::http::operator::autopilot::first_settings;
+use crate::access::AgentAccess;
+use crate::http::endpoints::operator::autopilot::first_settings;
+use crate::http::operation::Operation;
 use crate::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
+use crate::login::Logins;
 use crate::pool::LanPool;
 use crate::readiness::Starting;
 use crate::{Failure, own_cluster, self_registration};
@@ -56,13 +59,14 @@ impl Participant {
         identity: &Identity,
         dir: Option<&DataDir>,
         metrics: Registry,
-        pool: &Arc<LanPool>,
+        Operation { pool, access, .. }: &Operation,
     ) -> Result<Participant, Failure> {
         if !config.role.server {
-            return Ok(Participant::Client(ClientPart::start(config, metrics, pool)));
+            return Ok(Participant::Client(ClientPart::start(config, metrics, pool, access)));
         }
-        let settings = server_config(config, identity.clone(), metrics, pool).await?;
+        let settings = server_config(config, identity.clone(), metrics, pool, access).await?;
         let (server, mut control) = start_server(settings, dir).await?;
+        server.set_authenticator(Logins::new(&config.node.datacenter));
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
         if let Some(agents) = control.take_agents() {
             tasks.spawn(agents.serve(server.clone(), shutdown.clone()));
@@ -154,7 +158,12 @@ impl Participant {
 }
 
 impl ClientPart {
-    fn start(config: &RuntimeConfig, metrics: Registry, pool: &Arc<LanPool>) -> ClientPart {
+    fn start(
+        config: &RuntimeConfig,
+        metrics: Registry,
+        pool: &Arc<LanPool>,
+        access: &AgentAccess,
+    ) -> ClientPart {
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
@@ -169,6 +178,7 @@ impl ClientPart {
         let settings = ClientAgentConfig {
             datacenter: datacenter.clone(),
             node: config.node.name.clone(),
+            rights: access.rights_cache(config),
             server_wait: config.role.rpc_hold_timeout,
             access: PortAccess::new(config.encrypt.expose(), pool.watch(), datacenter),
             metrics,
@@ -227,6 +237,7 @@ async fn server_config(
     identity: Identity,
     metrics: Registry,
     pool: &LanPool,
+    access: &AgentAccess,
 ) -> Result<ServerConfig, Failure> {
     let cluster_id = random_uuid();
     let address = config.network.server;
@@ -252,6 +263,7 @@ async fn server_config(
         bootstrap_expect: if forms_alone { 1 } else { config.role.bootstrap_expect },
         raft_multiplier: config.role.raft_multiplier,
         autopilot: first_settings(&config.autopilot),
+        acl: access.resolver.clone(),
         feature_gates: config.feature_gates.clone(),
         first: Some((cluster_id, ca::first_root(cluster_id)?)),
         snapshot_entries: config.role.snapshot_threshold.into(),

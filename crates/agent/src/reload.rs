@@ -74,6 +74,7 @@ impl Reloader {
         // A load balancer of an earlier reload may be ending.
         let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
+        self.handle.api().operation.access.reload(config)?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }

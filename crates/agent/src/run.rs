@@ -16,10 +16,12 @@ use tribune_runtime::Local;
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::{DataDir, Identity};
 
+use crate::access::{self, AgentAccess};
 use crate::data::Data;
 use crate::file_watch::FileWatch;
+use crate::http::Api;
+use crate::http::endpoints::event;
 use crate::http::operation::{Operation, RELOADS_MAX};
-use crate::http::{Api, event};
 use crate::listeners::{ApiHandle, ENDING_TIME_MAX, Listeners};
 use crate::load_balancers::LoadBalancers;
 use crate::local_services::{self, ReloadableProber};
@@ -115,14 +117,14 @@ async fn serve(
         }
     });
     let mut operation = Operation::new(node, pool.clone(), log, telemetry, reload, long_work);
-    operation.wan_pool = wan_pool.clone();
+    (operation.wan_pool, operation.access) = (wan_pool.clone(), AgentAccess::open(&config)?.into());
     let (leave, shutdown) = (operation.leave.clone(), operation.ending.clone());
     let files = FileWatch::start(&args, &config).await;
     let mut agent = Agent { shutdown, tasks: JoinSet::new() };
     let starts = async {
         let dir = data.dir.as_ref();
         let mut participant =
-            Participant::start(&config, &data.identity, dir, registry, &pool).await?;
+            Participant::start(&config, &data.identity, dir, registry, &operation).await?;
         // No port opens before the log is replayed. Without a leader, reads wait for a moment.
         let dns = threads.dns.handle();
         if let Some(dir) = dir {
@@ -218,19 +220,23 @@ impl Agent {
         let telemetry = operation.telemetry.clone();
         let (registry, pool) = (telemetry.registry().clone(), operation.pool.clone());
         let (shutdown, tasks) = (&self.shutdown, &mut self.tasks);
-        let cluster = participant.cluster();
+        let (cluster, access) = (participant.cluster(), operation.access.clone());
         cluster.set_limits(&cluster_limits(&config.limits));
         if !config.role.disable_coordinates {
             let node = config.node.name.as_str().into();
-            tasks.spawn(coordinate::report(cluster.clone(), node, shutdown.clone()));
+            tasks.spawn(coordinate::report(
+                cluster.clone(),
+                access.clone(),
+                node,
+                shutdown.clone(),
+            ));
         }
         let prober = Arc::new(ReloadableProber::new(&config)?);
-        let (of_catalog, checks) = (cluster.clone(), prober.clone());
+        let (of_catalog, checks) = ((cluster.clone(), access.tokens.subscribe()), prober.clone());
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
         if let Some(holder) = pool.name_holder() {
-            let (local, shutdown) = (local.clone(), shutdown.clone());
-            let follow = async move { local.follow_name(holder).await };
-            tasks.spawn(async move { _ = shutdown.run_until_cancelled(follow).await });
+            let local = local.clone();
+            spawn_until(shutdown, tasks, async move { local.follow_name(holder).await });
         }
         let api = Api::new(config.clone(), cluster.clone(), Some(local.clone()), operation);
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));
@@ -239,15 +245,16 @@ impl Agent {
         let certificate_ends = listeners.certificate_ends.subscribe();
         let of_cluster = cluster.clone();
         telemetry::register_gauges(&registry, config.clone(), of_cluster, pool, certificate_ends);
+        if config.security.acl_enabled {
+            spawn_until(shutdown, tasks, access::tasks::run(handle.clone()));
+        }
         if let Some(replica) = participant.replica() {
-            let backups = backup::schedule::run(replica.clone(), handle.clone());
-            let backups = shutdown.clone().run_until_cancelled_owned(backups);
-            tasks.spawn(async { _ = backups.await });
+            spawn_until(shutdown, tasks, backup::schedule::run(replica.clone(), handle.clone()));
             telemetry::register_state_gauges(&registry, config.clone(), move || replica.view());
         }
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
         let dns = (dns_threads, tasks);
-        let dns = dns::open(config.clone(), cluster, &registry, shutdown, dns).await?;
+        let dns = dns::open(config.clone(), cluster, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::default()));
         watches.replace(watches::of(&config)?).await;
@@ -318,4 +325,13 @@ fn banner(config: &RuntimeConfig, identity: &Identity) {
     }
     println!("                DNS: {}", dns.join(", "));
     println!("\n==> Log data will now stream in as it occurs:\n");
+}
+
+fn spawn_until(
+    shutdown: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+    work: impl Future + Send + 'static,
+) {
+    let work = shutdown.clone().run_until_cancelled_owned(work);
+    tasks.spawn(async { _ = work.await });
 }

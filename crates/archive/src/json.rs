@@ -35,6 +35,15 @@ pub fn to_json(row: &Row) -> Value {
             "CreateIndex": row.create_index,
             "ModifyIndex": row.modify_index,
         }),
+        Row::Acl(row) => {
+            let mut shown = Value::from(&**row);
+            for secret in ["SecretID", "Config"] {
+                shown.get_mut(secret).into_iter().for_each(|value| *value = "<hidden>".into());
+            }
+            shown
+        }
+        Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
+        Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
         Row::Autopilot(row) => autopilot(row),
         Row::FeatureGates(row) => {
             row.gates.iter().map(|(name, gate)| (name.as_str(), gate.is_enabled)).collect()

@@ -100,6 +100,9 @@ pub fn record_name(row: &Row) -> &'static str {
         Row::Coordinate(_) => "CoordinateBatchUpdate",
         Row::Session(_) => "Session",
         Row::Key(_) => "KVS",
+        Row::Acl(row) => consul::record_name(row.kind()),
+        Row::AclBootstrap(_) => "Index",
+        Row::CaRoot(_) => "ConnectCA",
         Row::Autopilot(_) => "Autopilot",
         Row::FeatureGates(_) => "FeatureGates",
     }

@@ -41,6 +41,7 @@ pub struct Client {
 struct Shared {
     pool: Pool,
     config: Config,
+    last_denial: std::sync::Mutex<Option<String>>,
 }
 
 impl Client {
@@ -82,7 +83,10 @@ impl Client {
             Endpoint::Unix(_) => None,
         };
         let pool = Pool::new(endpoint, tls.map(Arc::new), server_name, proxy);
-        Ok(Client { shared: Arc::new(Shared { pool, config }), timeouts: Timeouts::default() })
+        Ok(Client {
+            shared: Arc::new(Shared { pool, config, last_denial: None.into() }),
+            timeouts: Timeouts::default(),
+        })
     }
 
     /// The same client, which shares its connections, with other times.
@@ -338,7 +342,16 @@ impl Client {
         let (target, request) = self.request(&self.with_defaults(call))?;
         let opening = self.shared.pool.open(request, self.timeouts.connect);
         let opened = timeout(self.timeouts.answer, opening).await;
-        self.answered(call, &target, opened)
+        self.answered(call, &target, opened).inspect(|(_, answer)| self.note_denial(answer))
+    }
+
+    fn note_denial<T>(&self, answer: &Response<T>) {
+        if answer.status() == 403
+            && let Ok(mut last) = self.shared.last_denial.lock()
+        {
+            let reason = answer.headers().get(tribune_api::acl::REASON_HEADER);
+            *last = reason.and_then(|text| text.to_str().ok()).map(str::to_owned);
+        }
     }
 
     fn answered<T>(
@@ -386,6 +399,17 @@ impl Client {
         call
     }
 
+    /// The rule behind the last refusal by access control, if the agent named it.
+    ///
+    /// ```no_run
+    /// # fn run(client: tribune_client::Client) {
+    /// let why = client.last_denial().unwrap_or_default();
+    /// # }
+    /// ```
+    pub fn last_denial(&self) -> Option<String> {
+        self.shared.last_denial.lock().ok()?.clone()
+    }
+
     async fn send_once(&self, call: &Call) -> Result<Reply, Error> {
         let (target, request) = self.request(call)?;
         self.reply(call, &target, self.shared.pool.send(request, self.timeouts.connect)).await
@@ -402,6 +426,7 @@ impl Client {
         let limit = call.time_max.unwrap_or(self.timeouts.answer) + wait + wait / 16;
         let sent = timeout(limit, sending).await;
         let answer = self.answered(call, target, sent)?;
+        self.note_denial(&answer);
         let (status, meta) = (answer.status().as_u16(), meta(answer.headers()));
         Ok(Reply { status, path: call.path.clone(), body: answer.into_body(), meta })
     }

@@ -2,6 +2,7 @@
 //! connection.
 
 use std::fmt;
+use std::io::Read as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -199,8 +200,12 @@ impl Default for Timeouts {
 /// The file cannot be read or is empty.
 pub fn token_file(path: &str) -> Result<Token, Error> {
     let failed = |why: String| Error::Invalid(format!("Error loading token file: {why}"));
-    let bytes =
-        std::fs::read(path).map_err(|error| failed(format!("open {path}: {}", io_text(&error))))?;
+    // A pipe is allowed, as in `<(vault read ...)`, so the length is not known.
+    const FILE_BYTES_MAX: u64 = 1 << 20;
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| failed(format!("open {path}: {}", io_text(&error))))?;
     let text = tribune_api::text::read(&bytes).map_err(|error| failed(error.to_string()))?;
     match text.trim() {
         "" => Err(Error::Invalid(format!("token file {path:?} is empty"))),

@@ -34,6 +34,9 @@ pub mod plan;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub mod program;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod raw;
 pub mod session;
 pub mod snapshot;
 pub mod status;

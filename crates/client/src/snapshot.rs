@@ -84,6 +84,23 @@ impl Snapshots<'_> {
         self.upload(Call::new("PUT", "/v1/snapshot/keys", "").with("prefix", prefix), archive).await
     }
 
+    /// Replaces only the tokens, policies, roles and auth methods. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.snapshot().restore_acl(tokio::fs::File::open("backup.snap").await?).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// If the archive is damaged or has no tokens, or the agent does not answer.
+    pub async fn restore_acl(
+        &self,
+        archive: impl AsyncRead + Unpin + Send + 'static,
+    ) -> Result<RestoreReport, Error> {
+        self.upload(Call::new("PUT", "/v1/snapshot/acl", ""), archive).await
+    }
+
     /// How scheduled backups go; none without them. Tribune's own route.
     ///
     /// ```no_run

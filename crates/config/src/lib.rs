@@ -18,6 +18,7 @@ pub mod hcl;
 pub mod json;
 mod local_services;
 mod network;
+pub mod policy;
 pub mod rules;
 pub mod runtime;
 mod schema;

@@ -40,6 +40,8 @@ pub struct ReplicaConfig {
     pub autopilot: AutopilotSettings,
     /// The feature gates that a new cluster has set, by name.
     pub feature_gates: BTreeMap<String, bool>,
+    /// Finds the rights of callers.
+    pub acl: std::sync::Arc<tribune_state::acl::Resolver>,
     /// Multiplies all time-outs of consensus; 0 means 1.
     pub raft_multiplier: u32,
     /// The wall time at the start, in milliseconds since 1970.

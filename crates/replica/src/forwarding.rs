@@ -378,7 +378,7 @@ mod tests {
         let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
         let value = bytes::Bytes::from(vec![0; PENDING_BYTES_MAX / 4]);
         let set = || KvSet { key: "a".into(), value: value.clone(), flags: 0 };
-        let write = || LeaderWork::Write(Command::Kv(KvCommand::Set(set())), Source::Http);
+        let write = || LeaderWork::Write(Command::Kv(KvCommand::Set(set())), Source::Http.into());
         for number in 0..3 {
             assert!(forwarding.add(RequestId(number), write(), None, deadline).is_none());
         }
@@ -395,7 +395,7 @@ mod tests {
     fn a_waiting_write_is_sent_again_after_twice_the_time() {
         let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
         let set = KvSet { key: "a".into(), value: b"1".to_vec().into(), flags: 0 };
-        let write = LeaderWork::Write(Command::Kv(KvCommand::Set(set)), Source::Http);
+        let write = LeaderWork::Write(Command::Kv(KvCommand::Set(set)), Source::Http.into());
         assert!(forwarding.add(RequestId(1), write, None, deadline).is_none());
         let mut sent = Vec::new();
         for now in (0..6_900).step_by(100) {
@@ -409,7 +409,8 @@ mod tests {
     fn a_write_of_a_client_agent_keeps_its_origin_and_a_newer_copy_replaces_it() {
         let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
         let set = KvSet { key: "a".into(), value: b"1".to_vec().into(), flags: 0 };
-        let write = || LeaderWork::Write(Command::Kv(KvCommand::Set(set.clone())), Source::Http);
+        let write =
+            || LeaderWork::Write(Command::Kv(KvCommand::Set(set.clone())), Source::Http.into());
         let origin = Origin { process: 9, sequence: 1, answered: 0 };
         assert!(forwarding.add(RequestId(1), write(), None, deadline).is_none());
         assert!(forwarding.add(RequestId(2), write(), Some(origin), deadline).is_none());

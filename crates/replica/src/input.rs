@@ -1,14 +1,14 @@
 //! The inputs of a replica.
 
 use bytes::Bytes;
+use tribune_state::Command;
 use tribune_state::stamp::Origin;
-use tribune_state::{Command, Source};
 use tribune_storage::LogEvent;
 
 use crate::apply::boot::RestoredState;
 use crate::leader::pool::PoolMembers;
 use crate::message::ServerMessage;
-use crate::request_types::{RequestId, Signal};
+use crate::request_types::{RequestId, Signal, Write};
 
 /// The maximum number of inputs for one step, so that a step stays short.
 pub const INPUTS_PER_STEP_MAX: usize = 4_096;
@@ -69,8 +69,8 @@ pub struct Proposal {
     pub request: RequestId,
     /// The command.
     pub command: Command,
-    /// The interface that received the command.
-    pub source: Source,
+    /// Who sends it, and by which interface.
+    pub write: Write,
     /// Identifies the write of a client agent, which may send it again, also to another server.
     pub origin: Option<Origin>,
 }

@@ -16,7 +16,7 @@ use tribune_state::system::{
 };
 use tribune_state::txn::{TxnCommand, TxnOp, Verb};
 use tribune_state::{
-    Body, Command, Index, Key, NodeName, Outcome, Query, Secret, SessionId, Source, Stamp, Visible,
+    Body, Command, Index, Key, NodeName, Outcome, Query, Rights, Secret, SessionId, Source, Stamp,
 };
 use tribune_storage::{HardState, LogEntry, LogEvent, Obstacle};
 
@@ -110,7 +110,7 @@ impl Rig {
     fn send(&mut self, command: Command, sync: bool) -> RequestId {
         self.next += 1;
         let request = RequestId(self.next);
-        let proposal = Proposal { request, command, source: Source::Http, origin: None };
+        let proposal = Proposal { request, command, write: Source::Http.into(), origin: None };
         self.run(vec![Input::Propose(proposal)], sync);
         request
     }
@@ -132,7 +132,7 @@ impl Rig {
 
     fn value(&self, key: &str) -> Option<String> {
         let query = Query::Kv(KvQuery::Get(Key::from(key)));
-        match self.replica.view().answer(&query, &Visible::All).body {
+        match self.replica.view().answer(&query, &Rights::All).body {
             Body::Kv(tribune_state::kv::KvBody::Rows(rows)) => {
                 rows.first().map(|row| String::from_utf8_lossy(row.value()).into_owned())
             }
@@ -142,7 +142,7 @@ impl Rig {
 
     fn sessions(&self) -> usize {
         let query = Query::Session(SessionQuery::List);
-        match self.replica.view().answer(&query, &Visible::All).body {
+        match self.replica.view().answer(&query, &Rights::All).body {
             Body::Session(rows) => rows.len(),
             _ => 0,
         }
@@ -189,7 +189,7 @@ fn a_write_is_answered_only_after_its_batch_is_durable() {
     let mut rig = start(Vec::new(), HardState::default());
     rig.send(put("a", "1"), false);
     assert!(rig.replies.is_empty(), "not durable yet");
-    assert_eq!(rig.value("a"), None, "and not visible");
+    assert_eq!(rig.value("a"), None, "and not rights");
     rig.unsynced = false;
     rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
     assert_eq!(rig.replies.pop().map(|reply| reply.1), Some(Ok(Outcome::Flag(true))));
@@ -383,7 +383,7 @@ fn the_log_is_dropped_up_to_the_snapshot_before_the_newest() {
         let proposal = Proposal {
             request: RequestId(n),
             command: put("a", &n.to_string()),
-            source: Source::Http,
+            write: Source::Http.into(),
             origin: None,
         };
         let mut inputs = vec![Input::Propose(proposal)];

@@ -12,10 +12,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 pub use tribune_replica::requests::{ClusterError, Consistency, LimitMode, Read, Wait, Write};
 pub use tribune_replica::{MemberStatus, Signal, SignalOutcome};
+use tribune_state::acl::{AclSettings, may_ask};
 use tribune_state::query::TypedQuery;
-use tribune_state::{Body, Command, Index, Outcome, Query, View, Visible};
+use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};
 
 use crate::export::Export;
+use crate::login::{Login, LoginOutcome};
 use crate::shared::{Rows, SharedAnswer};
 
 /// A boxed future, so that `dyn Cluster` is possible.
@@ -44,12 +46,32 @@ pub trait Cluster: Send + Sync + 'static {
     /// The data that this agent has in memory now, for stale reads that must not wait.
     ///
     /// A server has the whole state. A client agent has the answers that it keeps up to date.
-    fn memory(&self) -> Arc<dyn Memory>;
+    fn memory(&self, caller: &Caller) -> Arc<dyn Memory>;
 
     /// Changes data that only the leader holds in memory, or asks for it.
     ///
     /// A client agent sends the signal to a server, which may send it to the leader.
-    fn signal(&self, signal: Signal) -> Pending<'_, Result<SignalOutcome, ClusterError>>;
+    fn signal(
+        &self,
+        signal: Signal,
+        caller: Caller,
+    ) -> Pending<'_, Result<SignalOutcome, ClusterError>>;
+
+    /// The rights of a caller, for what the agent decides on its own data.
+    ///
+    /// A client agent keeps them for `acl.token_ttl`, if the consistency is stale.
+    fn rights(
+        &self,
+        _caller: Caller,
+        _consistency: Consistency,
+    ) -> Pending<'_, Result<Rights, ClusterError>> {
+        Box::pin(async { Ok(Rights::All) })
+    }
+
+    /// Lets a server check a credential.
+    fn login(&self, _login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
+        Box::pin(async { Err(ClusterError::UnknownRequest) })
+    }
 
     /// Leaves the cluster, so that the others do not count on this agent any more. To be called
     /// before it stops. Returns when that is done or impossible.
@@ -128,21 +150,24 @@ pub struct ClusterLimits {
 /// Data that does not change while it is in use, and answers queries at once.
 pub trait Memory: Send + Sync {
     /// The rows of the answer; none if this data is not sufficient. Then [`Cluster::ask`] has them.
-    fn answer(&self, query: &Query, visible: &Visible) -> Option<Body>;
+    fn answer(&self, query: &Query) -> Option<Body>;
 
-    /// The index of the answer, if it is cheap to find. While it stays, the answer stays.
-    fn index(&self, _query: &Query, _visible: &Visible) -> Option<Index> {
+    /// A number for the answer, if it is cheap to find. While it stays, the answer stays.
+    fn index(&self, _query: &Query) -> Option<Index> {
         None
     }
 }
 
-impl Memory for View {
-    fn answer(&self, query: &Query, visible: &Visible) -> Option<Body> {
-        Some(self.body(query, visible))
+impl Memory for (Arc<View>, Rights) {
+    fn answer(&self, query: &Query) -> Option<Body> {
+        let (view, rights) = self;
+        // Only the catalog is read like this, and no setting concerns it.
+        may_ask(&AclSettings::default(), rights, query).ok()?;
+        Some(view.body(query, rights))
     }
 
-    fn index(&self, query: &Query, _: &Visible) -> Option<Index> {
-        self.indexes(query).map(|indexes| indexes.answer)
+    fn index(&self, query: &Query) -> Option<Index> {
+        self.0.indexes(query).map(|indexes| indexes.answer.max(self.0.acl().index()))
     }
 }
 
@@ -151,7 +176,7 @@ impl Memory for View {
 pub struct NoMemory;
 
 impl Memory for NoMemory {
-    fn answer(&self, _: &Query, _: &Visible) -> Option<Body> {
+    fn answer(&self, _: &Query) -> Option<Body> {
         None
     }
 }

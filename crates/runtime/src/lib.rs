@@ -14,6 +14,7 @@ pub mod entropy;
 pub mod export;
 pub mod gossip;
 pub mod local;
+pub mod login;
 pub mod metrics;
 mod rpc;
 pub mod server;

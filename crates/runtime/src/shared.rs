@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn the_bytes_for_agents_need_memory_once_and_as_long_as_the_answer_exists() {
         let (index, body) = (Index(1), Body::ConnectRoots(Vec::new()));
-        let answer = Answer { index, index_without_wait: index, at: LogIndex(1), body };
+        let answer =
+            Answer { index, index_without_wait: index, at: LogIndex(1), body, is_filtered: false };
         let answer = SharedAnswer::of_server(answer, Contact::default());
         let bytes = encoded_bytes(answer.answer());
         let memory = Arc::new(Semaphore::new(bytes - 1));

@@ -32,10 +32,14 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         Some(found)
     }
 
+    pub fn remove(&mut self, key: &K) {
+        self.old.remove(key);
+        self.young_size -= self.young.remove(key).map_or(0, |(_, size)| size);
+    }
+
     /// Replaces the value of a key. One that is too large only removes the earlier one.
     pub fn insert(&mut self, key: K, value: V, size: usize) {
-        self.old.remove(&key);
-        self.young_size -= self.young.remove(&key).map_or(0, |(_, size)| size);
+        self.remove(&key);
         if size > SIZE_MAX / 2 {
             return;
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{backup, catalog, connect, coordinate, kv, session, system, txn};
+use crate::{acl, backup, catalog, connect, coordinate, kv, session, system, txn};
 
 /// One write. Variants are appended, never reordered: their numbers are in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -23,6 +23,8 @@ pub enum Command {
     Coordinate(Vec<coordinate::CoordinateRow>),
     /// A step of a restore, or the result of a scheduled backup.
     Backup(backup::BackupCommand),
+    /// Tokens, policies and the like.
+    Acl(acl::AclCommand),
 }
 
 #[cfg(test)]

@@ -72,4 +72,9 @@ pub enum Event {
     Reset,
     /// A backup has replaced the data. A reset follows.
     Restored,
+    /// A token, policy or the like changed.
+    Acl {
+        /// False if it is new, so that all tokens keep their rights.
+        changes_rights: bool,
+    },
 }

@@ -46,6 +46,12 @@ impl From<&[u8]> for Key {
     }
 }
 
+impl AsRef<[u8]> for Key {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
 impl From<&str> for Key {
     fn from(text: &str) -> Key {
         Key(Bytes::copy_from_slice(text.as_bytes()))
@@ -114,6 +120,12 @@ macro_rules! name_type {
         impl From<String> for $name {
             fn from(text: String) -> $name {
                 $name(text.into())
+            }
+        }
+
+        impl AsRef<[u8]> for $name {
+            fn as_ref(&self) -> &[u8] {
+                self.0.as_bytes()
             }
         }
 

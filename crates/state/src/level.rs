@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{BackupCommand, RestoreScope};
 use crate::command::Command;
 use crate::outcome::Refusal;
 use crate::system::SystemCommand;
@@ -28,8 +29,11 @@ pub const LEVEL_GATES: Level = Level(3);
 /// This level has restores and scheduled backups.
 pub const LEVEL_BACKUP: Level = Level(4);
 
+/// This level has access control.
+pub const LEVEL_ACL: Level = Level(5);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_BACKUP;
+pub const LEVEL_MAX: Level = LEVEL_ACL;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
@@ -74,6 +78,8 @@ pub fn level_of(command: &Command) -> Level {
             LEVEL_OPERATOR
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::Acl(_)
+        | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
         Command::Kv(_)
         | Command::Session(_)

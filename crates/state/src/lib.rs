@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+pub mod acl;
 pub mod backup;
 pub mod cache;
 pub mod catalog;
@@ -42,12 +43,13 @@ pub mod view;
 pub mod watch;
 mod write_results;
 
+pub use self::acl::{Caller, Rights};
 pub use self::command::Command;
 pub use self::entry::Entry;
 pub use self::event::Event;
 pub use self::ids::{Index, Key, LogIndex, NodeName, ServiceName, SessionId, Tenancy};
 pub use self::outcome::{Outcome, Refusal};
-pub use self::query::{Answer, Body, Query, ReadIndexes, Visible};
+pub use self::query::{Answer, Body, Query, ReadIndexes};
 pub use self::secret::Secret;
 pub use self::shared_strings::{OtherFields, Tags, TextMap};
 pub use self::stamp::{Origin, Source, Stamp};

@@ -20,6 +20,8 @@ pub enum Outcome {
     Txn(Box<TxnOutcome>),
     /// Refused: nothing has changed.
     Refused(Refusal),
+    /// A token, policy or the like was written.
+    Acl(Box<crate::acl::AclRow>),
 }
 
 /// Why a command was refused. Variants are appended, never reordered.
@@ -103,6 +105,12 @@ pub enum Refusal {
     /// A restore has ended without a change.
     #[error("{0}")]
     Restore(String),
+    /// A token, policy or the like is invalid.
+    #[error("{0}")]
+    Acl(String),
+    /// The first management token was made at this index.
+    #[error("Permission denied: ACL bootstrap no longer allowed (reset index: {0})")]
+    Bootstrapped(u64),
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Holds key material or a token. It serialises as it is, since the log must keep it. No answer has
+/// Holds key material. It serialises as it is, since the log must keep it. No answer has
 /// one: it has [`HiddenText`] instead.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret<T>(T);

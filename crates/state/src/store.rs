@@ -20,7 +20,7 @@ use crate::system::Recovery;
 use crate::txn::Answers;
 use crate::view::View;
 use crate::write_results::WriteResults;
-use crate::{backup, catalog, connect, coordinate, format1, kv, session, system, txn};
+use crate::{acl, backup, catalog, connect, coordinate, format1, kv, session, system, txn};
 
 /// Every table of the cluster. A clone shares all of it.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +37,7 @@ pub struct Tables {
     pub(crate) coordinates: coordinate::CoordinateTables,
     pub(crate) write_results: WriteResults,
     pub(crate) backup: backup::BackupTables,
+    pub(crate) acl: acl::AclTables,
 }
 
 impl Tables {
@@ -297,6 +298,7 @@ fn run_command(
         }
         Command::Connect(command) => connect::apply(&mut writer, command),
         Command::System(command) => system::apply(&mut writer, command),
+        Command::Acl(command) => acl::apply(&mut writer, command),
         Command::Backup(command) => backup::apply(&mut writer, command),
         Command::Coordinate(command) => coordinate::apply(&mut writer, command),
     };

@@ -1,8 +1,11 @@
 //! The number of rows in the tables, and the first rows: what a page for people shows of a state of
 //! any size. Nodes and instances with a check that does not pass come first.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
+use crate::acl::{Resource, RowFilter};
 use crate::catalog::{Instance, NodeInfo};
 use crate::ids::{Key, ServiceId};
 use crate::store::Tables;
@@ -42,21 +45,39 @@ impl<T> Default for First<T> {
     }
 }
 
-pub(crate) fn summary(tables: &Tables) -> Summary {
+pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     let (catalog, kv) = (&tables.catalog, &tables.kv);
     let failing = catalog.failing();
-    let nodes = catalog.failing_nodes_first(&failing).take(NODES_MAX).map(|node| NodeInfo {
+    let nodes =
+        catalog.failing_nodes_first(&failing).filter(|row| filter.shows(Resource::Node, &row.node));
+    let nodes = nodes.take(NODES_MAX).map(|node| NodeInfo {
         node: node.clone(),
         services: Vec::new(),
         checks: catalog.checks_of(&node.node, &ServiceId::default()).cloned().collect(),
     });
-    let instances = catalog.failing_instances_first(&failing).take(INSTANCES_MAX);
+    let instances = catalog
+        .failing_instances_first(&failing)
+        .filter(|row| filter.shows_instance(row))
+        .take(INSTANCES_MAX);
     let instances = catalog.with_checks(instances);
-    let keys = kv.under(&Key::default()).take(KEYS_MAX).map(|row| Key::from(row.key()));
-    Summary {
+    let shown_keys =
+        || kv.under(&Key::default()).filter(|row| filter.shows(Resource::Key, row.key()));
+    let keys = shown_keys().take(KEYS_MAX).map(|row| Key::from(row.key()));
+    let mut summary = Summary {
         services: catalog.indexes.service_count(),
         nodes: First { total: catalog.nodes.len(), rows: nodes.collect() },
         instances: First { total: catalog.services.len(), rows: instances.collect() },
         keys: First { total: kv.len(), rows: keys.collect() },
+    };
+    if !filter.shows_all(Resource::Key) {
+        summary.keys.total = shown_keys().count();
     }
+    if !filter.shows_all(Resource::Node) || !filter.shows_all(Resource::Service) {
+        let shown = || catalog.all_services().filter(|row| filter.shows_instance(row));
+        summary.instances.total = shown().count();
+        summary.services = shown().map(|row| row.service.folded()).collect::<BTreeSet<_>>().len();
+        summary.nodes.total =
+            catalog.all_nodes().filter(|row| filter.shows(Resource::Node, &row.node)).count();
+    }
+    summary
 }

@@ -26,8 +26,8 @@ use crate::system::{AutopilotSet, AutopilotSettings, LeaveReason, ServerRow, Sys
 use crate::txn::{KvOp, TxnCommand, TxnOp, Verb};
 use crate::watch::{Topic, touched};
 use crate::{
-    Command, Entry, Origin, Outcome, Query, Refusal, Restore, RestoreError, Stamp, Store, TextMap,
-    Visible,
+    Command, Entry, Origin, Outcome, Query, Refusal, Restore, RestoreError, Rights, Stamp, Store,
+    TextMap,
 };
 
 const KEYS: [&str; 5] = ["", "a", "a/b", "a/c", "b"];
@@ -328,7 +328,7 @@ fn fresh() -> Store {
 }
 
 fn answer(store: &Store, query: &Query) -> (Index, String) {
-    let answer = store.view().answer(query, &Visible::All);
+    let answer = store.view().answer(query, &Rights::All);
     (answer.index, format!("{:?}", answer.body))
 }
 

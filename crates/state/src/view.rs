@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
+use crate::acl::{self, Resource, Rights, RowFilter};
 use crate::codec::{self, Header, Record};
 use crate::ids::{Index, LogIndex};
 use crate::outcome::Outcome;
-use crate::query::{Answer, Body, Query, ReadIndexes, Visible};
+use crate::query::{Answer, Body, Query, ReadIndexes};
 use crate::stamp::Origin;
 use crate::store::Tables;
 use crate::watch::Topic;
@@ -27,31 +28,42 @@ impl View {
     }
 
     /// Answers a query from this state.
-    pub fn answer(&self, query: &Query, visible: &Visible) -> Answer {
-        let Visible::All = visible;
+    pub fn answer(&self, query: &Query, rights: &Rights) -> Answer {
+        let filter = &RowFilter::new(rights);
         let tables = &*self.tables;
         let (index, body) = match query {
-            Query::Kv(query) => indexed(kv::answer(&tables.kv, query), Body::Kv),
+            Query::Kv(query) => {
+                let (index, rows) = kv::answer(&tables.kv, query, filter);
+                (index, Body::Kv(rows))
+            }
             Query::Session(query) => {
-                indexed(session::answer(&tables.sessions, query), Body::Session)
+                let (index, mut rows) = session::answer(&tables.sessions, query);
+                rows.retain(|row| filter.uses(Resource::Session, &row.node));
+                (index, Body::Session(rows))
             }
             Query::Catalog(query) => {
                 let index = catalog::indexes(&tables.catalog, query).answer;
-                (index, Body::Catalog(catalog::body(tables, query)))
+                (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
             Query::Txn(query) => {
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
-                (Index(1), Body::Txn(Box::new(txn::read(tables, &ops))))
+                let refused = acl::refused_ops(&tables.catalog, rights, &ops);
+                let mut outcome = refused.unwrap_or_else(|| Box::new(txn::read(tables, &ops)));
+                filter.filter_results(&mut outcome);
+                (Index(1), Body::Txn(outcome))
             }
             Query::ConnectRoots => {
                 (tables.connect.index, Body::ConnectRoots(tables.connect.public_roots()))
             }
             Query::Coordinate(query) => {
-                indexed(coordinate::answer(&tables.coordinates, query), Body::Coordinate)
+                let (index, mut rows) = coordinate::answer(&tables.coordinates, query);
+                rows.retain(|row| filter.shows(Resource::Node, &row.node));
+                (index, Body::Coordinate(rows))
             }
+            Query::Acl(query) => acl::answer(&tables.acl, query, rights),
             Query::Autopilot => (tables.system.index, Body::Autopilot(tables.autopilot.clone())),
             Query::System => (tables.system.index, Body::System(Box::new(system::info(tables)))),
-            Query::Summary => (Index(1), Body::Summary(Box::new(summary::summary(tables)))),
+            Query::Summary => (Index(1), Body::Summary(Box::new(summary::summary(tables, filter)))),
             Query::FeatureGates => {
                 (tables.system.index, Body::FeatureGates(tables.feature_gates.clone()))
             }
@@ -69,14 +81,16 @@ impl View {
             }
             _ => index,
         };
-        Answer { index, index_without_wait, at: self.at, body }
+        Answer { index, index_without_wait, at: self.at, body, is_filtered: filter.is_filtered() }
     }
 
     /// The rows of the answer alone. This is faster for reads of the catalog.
-    pub fn body(&self, query: &Query, visible: &Visible) -> Body {
+    pub fn body(&self, query: &Query, rights: &Rights) -> Body {
         match query {
-            Query::Catalog(query) => Body::Catalog(catalog::body(&self.tables, query)),
-            query => self.answer(query, visible).body,
+            Query::Catalog(query) => {
+                Body::Catalog(catalog::body(&self.tables, query, &RowFilter::new(rights)))
+            }
+            query => self.answer(query, rights).body,
         }
     }
 
@@ -90,6 +104,7 @@ impl View {
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
+            Query::Acl(_) => vec![Topic::Acl],
             Query::ConnectRoots => vec![Topic::ConnectRoots],
             Query::Coordinate(_) => vec![Topic::Coordinates],
             Query::Autopilot | Query::System | Query::FeatureGates => vec![Topic::System],
@@ -116,7 +131,10 @@ impl View {
 
     /// The content of a backup.
     pub fn backup_rows(&self) -> impl Iterator<Item = backup::Row> {
+        // Without access control, anybody can save a backup.
+        let has_acl = self.acl().is_initialized();
         backup::rows(&self.tables)
+            .filter(move |row| has_acl || !matches!(row, backup::Row::CaRoot(_)))
     }
 
     /// How scheduled backups go; none without them.
@@ -142,6 +160,11 @@ impl View {
     /// The session tables.
     pub fn sessions(&self) -> &session::SessionTables {
         &self.tables.sessions
+    }
+
+    /// Tokens, policies and the like.
+    pub fn acl(&self) -> &acl::AclTables {
+        &self.tables.acl
     }
 
     /// The catalog.
@@ -213,10 +236,6 @@ impl View {
             .chain(codec::records(&self.tables))
             .map(SnapshotRecord)
     }
-}
-
-fn indexed<T>((index, rows): (Index, T), body: fn(T) -> Body) -> (Index, Body) {
-    (index, body(rows))
 }
 
 /// One record of a snapshot, not encoded yet.

@@ -40,6 +40,8 @@ pub enum Topic {
     System,
     /// The coordinates of nodes.
     Coordinates,
+    /// Tokens, policies and the like.
+    Acl,
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -73,6 +75,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::ServiceTouched { service } => wake(Topic::Service(service.folded())),
         Event::MeshTouched { service } => wake(Topic::ServiceMesh(service.folded())),
         Event::ConnectRoots => wake(Topic::ConnectRoots),
+        Event::Acl { .. } => wake(Topic::Acl),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
         Event::Reset | Event::Restored => {}

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::agent::CheckDefinition;
+use tribune_state::Caller;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 use tribune_state::ids::ServiceId;
 
@@ -62,6 +63,9 @@ pub(crate) struct PersistedCheck {
     pub within_service: bool,
     /// True for the check that puts its service or node into maintenance.
     pub maintenance: bool,
+    /// The token that registered it, unless that of its service did.
+    #[serde(default, skip_serializing_if = "Caller::is_anonymous")]
+    pub token: Caller,
 }
 
 /// The phase of a check that runs probes.

@@ -73,6 +73,9 @@ fn fill_in(
     if sidecar.kind.is_empty() {
         sidecar.kind = KIND_CONNECT_PROXY.to_owned();
     }
+    if sidecar.token.is_empty() {
+        sidecar.token.clone_from(&of.token);
+    }
     sidecar.tags = sidecar.tags.or_else(|| of.tags.clone());
     sidecar.meta = sidecar.meta.or_else(|| of.meta.clone());
     sidecar.locality = sidecar.locality.or_else(|| of.locality.clone());

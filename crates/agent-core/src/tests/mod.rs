@@ -390,7 +390,8 @@ impl World {
 
     fn maintain(&mut self, service: Option<&str>, enable: bool, reason: &str) {
         let (service, reason) = (service.map(Into::into), reason.to_owned());
-        self.request(Request::Maintain { service, enable, reason }).unwrap();
+        self.request(Request::Maintain { service, enable, reason, token: Default::default() })
+            .unwrap();
     }
 
     fn status(&self, id: &str) -> (String, String) {

@@ -14,8 +14,9 @@ use tribune_api::operator::backup::RestoreReport;
 use tribune_runtime::Cluster;
 use tribune_runtime::cluster::{ClusterError, Write};
 use tribune_runtime::entropy::random_u64;
+use tribune_state::acl::AclCommand;
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
-use tribune_state::{Command, Index, Key, Outcome, Refusal, Source};
+use tribune_state::{Caller, Command, Index, Outcome, Refusal, Source};
 
 /// The bytes of one entry. Other writes pass between two of them.
 const PART_BYTES: usize = 256 << 10;
@@ -31,6 +32,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub struct CheckedArchive {
     pub report: RestoreReport,
     scope: RestoreScope,
+    /// True if it has rows that only servers with access control can read.
+    has_acl: bool,
     rows: Box<dyn Read + Send>,
 }
 
@@ -47,19 +50,28 @@ pub enum RestoreError {
 }
 
 impl CheckedArchive {
-    /// Reads an archive; with a prefix, only those keys. This blocks.
-    pub fn read(input: &mut dyn Read, prefix: Option<Key>, folder: &Path) -> io::Result<Self> {
+    /// Reads an archive; of its rows, those in the scope. This blocks.
+    pub fn read(input: &mut dyn Read, mut scope: RestoreScope, folder: &Path) -> io::Result<Self> {
         let unwritable = |error: io::Error| {
             let folder = folder.display();
             io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
         };
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
-        let contents = tribune_archive::read(input, &mut |row| {
-            let has =
-                |prefix: &Key| matches!(&row, Row::Key(row) if row.key().starts_with(&prefix.0));
-            if !prefix.as_ref().is_none_or(has) {
-                return Ok(());
+        let mut has_acl = false;
+        let contents = tribune_archive::read(input, &mut |mut row| {
+            match (&scope, &row) {
+                (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
+                }
+                (RestoreScope::Acl(_), row) if row.is_acl() => {}
+                (RestoreScope::All(_), _) => {}
+                _ => return Ok(()),
+            }
+            has_acl |= row.is_acl() || matches!(row, Row::CaRoot(_));
+            if let Row::Acl(row) = &mut row {
+                let compiled = tribune_config::policy::compile(std::sync::Arc::make_mut(row));
+                compiled
+                    .map_err(|why| io::Error::other(format!("policy {:?}: {why}", row.name)))?;
             }
             count += 1;
             row.put(&mut bytes);
@@ -73,24 +85,40 @@ impl CheckedArchive {
             rows = Box::new(rows.chain(file));
         }
         let mut report = contents.report;
-        let Some(prefix) = prefix else {
-            return Ok(Self { scope: RestoreScope::All(Index(report.index)), report, rows });
-        };
-        report.keep_keys(&prefix.to_string(), count).map_err(io::Error::other)?;
-        Ok(Self { report, scope: RestoreScope::Keys(prefix), rows })
+        match &scope {
+            RestoreScope::All(_) => {}
+            RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
+            RestoreScope::Keys(prefix) => {
+                report.keep_keys(&prefix.to_string(), count).map_err(io::Error::other)?
+            }
+        }
+        if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
+            *index = Index(report.index);
+        }
+        Ok(Self { report, scope, has_acl, rows })
     }
 
     /// Writes the rows to the log, and puts them in place.
-    pub async fn restore(self, cluster: &dyn Cluster) -> Result<RestoreReport, RestoreError> {
-        let id = random_u64();
-        match send_parts(cluster, id, self.rows).await {
+    pub async fn restore(
+        self,
+        cluster: &dyn Cluster,
+        caller: &Caller,
+    ) -> Result<RestoreReport, RestoreError> {
+        let (id, options) =
+            (random_u64(), &Write { caller: caller.clone(), ..Source::Http.into() });
+        if self.has_acl {
+            // The leader refuses this unless all servers can read such rows.
+            write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
+        }
+        match send_parts(cluster, options, id, self.rows).await {
             Ok(bytes) => {
-                write(cluster, BackupCommand::Finish { id, bytes, scope: self.scope }).await?
+                let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
+                write(cluster, options, Command::Backup(finish)).await?
             }
             Err(RestoreError::Unchanged(why) | RestoreError::Unknown(why)) => {
                 // If this fails too, the leader does it later.
                 let cancel = Command::Backup(BackupCommand::Cancel { id });
-                let _ = cluster.propose(cancel, Write::default()).await;
+                let _ = cluster.propose(cancel, options.clone()).await;
                 return Err(RestoreError::Unchanged(why));
             }
         }
@@ -101,6 +129,7 @@ impl CheckedArchive {
 /// Returns the number of bytes.
 async fn send_parts(
     cluster: &dyn Cluster,
+    options: &Write,
     id: u64,
     mut rows: Box<dyn Read + Send>,
 ) -> Result<u64, RestoreError> {
@@ -117,17 +146,20 @@ async fn send_parts(
             return Ok(offset);
         }
         let next = offset + bytes.len() as u64;
-        write(cluster, BackupCommand::Part { id, offset, bytes }).await?;
+        write(cluster, options, Command::Backup(BackupCommand::Part { id, offset, bytes })).await?;
         (offset, rows) = (next, rest);
     }
 }
 
-async fn write(cluster: &dyn Cluster, command: BackupCommand) -> Result<(), RestoreError> {
+async fn write(
+    cluster: &dyn Cluster,
+    options: &Write,
+    command: Command,
+) -> Result<(), RestoreError> {
     use ClusterError::{LeadershipLost, NoLeader, Overloaded, RateLimited};
     let began = Instant::now();
     loop {
-        let options = Write { datacenter: None, source: Source::Http };
-        let why = match cluster.propose(Command::Backup(command.clone()), options).await {
+        let why = match cluster.propose(command.clone(), options.clone()).await {
             Ok(Outcome::Refused(why @ Refusal::Level { .. }))
                 if began.elapsed() < LEVEL_TIME_MAX =>
             {

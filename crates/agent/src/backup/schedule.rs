@@ -76,7 +76,7 @@ async fn make_backups(server: &Server, handle: &ApiHandle) {
         };
         if next != last {
             let command = Command::Backup(BackupCommand::Schedule(next));
-            let error = match server.propose(command, Write::default()).await {
+            let error = match server.propose(command, Write::of_server()).await {
                 Ok(Outcome::Refused(_)) => Some("a server has an earlier version".to_owned()),
                 result => result.err().map(|error| error.to_string()),
             };
@@ -131,7 +131,7 @@ async fn attempt(server: &Server, api: &Api, last: Option<&Schedule>) -> Schedul
 }
 
 async fn save(server: &Server, api: &Api) -> io::Result<String> {
-    let read = Read { source: Source::Agent, ..Read::default() };
+    let read = Read { source: Source::Agent, ..Read::of(&tribune_state::Caller::Server) };
     let export = server.export(read).await.map_err(io::Error::other)?;
     let name = BackupName::new(server.view().system().cluster_id, export.head.index);
     let parts = archive(export, api.operation.long_work.clone())?;

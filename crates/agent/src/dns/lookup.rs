@@ -11,7 +11,7 @@ use tribune_state::catalog::{
     Catalog, CheckStatus, Consumer, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
 };
 use tribune_state::query::{self, TypedQuery};
-use tribune_state::{Index, NodeName, Query, ServiceName, TextMap, Visible};
+use tribune_state::{Index, NodeName, Query, ServiceName, TextMap};
 
 use super::question::{Lookup, address_label, local_name};
 use super::record_sets::Basis;
@@ -267,7 +267,7 @@ impl Finder<'_> {
         let typed = query::statuses(read);
         let query = typed.query.clone().into();
         // The index comes first: the rows may be newer than it, but not older.
-        self.service_read = self.source.memory.index(&query, &Visible::All).map(|at| (query, at));
+        self.service_read = self.source.memory.index(&query).map(|at| (query, at));
         let mut live = self.ask(typed);
         let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
         live.retain(|instance| !consumer.excludes(&instance.status));

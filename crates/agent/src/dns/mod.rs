@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use tribune_config::RuntimeConfig;
 use tribune_runtime::cluster::Memory;
-use tribune_state::{Body, Query, Visible};
+use tribune_state::{Body, Query};
 
 pub use self::forward::{Forward, Forwarder};
 use self::lookup::Found;
@@ -72,7 +72,7 @@ impl Source {
     fn answer(&self, query: &Query) -> Option<Body> {
         match self.asked.iter().find(|(asked, _)| asked == query) {
             Some((_, answer)) => answer.clone(),
-            None => self.memory.answer(query, &Visible::All),
+            None => self.memory.answer(query),
         }
     }
 

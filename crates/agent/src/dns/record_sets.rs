@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::BufMut as _;
 use tribune_config::RuntimeConfig;
 use tribune_state::cache::Cache;
-use tribune_state::{Index, Query, Visible};
+use tribune_state::{Index, Query};
 
 use super::request::Request;
 use super::wire::{Code, Data, HEADER_BYTES, Limits, Name, POINTER_TAG, Record, Reply, Writer};
@@ -50,7 +50,7 @@ impl RecordSets {
         self.0.find(&(request.name.clone(), request.qtype), |set| {
             let is_current = Arc::ptr_eq(&set.config, &source.config)
                 && source.unix_s.abs_diff(set.made_s) < AGE_S_MAX
-                && source.memory.index(&set.basis.query, &Visible::All) == Some(set.basis.index);
+                && source.memory.index(&set.basis.query) == Some(set.basis.index);
             let drawn = is_current.then(|| set.draw(limits.answers_max, shuffler))?;
             set.encode(request, limits, &drawn)
         })

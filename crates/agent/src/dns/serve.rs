@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::Cluster;
-use tribune_runtime::cluster::{Consistency, Read};
+use tribune_runtime::cluster::Read;
 use tribune_runtime::entropy::random_u64;
 use tribune_runtime::metrics::{Counter, Registry, Sample};
 
@@ -29,6 +29,7 @@ use super::udp::AnsweringSocket;
 use super::wire::TYPE_PTR;
 use super::{Forward, Forwarder, Response, Shuffler, Source, Transport, names, respond};
 use crate::Failure;
+use crate::access::AgentAccess;
 use crate::client_slots::ClientSlots;
 use crate::host::unix_time;
 use crate::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
@@ -62,13 +63,14 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 pub async fn open(
     config: Arc<RuntimeConfig>,
     cluster: Arc<dyn Cluster>,
+    access: Arc<AgentAccess>,
     registry: &Registry,
     shutdown: &CancellationToken,
     (threads, tasks): (&Handle, &mut JoinSet<()>),
 ) -> Result<watch::Sender<Arc<RuntimeConfig>>, Failure> {
     names::warn_of_node(&config.node.name);
     let (sender, receiver) = watch::channel(config.clone());
-    let responder = Responder::new(cluster, receiver, registry);
+    let responder = Responder::new(cluster, access, receiver, registry);
     for address in &config.network.dns {
         // The threads that open a socket also wait for it.
         let open = async || threads.spawn(bind(*address)).await.map_err(io::Error::other)?;
@@ -90,6 +92,7 @@ pub async fn bind(address: SocketAddr) -> io::Result<(Arc<AnsweringSocket>, TcpL
 #[derive(Clone)]
 pub struct Responder {
     cluster: Arc<dyn Cluster>,
+    access: Arc<AgentAccess>,
     /// The configuration in force.
     config: watch::Receiver<Arc<RuntimeConfig>>,
     forwarder: Arc<Forwarder>,
@@ -108,12 +111,14 @@ impl Responder {
     /// Source: Consul 2.1 documentation, "Agent telemetry reference".
     pub fn new(
         cluster: Arc<dyn Cluster>,
+        access: Arc<AgentAccess>,
         config: watch::Receiver<Arc<RuntimeConfig>>,
         registry: &Registry,
     ) -> Responder {
         let node = config.borrow().node.name.clone();
         Responder {
             cluster,
+            access,
             config,
             forwarder: Arc::default(),
             connections: ClientSlots::new(CONNECTIONS_MAX, Duration::ZERO),
@@ -144,7 +149,7 @@ impl Responder {
             && (!config.dns.allow_stale
                 || Duration::from_millis(contact.last_contact_ms) > config.dns.stale_max);
         let unix_s = u32::try_from(unix_time().as_secs()).unwrap_or(u32::MAX);
-        let (memory, asked) = (self.cluster.memory(), Vec::new());
+        let (memory, asked) = (self.cluster.memory(&self.access.dns_token()), Vec::new());
         Source { memory, asked, is_stale, is_too_old, config, unix_s }
     }
 
@@ -191,7 +196,7 @@ impl Responder {
         let mut asked = Vec::new();
         let work = async {
             while let Response::Missing(query) = response {
-                let read = Read { consistency: Consistency::Stale, ..Read::default() };
+                let read = Read::stale(&self.access.dns_token());
                 let answer = timeout_at(until, self.cluster.ask((*query).clone(), read)).await;
                 let answer = answer.ok().and_then(Result::ok);
                 asked.push((*query, answer.map(|shared| shared.answer().body.clone())));

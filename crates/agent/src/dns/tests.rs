@@ -17,7 +17,7 @@ use tribune_runtime::metrics::Registry;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, Weights as DnsWeights,
 };
-use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Stamp, Store, View};
+use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Rights, Stamp, Store, View};
 
 use super::serve::{Responder, bind};
 use super::*;
@@ -244,7 +244,14 @@ pub fn show(record: &Record) -> String {
 fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
     let (memory, config) = (Arc::new(view), config.clone());
     let asked = Vec::new();
-    Source { memory, asked, is_stale: false, is_too_old: false, config, unix_s: SERIAL }
+    Source {
+        memory: Arc::new((memory, Rights::All)),
+        asked,
+        is_stale: false,
+        is_too_old: false,
+        config,
+        unix_s: SERIAL,
+    }
 }
 
 #[test]
@@ -270,7 +277,7 @@ fn answer_by_asking(
         match respond(request, transport, &source, &mut Shuffler::new(1), None).1 {
             Response::Answer(bytes) => return bytes,
             Response::Missing(query) => {
-                let answer = view.body(&query, &Visible::All);
+                let answer = view.body(&query, &Rights::All);
                 assert!(source.asked.iter().all(|(asked, _)| *asked != *query), "asked again");
                 source.asked.push((*query, Some(answer)));
             }
@@ -660,7 +667,7 @@ fn responder(registry: &Registry, has_leader: bool, hcl: &str) -> Responder {
     let mut cluster = MemoryCluster::of(small_world());
     cluster.has_leader = has_leader;
     let config = tokio::sync::watch::channel(config(hcl)).1;
-    Responder::new(Arc::new(cluster), config, registry)
+    Responder::new(Arc::new(cluster), Arc::default(), config, registry)
 }
 
 async fn serve_with(
@@ -715,7 +722,7 @@ async fn an_agent_without_the_data_asks_the_cluster() {
     let mut cluster = MemoryCluster::of(small_world());
     cluster.has_memory = false;
     let config = tokio::sync::watch::channel(config("")).1;
-    let responder = Responder::new(Arc::new(cluster), config, &Registry::new());
+    let responder = Responder::new(Arc::new(cluster), Arc::default(), config, &Registry::new());
     let (address, shutdown, task) = serve_with(responder).await;
     let udp = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let mut tcp = tokio::net::TcpStream::connect(address).await.unwrap();

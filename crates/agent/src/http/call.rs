@@ -21,6 +21,8 @@ pub struct Call {
     pub query: String,
     pub params: Params,
     pub headers: HeaderMap,
+    /// The token of the request. For handlers, the default token stands in for a missing one.
+    pub caller: tribune_state::Caller,
     pub body: RequestBody,
     /// The client, and the progress of its transfer.
     pub transfer: Arc<Transfer>,

@@ -12,6 +12,7 @@ use tribune_agent_core::RequestError;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
 use tribune_runtime::cluster::ClusterError;
+use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
 
 use super::Api;
@@ -26,11 +27,13 @@ pub struct HttpError {
     pub(super) has_meta: bool,
     /// True to close the connection without an answer, as Consul does; the log says why.
     pub(super) hangs_up: bool,
+    /// Why access control refuses the request.
+    pub(super) denial: Option<Denial>,
 }
 
 impl HttpError {
     pub fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
-        HttpError { status, text: text.into(), has_meta: false, hangs_up: false }
+        HttpError { status, text: text.into(), has_meta: false, hangs_up: false, denial: None }
     }
 
     pub fn bad(text: impl Into<Cow<'static, str>>) -> Self {
@@ -82,6 +85,7 @@ impl From<RequestError> for HttpError {
             RequestError::Invalid(_) => HttpError::bad(text),
             RequestError::NotFound(_) => HttpError::new(StatusCode::NOT_FOUND, text),
             RequestError::Refused(_) => HttpError::internal(text),
+            RequestError::Denied(why) => why.into(),
             RequestError::Stopping => ClusterError::Stopping.into(),
         }
     }
@@ -108,6 +112,7 @@ impl From<ClusterError> for HttpError {
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
                 StatusCode::TOO_MANY_REQUESTS
             }
+            ClusterError::Denied(why) => return why.into(),
             ClusterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             ClusterError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
             ClusterError::DiskFull | ClusterError::DiskSpent | ClusterError::Unsaved => {
@@ -119,6 +124,19 @@ impl From<ClusterError> for HttpError {
             | ClusterError::UnknownRequest => StatusCode::INTERNAL_SERVER_ERROR,
         };
         HttpError::new(status, error.to_string())
+    }
+}
+
+impl From<Denial> for HttpError {
+    fn from(why: Denial) -> Self {
+        let status = match why {
+            Denial::UnknownToken | Denial::Missing(_) | Denial::ServersOnly => {
+                StatusCode::FORBIDDEN
+            }
+            Denial::Disabled => StatusCode::UNAUTHORIZED,
+        };
+        let error = HttpError::new(status, why.to_string());
+        HttpError { denial: Some(why), ..error }
     }
 }
 

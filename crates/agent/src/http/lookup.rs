@@ -1,11 +1,12 @@
 //! Reads that handlers need for their own decisions: stale ones, which a server answers from its
 //! own state. The reads of clients are in `Api::read`.
 
-use tribune_runtime::cluster::{Consistency, Read};
+use tribune_runtime::cluster::Read;
 use tribune_runtime::shared::Rows;
+use tribune_state::catalog::{Catalog, NodeInfo};
 use tribune_state::query::{self, NodeServices, TypedQuery};
 use tribune_state::system::SystemInfo;
-use tribune_state::{NodeName, Query};
+use tribune_state::{Caller, NodeName, Query};
 
 use super::{Api, HttpError};
 
@@ -15,18 +16,27 @@ use super::{Api, HttpError};
 /// Those of the cluster.
 pub async fn ask<T>(
     api: &Api,
+    caller: &Caller,
     query: TypedQuery<T, impl Into<Query>>,
 ) -> Result<Rows<T>, HttpError> {
-    let read = Read { consistency: Consistency::Stale, ..Read::default() };
-    Ok(api.cluster.read(query, read).await?)
+    Ok(api.cluster.read(query, Read::stale(caller)).await?)
 }
 
 /// The id and the servers of the cluster.
 pub(super) async fn system(api: &Api) -> Result<Rows<SystemInfo>, HttpError> {
-    ask(api, query::system()).await
+    ask(api, &Caller::Anonymous, query::system()).await
 }
 
 /// A registered node with its services.
-pub(super) async fn node(api: &Api, name: NodeName) -> Result<NodeServices, HttpError> {
-    Ok(ask(api, query::node(name)).await?.clone())
+pub(super) async fn node(
+    api: &Api,
+    caller: &Caller,
+    name: NodeName,
+) -> Result<NodeServices, HttpError> {
+    Ok(ask(api, caller, query::node(name)).await?.clone())
+}
+
+/// All rows, to count them. Servers of versions without access control know only the whole rows.
+pub(super) fn census(api: &Api) -> TypedQuery<Vec<NodeInfo>, Catalog> {
+    if api.config.security.acl_enabled { query::census() } else { query::node_infos() }
 }

@@ -17,6 +17,8 @@ pub struct Meta {
     /// True for an answer that a Consul agent takes from its streaming cache. It has no leader or
     /// age.
     pub is_streamed: bool,
+    /// True if access control left rows out.
+    pub is_filtered: bool,
     /// Only some endpoints have this header.
     pub effective: Option<Consistency>,
 }
@@ -50,7 +52,7 @@ impl Meta {
         if let Some(mode) = self.mode() {
             headers.insert(EFFECTIVE, HeaderValue::from_static(mode));
         }
-        reply
+        mark_filtered(reply, self.is_filtered)
     }
 
     /// The name of the consistency mode.
@@ -61,6 +63,12 @@ impl Meta {
             Consistency::Consistent => "consistent",
         })
     }
+}
+
+/// Says that access control left rows out.
+pub fn mark_filtered(reply: Reply, is_filtered: bool) -> Reply {
+    const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+    if is_filtered { reply.with(FILTERED, flag(true)) } else { reply }
 }
 
 /// A boolean as a header.

@@ -1,33 +1,21 @@
-//! The HTTP API: one table of routes, one file per noun, and the rules all routes share.
+//! The HTTP API: one table of routes, handlers in `endpoints/`, and the rules all routes share.
 //! It decides nothing about replicated data: a handler makes a command or a query, and prints the
 //! answer. `wire/` handles bytes, connections and paths.
 //! Invariant: every request to a /v1 route passes `dispatch`, which applies the shared rules.
 
-mod agent;
+pub mod access;
 mod call;
-pub mod catalog;
-mod connect;
-mod convert;
-mod coordinate;
+pub mod endpoints;
 mod error;
-pub mod event;
 mod filter;
-mod health;
-mod internal;
-mod kv;
 pub mod lookup;
 mod meta;
 pub mod operation;
-pub(crate) mod operator;
 mod options;
 pub mod routes;
 mod serve;
-mod session;
-mod status;
 #[cfg(test)]
 pub(crate) mod tests;
-mod txn;
-mod unsupported;
 pub mod wire;
 
 use std::convert::Infallible;
@@ -47,22 +35,23 @@ use tribune_config::RuntimeConfig;
 use tribune_runtime::cluster::{Consistency, Read};
 use tribune_runtime::shared::{Rows, SharedAnswer};
 use tribune_runtime::{Cluster, Local};
+use tribune_state::acl::Denial;
 use tribune_state::catalog::CatalogBody;
 use tribune_state::filter::FilterError;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Query};
 
 pub use self::call::{Call, json_body};
-use self::catalog::cached::CachedReads;
-use self::catalog::fragments::Fragments;
+use self::endpoints::catalog::cached::CachedReads;
+use self::endpoints::catalog::fragments::Fragments;
+pub use self::endpoints::event::EventRing;
 pub use self::error::HttpError;
 use self::error::{ANSWERS_BUSY, unknown_path};
-pub use self::event::EventRing;
 pub use self::meta::INDEX;
 use self::meta::Meta;
 use self::operation::Operation;
 use self::options::Options;
-use self::routes::{ROUTES, Route, UI_PATTERN};
+use self::routes::{Action, ROUTES, Route, UI_PATTERN};
 use self::serve::TARGETS_BYTES_MAX;
 use self::wire::body::BODIES_BYTES_MAX;
 pub use self::wire::listen::{Listener, Tls};
@@ -95,7 +84,7 @@ pub struct Api {
     answers: Arc<MemoryBudget>,
     cached: Arc<CachedReads>,
     fragments: Arc<Fragments>,
-    overview: Arc<internal::Overview>,
+    overview: Arc<endpoints::internal::Overview>,
 }
 
 pub type ReplyFuture = Pin<Box<dyn Future<Output = Result<Reply, HttpError>> + Send>>;
@@ -218,7 +207,10 @@ impl Api {
         let index = if is_past { answer.index_without_wait } else { answer.index };
         // On a client agent, each answer says how old it is.
         let contact = shared.contact().unwrap_or_else(|| self.cluster.contact());
-        Meta::new(index.0, contact, options.read.consistency)
+        Meta {
+            is_filtered: answer.is_filtered,
+            ..Meta::new(index.0, contact, options.read.consistency)
+        }
     }
 
     /// An answer as JSON, encoded once for all requests that share it. `view` is the number of the
@@ -327,17 +319,20 @@ impl Api {
         let (method, from) = (call.method.clone(), call.transfer.address());
         let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
         let service = measure.names_service(number).then(|| call.rest_text());
-        let takes_long = route.takes_long(&call);
-        let answer = match self.handler(route, path, &call) {
-            Ok(handler) if takes_long => {
-                self.operation.run_long(handler(self.clone(), call)).await.flatten()
+        let answer = match self.action(route, path, &call) {
+            Ok(action) if self.config.security.acl_enabled => {
+                Box::pin(access::run(self, route, action, call)).await
             }
-            Ok(handler) => handler(self.clone(), call).await,
+            Ok(_) if route.is_about_acl() => Err(Denial::Disabled.into()),
+            Ok(action) => self.run(route, action, call).await,
             Err(reply) => Ok(*reply),
         };
         let mut reply = error::explained(self, answer).await;
         if route.pattern.starts_with("/v1/") {
-            reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(DEFAULT_POLICY_OFF));
+            let settings = &self.operation.access.resolver.settings;
+            let policy =
+                if settings.is_enabled && settings.denies_by_default { "deny" } else { "allow" };
+            reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
         }
         let took = began.elapsed();
         let status = reply.status.as_u16();
@@ -347,6 +342,19 @@ impl Api {
             measure.count_service_read(number, &service, &reply);
         }
         reply
+    }
+
+    fn run(self: &Arc<Self>, route: &Route, action: &Action, mut call: Call) -> ReplyFuture {
+        if call.caller.is_anonymous() {
+            call.caller = self.operation.access.default_token();
+        }
+        let (takes_long, api) = (route.takes_long(&call), self.clone());
+        let work = (action.handler)(self.clone(), call);
+        if takes_long {
+            Box::pin(async move { api.operation.run_long(work).await.flatten() })
+        } else {
+            work
+        }
     }
 
     /// Applies `discovery_max_stale` to reads of catalog and health without a consistency mode.
@@ -363,7 +371,12 @@ impl Api {
     }
 
     /// The handler of a request, or the reply if the request is not allowed.
-    fn handler(&self, route: &Route, path: &str, call: &Call) -> Result<Handler, Box<Reply>> {
+    fn action(
+        &self,
+        route: &Route,
+        path: &str,
+        call: &Call,
+    ) -> Result<&'static Action, Box<Reply>> {
         let forbidden =
             |text: &'static str| Err(Box::new(HttpError::new(StatusCode::FORBIDDEN, text).into()));
         if self.is_blocked(route, path, &call.rest) {
@@ -377,7 +390,7 @@ impl Api {
             let reply = Reply::bytes(StatusCode::OK, TYPE_JSON_UTF8, Bytes::new());
             return Err(reply.with_text(ALLOW, &route.allow()).into());
         }
-        route.handler(&call.method).ok_or_else(|| {
+        route.action(&call.method).ok_or_else(|| {
             let text = messages::method_not_allowed(call.method.as_str());
             let reply = Reply::text(StatusCode::METHOD_NOT_ALLOWED, text);
             Box::new(reply.with_text(ALLOW, &route.allow()))
@@ -438,8 +451,6 @@ pub fn plain_form(view: usize, layout: Layout) -> usize {
 const GZIP_HERE_BYTES_MAX: usize = 64 << 10;
 
 const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
-/// Without ACLs, everything is allowed.
-const DEFAULT_POLICY_OFF: &str = "allow";
 
 /// A redirect as in Go: a body only for GET, and with the parameters.
 ///

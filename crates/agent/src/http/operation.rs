@@ -31,6 +31,7 @@ pub struct Operation {
     pub pool: Arc<LanPool>,
     /// The servers of all datacenters.
     pub wan_pool: Arc<WanPool>,
+    pub access: Arc<crate::access::AgentAccess>,
     pub log: Log,
     pub load_balancers: Observers,
     pub telemetry: Arc<Telemetry>,
@@ -60,6 +61,7 @@ impl Operation {
             load_balancers,
             node_id,
             pool,
+            access: Arc::default(),
             wan_pool: Arc::default(),
             log,
             requests: Arc::new(HttpMetrics::new(telemetry.registry(), node)),
@@ -91,10 +93,16 @@ impl Operation {
         done.map_err(|error| HttpError::internal(error.to_string()))
     }
 
-    /// Waits for a change. False if the deadline passes or the agent stops first.
-    pub async fn changed<T>(&self, deadline: Instant, changes: &mut watch::Receiver<T>) -> bool {
+    /// Waits for a change of data or rights. False if the deadline passes or the agent stops first.
+    pub async fn changed<T>(
+        &self,
+        deadline: Instant,
+        changes: &mut watch::Receiver<T>,
+        rights_change: impl Future<Output = ()>,
+    ) -> bool {
         tokio::select! {
             changed = changes.changed() => changed.is_ok(),
+            () = rights_change => true,
             () = tokio::time::sleep_until(deadline) => false,
             () = self.ending.cancelled() => false,
         }

@@ -11,7 +11,7 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::LimitsConfig;
 use tribune_runtime::cluster::{Consistency, Read, Wait, Write};
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::{Index, Source, Visible};
+use tribune_state::{Index, Source};
 
 use super::wire::params::Params;
 use super::{Call, HttpError};
@@ -50,8 +50,8 @@ impl Options {
         let wait = wait(params, config)?;
         refuse_tenancy(call)?;
         let datacenter = datacenter(params, config);
-        let (visible, source) = (Visible::default(), Source::Http);
-        let read = Read { datacenter, visible, consistency, wait, source };
+        let (caller, source) = (call.caller.clone(), Source::Http);
+        let read = Read { datacenter, caller, consistency, wait, source };
         Ok(Options { read, stale_max, cached })
     }
 }
@@ -62,7 +62,11 @@ impl Options {
 /// 400 for a parameter of the Enterprise edition.
 pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
     refuse_tenancy(call)?;
-    Ok(Write { datacenter: datacenter(&call.params, config), source: Source::Http })
+    Ok(Write {
+        datacenter: datacenter(&call.params, config),
+        source: Source::Http,
+        caller: call.caller.clone(),
+    })
 }
 
 /// The datacenter of the parameters, if it is another one.
@@ -192,6 +196,7 @@ mod tests {
 
     fn parsed(query: &str) -> Result<Options, HttpError> {
         let call = Call {
+            caller: Default::default(),
             method: Method::GET,
             rest: Vec::new(),
             query: query.to_owned(),

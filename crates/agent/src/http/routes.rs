@@ -1,37 +1,77 @@
-//! Every route: its pattern, its methods and their handlers. A route of a missing feature answers
-//! as Consul does with that feature disabled, or with 501.
+//! Every route: its pattern and cost, its methods with their permissions and handlers. A route of a
+//! missing feature answers as Consul does with that feature disabled, or with 501.
 //! Invariant: one row per pattern; adding a route is one row here and one function in its noun.
 
 use std::fmt::Write as _;
 
 use hyper::Method;
+use tribune_state::acl::Access::{Read, Write};
+use tribune_state::acl::Resource::*;
+use tribune_state::acl::{Access, AclKind, Resource};
 
-use super::error::HttpError;
-use super::{
-    Call, Handler, agent, catalog, connect, coordinate, event, health, internal, kv, operator,
-    session, status, txn, unsupported,
+use self::Permission::{Named, Needs, OfPath, Open, Rows, Token};
+use super::endpoints::{
+    acl, agent, catalog, connect, coordinate, event, health, internal, kv, operator, session,
+    status, txn, unsupported,
 };
+use super::error::HttpError;
+use super::{Call, Handler};
 
 #[derive(Debug)]
 pub struct Route {
     /// A pattern of Go's ServeMux. One that ends with a slash also matches all paths below it.
     pub pattern: &'static str,
-    handlers: &'static [(&'static [Method], Handler)],
+    cost: Cost,
+    pub actions: &'static [Action],
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Cost {
+    Quick,
+    /// It lists or searches all rows of a kind, or parses a long text.
+    Long,
+}
+
+#[derive(Debug)]
+pub struct Action {
+    pub methods: &'static [Method],
+    pub permission: Permission,
+    pub(super) handler: Handler,
+}
+
+/// What a request needs while access control is on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    Open,
+    /// A token that exists.
+    Token,
+    /// This right; if it has names, for the agent's node. It is checked before the handler runs.
+    Needs(Resource, Access),
+    /// The same for the name in the path.
+    OfPath(Resource, Access),
+    /// One of these rights, for a name that the owner of the data finds: a server, or the agent.
+    Named(&'static [Resource], Access),
+    /// The owner of the data leaves out the rows that the token may not read.
+    Rows(Resource),
 }
 
 impl Route {
-    pub fn handler(&self, method: &Method) -> Option<Handler> {
-        self.handlers
+    pub fn action(&self, method: &Method) -> Option<&'static Action> {
+        self.actions.iter().find(|action| action.methods.contains(method))
+    }
+
+    /// True if it exists only while access control is on.
+    pub fn is_about_acl(&self) -> bool {
+        ["/v1/acl/", "/v1/internal/acl/", "/v1/agent/token/"]
             .iter()
-            .find(|(methods, _)| methods.contains(method))
-            .map(|(_, handler)| *handler)
+            .any(|path| self.pattern.starts_with(path))
     }
 
     /// True if the work for a request grows with the stored data, or with an expression in the
     /// request. It then runs on the threads for long work.
     pub fn takes_long(&self, call: &Call) -> bool {
         let given = |name: &&str| !call.params.get(name).is_empty();
-        LISTS.contains(&self.pattern)
+        self.cost == Cost::Long
             || given(&"filter")
             || call.params.all("tag").nth(1).is_some()
             || ["recurse", "keys"].iter().any(|name| call.params.has(name))
@@ -41,7 +81,7 @@ impl Route {
     /// The Allow header: OPTIONS first, then the others in the order of the table.
     pub fn allow(&self) -> String {
         let mut allow = "OPTIONS".to_owned();
-        for method in self.handlers.iter().flat_map(|(methods, _)| *methods) {
+        for method in self.actions.iter().flat_map(|action| action.methods) {
             let _ = write!(allow, ",{method}");
         }
         allow
@@ -52,189 +92,273 @@ impl Route {
 pub const UI_PATTERN: &str = "/ui/";
 
 /// Events have regular expressions that select their recipients.
-const EVENT_PATTERN: &str = "/v1/event/fire/";
-
-/// The routes that list or search all rows of a kind.
-const LISTS: [&str; 14] = [
-    UI_PATTERN,
-    "/v1/agent/checks",
-    "/v1/agent/health/service/name/",
-    "/v1/agent/services",
-    "/v1/agent/why/service/",
-    "/v1/catalog/nodes",
-    "/v1/catalog/services",
-    "/v1/coordinate/nodes",
-    "/v1/health/state/",
-    "/v1/internal/ui/catalog-overview",
-    "/v1/internal/ui/nodes",
-    "/v1/internal/ui/service-topology/",
-    "/v1/internal/ui/services",
-    "/v1/session/list",
-];
+pub(super) const EVENT_PATTERN: &str = "/v1/event/fire/";
 
 /// A handler is a function, or the name of a missing feature.
 macro_rules! handler {
     ($feature:literal) => {
         |_, _| Box::pin(async { Err(HttpError::not_yet($feature)) })
     };
-    ($function:path) => {
-        |api, call| Box::pin($function(api, call))
+    ($function:path $(, $kind:ident)?) => {
+        |api, call| Box::pin($function(api, call $(, AclKind::$kind)?))
     };
 }
 
 macro_rules! routes {
     ($(
-        $pattern:literal [$($($method:ident)+ => $handler:tt $(:: $rest:ident)*),*],
+        $pattern:literal $cost:ident [$(
+            $($method:ident)+: $permission:expr
+                => $handler:tt $(:: $rest:ident)* $(($kind:ident))?
+        ),*],
     )*) => {
         pub static ROUTES: &[Route] = &[$(Route {
             pattern: $pattern,
-            handlers: &[$((&[$(Method::$method),+], handler!($handler $(:: $rest)*))),*],
+            cost: Cost::$cost,
+            actions: &[$(Action {
+                methods: &[$(Method::$method),+],
+                permission: $permission,
+                handler: handler!($handler $(:: $rest)* $(, $kind)?),
+            }),*],
         }),*];
     };
 }
 
 routes! {
-    "/robots.txt" [GET => unsupported::robots],
-    "/debug/pprof/" [GET => agent::pprof::serve],
-    "/ui/" [GET => crate::ui::page],
-    "/v1/kv/" [GET => kv::read, PUT => kv::put, DELETE => kv::delete],
-    "/v1/txn" [PUT => txn::run],
-    "/v1/session/create" [PUT => session::create],
-    "/v1/session/destroy/" [PUT => session::destroy],
-    "/v1/session/renew/" [PUT => session::renew],
-    "/v1/session/info/" [GET => session::info],
-    "/v1/session/node/" [GET => session::of_node],
-    "/v1/session/list" [GET => session::list],
-    "/v1/status/leader" [GET => status::leader],
-    "/v1/status/peers" [GET => status::peers],
-    "/v1/event/fire/" [PUT => event::fire],
-    "/v1/event/list" [GET => event::list],
-    "/v1/catalog/register" [PUT => catalog::register],
-    "/v1/catalog/deregister" [PUT => catalog::deregister],
-    "/v1/catalog/datacenters" [GET => catalog::datacenters],
-    "/v1/catalog/nodes" [GET => catalog::nodes],
-    "/v1/catalog/services" [GET => catalog::services],
-    "/v1/catalog/service/" [GET => catalog::service],
-    "/v1/catalog/connect/" [GET => catalog::connect],
-    "/v1/catalog/node/" [GET => catalog::node],
-    "/v1/catalog/node-services/" [GET => catalog::node_services],
-    "/v1/catalog/gateway-services/" [GET => catalog::gateway_services],
-    "/v1/health/node/" [GET => health::node],
-    "/v1/health/checks/" [GET => health::checks_of],
-    "/v1/health/state/" [GET => health::state],
-    "/v1/health/service/" [GET => health::service],
-    "/v1/health/connect/" [GET => health::connect],
-    "/v1/health/ingress/" [GET => health::ingress],
-    "/v1/connect/ca/roots" [GET => connect::roots],
-    "/v1/connect/ca/configuration" [GET PUT => "CA configuration"],
-    "/v1/connect/intentions" [GET POST => "intentions"],
-    "/v1/connect/intentions/" [GET PUT DELETE => "intentions"],
-    "/v1/connect/intentions/check" [GET => "intentions"],
-    "/v1/connect/intentions/exact" [GET PUT DELETE => "intentions"],
-    "/v1/connect/intentions/match" [GET => "intentions"],
-    "/v1/config" [PUT => "config entries"],
-    "/v1/config/" [GET DELETE => "config entries"],
-    "/v1/discovery-chain/" [GET POST => "discovery chains"],
-    "/v1/exported-services" [GET => "exported services"],
-    "/v1/imported-services" [GET => connect::imported_services],
-    "/v1/peering/token" [POST => "peering"],
-    "/v1/peering/establish" [POST => "peering"],
-    "/v1/peering/" [GET DELETE => "peering"],
-    "/v1/peerings" [GET => "peering"],
-    "/v1/query" [GET POST => "prepared queries"],
-    "/v1/query/" [GET PUT DELETE => "prepared queries"],
-    "/v1/coordinate/datacenters" [GET => coordinate::datacenters],
-    "/v1/coordinate/nodes" [GET => coordinate::nodes],
-    "/v1/coordinate/node/" [GET => coordinate::node],
-    "/v1/coordinate/update" [PUT => coordinate::update],
-    "/v1/operator/raft/configuration" [GET => operator::raft_configuration],
-    "/v1/operator/raft/peer" [DELETE => operator::remove_peer],
-    "/v1/operator/raft/transfer-leader" [POST PUT => operator::transfer_leader],
-    "/v1/operator/keyring" [GET POST PUT DELETE => "the keyring"],
-    "/v1/operator/autopilot/configuration" [
-        GET => operator::autopilot::configuration,
-        PUT => operator::autopilot::configure
+    "/robots.txt" Quick [GET: Open => unsupported::robots],
+    "/debug/pprof/" Quick [GET: Needs(Operator, Read) => agent::pprof::serve],
+    "/ui/" Long [GET: Rows(Service) => crate::ui::page],
+    "/v1/kv/" Quick [
+        GET: Named(&[Key], Read) => kv::read,
+        PUT: Named(&[Key], Write) => kv::put,
+        DELETE: Named(&[Key], Write) => kv::delete
     ],
-    "/v1/operator/autopilot/health" [GET => operator::autopilot::health],
-    "/v1/operator/autopilot/state" [GET => operator::autopilot::state],
-    "/v1/operator/features" [GET => operator::feature::list],
-    "/v1/operator/feature/" [GET => operator::feature::read, PUT => operator::feature::set],
-    "/v1/operator/usage" [GET => operator::usage::usage],
-    "/v1/operator/utilization" [GET => unsupported::utilization],
-    "/v1/operator/backup" [GET => operator::snapshot::schedule],
-    "/v1/snapshot" [GET => operator::snapshot::save, PUT => operator::snapshot::restore],
-    "/v1/snapshot/keys" [PUT => operator::snapshot::restore_keys],
-    "/v1/internal/federation-states" [GET => "federation states"],
-    "/v1/internal/federation-states/mesh-gateways" [GET => "federation states"],
-    "/v1/internal/federation-state/" [GET => "federation states"],
-    "/v1/internal/service-virtual-ip" [PUT => "virtual addresses"],
-    "/v1/internal/ui/nodes" [GET => internal::nodes],
-    "/v1/internal/ui/node/" [GET => internal::node],
-    "/v1/internal/ui/services" [GET => internal::services],
-    "/v1/internal/ui/catalog-overview" [GET => internal::catalog_overview],
-    "/v1/internal/ui/exported-services" [GET => internal::exported_services],
-    "/v1/internal/ui/gateway-services-nodes/" [GET => internal::of_gateway],
-    "/v1/internal/ui/gateway-intentions/" [GET => internal::of_gateway],
-    "/v1/internal/ui/service-topology/" [GET => internal::service_topology],
-    "/v1/internal/ui/metrics-proxy/" [GET => internal::metrics_proxy],
-    "/v1/acl/bootstrap" [PUT => unsupported::acl_off],
-    "/v1/acl/replication" [GET => unsupported::acl_off],
-    "/v1/acl/login" [POST => unsupported::acl_off],
-    "/v1/acl/logout" [POST => unsupported::acl_off],
-    "/v1/acl/tokens" [GET => unsupported::acl_off],
-    "/v1/acl/token" [PUT => unsupported::acl_off],
-    "/v1/acl/token/self" [GET => unsupported::acl_off],
-    "/v1/acl/token/" [GET PUT DELETE => unsupported::acl_off],
-    "/v1/acl/policies" [GET => unsupported::acl_off],
-    "/v1/acl/policy" [PUT => unsupported::acl_off],
-    "/v1/acl/policy/" [GET PUT DELETE => unsupported::acl_off],
-    "/v1/acl/policy/name/" [GET => unsupported::acl_off],
-    "/v1/acl/roles" [GET => unsupported::acl_off],
-    "/v1/acl/role" [PUT => unsupported::acl_off],
-    "/v1/acl/role/" [GET PUT DELETE => unsupported::acl_off],
-    "/v1/acl/role/name/" [GET => unsupported::acl_off],
-    "/v1/acl/binding-rules" [GET => unsupported::acl_off],
-    "/v1/acl/binding-rule" [PUT => unsupported::acl_off],
-    "/v1/acl/binding-rule/" [GET PUT DELETE => unsupported::acl_off],
-    "/v1/acl/auth-methods" [GET => unsupported::acl_off],
-    "/v1/acl/auth-method" [PUT => unsupported::acl_off],
-    "/v1/acl/auth-method/" [GET PUT DELETE => unsupported::acl_off],
-    "/v1/acl/templated-policies" [GET => unsupported::acl_off],
-    "/v1/acl/templated-policy/name/" [GET => unsupported::acl_off],
-    "/v1/acl/templated-policy/preview/" [POST => unsupported::acl_off],
-    "/v1/internal/acl/authorize" [POST => unsupported::acl_off],
-    "/v1/agent/token/" [PUT => unsupported::acl_off],
-    "/v1/agent/self" [GET => agent::self_],
-    "/v1/agent/host" [GET => agent::host],
-    "/v1/agent/version" [GET => agent::version],
-    "/v1/agent/members" [GET => agent::members],
-    "/v1/agent/join/" [PUT => agent::control::join],
-    "/v1/agent/leave" [PUT => agent::control::leave],
-    "/v1/agent/reload" [PUT => agent::control::reload],
-    "/v1/agent/force-leave/" [PUT => agent::control::force_leave],
-    "/v1/agent/maintenance" [PUT => agent::local::maintain_node],
-    "/v1/agent/metrics" [GET => agent::metrics::read],
-    "/v1/agent/metrics/stream" [GET => agent::metrics::stream],
-    "/v1/agent/monitor" [GET => agent::monitor::stream],
-    "/v1/agent/why/service/" [GET => agent::why::service],
-    "/v1/agent/load-balancers" [GET => agent::load_balancers],
-    "/v1/agent/services" [GET => agent::local::services],
-    "/v1/agent/service/" [GET => agent::local::service],
-    "/v1/agent/checks" [GET => agent::local::checks],
-    "/v1/agent/health/service/id/" [GET => agent::local::health_by_id],
-    "/v1/agent/health/service/name/" [GET => agent::local::health_by_name],
-    "/v1/agent/service/register" [PUT => agent::local::register_service],
-    "/v1/agent/service/deregister/" [PUT => agent::local::deregister_service],
-    "/v1/agent/service/maintenance/" [PUT => agent::local::maintain_service],
-    "/v1/agent/check/register" [PUT => agent::local::register_check],
-    "/v1/agent/check/deregister/" [PUT => agent::local::deregister_check],
-    "/v1/agent/check/pass/" [PUT => agent::local::pass],
-    "/v1/agent/check/warn/" [PUT => agent::local::warn],
-    "/v1/agent/check/fail/" [PUT => agent::local::fail],
-    "/v1/agent/check/update/" [PUT => agent::local::update],
-    "/v1/agent/connect/authorize" [POST => "mesh authorisation"],
-    "/v1/agent/connect/ca/roots" [GET => agent::ca_roots],
-    "/v1/agent/connect/ca/leaf/" [GET => "leaf certificates"],
+    "/v1/txn" Quick [PUT: Named(&[Key, Node, Service], Read) => txn::run],
+    "/v1/session/create" Quick [PUT: Named(&[Session], Write) => session::create],
+    "/v1/session/destroy/" Quick [PUT: Named(&[Session], Write) => session::destroy],
+    "/v1/session/renew/" Quick [PUT: Named(&[Session], Write) => session::renew],
+    "/v1/session/info/" Quick [GET: Rows(Session) => session::info],
+    "/v1/session/node/" Quick [GET: Rows(Session) => session::of_node],
+    "/v1/session/list" Long [GET: Rows(Session) => session::list],
+    "/v1/status/leader" Quick [GET: Open => status::leader],
+    "/v1/status/peers" Quick [GET: Open => status::peers],
+    "/v1/event/fire/" Quick [PUT: OfPath(Event, Write) => event::fire],
+    "/v1/event/list" Quick [GET: Rows(Event) => event::list],
+    "/v1/catalog/register" Quick [PUT: Named(&[Service, Node], Write) => catalog::register],
+    "/v1/catalog/deregister" Quick [PUT: Named(&[Service, Node], Write) => catalog::deregister],
+    "/v1/catalog/datacenters" Quick [GET: Open => catalog::datacenters],
+    "/v1/catalog/nodes" Long [GET: Rows(Node) => catalog::nodes],
+    "/v1/catalog/services" Long [GET: Rows(Service) => catalog::services],
+    "/v1/catalog/service/" Quick [GET: Rows(Service) => catalog::service],
+    "/v1/catalog/connect/" Quick [GET: Rows(Service) => catalog::connect],
+    "/v1/catalog/node/" Quick [GET: Rows(Node) => catalog::node],
+    "/v1/catalog/node-services/" Quick [GET: Rows(Node) => catalog::node_services],
+    "/v1/catalog/gateway-services/" Quick [GET: OfPath(Service, Read) => catalog::gateway_services],
+    "/v1/health/node/" Quick [GET: Rows(Node) => health::node],
+    "/v1/health/checks/" Quick [GET: Rows(Service) => health::checks_of],
+    "/v1/health/state/" Long [GET: Rows(Service) => health::state],
+    "/v1/health/service/" Quick [GET: Rows(Service) => health::service],
+    "/v1/health/connect/" Quick [GET: OfPath(Service, Read) => health::connect],
+    "/v1/health/ingress/" Quick [GET: OfPath(Service, Read) => health::ingress],
+    "/v1/connect/ca/roots" Quick [GET: Open => connect::roots],
+    "/v1/connect/ca/configuration" Quick [GET PUT: Needs(Operator, Write) => "CA configuration"],
+    "/v1/connect/intentions" Quick [
+        GET: Named(&[Intention], Read) => unsupported::intentions,
+        POST: Named(&[Intention], Write) => unsupported::intentions
+    ],
+    "/v1/connect/intentions/" Quick [
+        GET: Named(&[Intention], Read) => unsupported::intention,
+        PUT DELETE: Named(&[Intention], Write) => unsupported::intention
+    ],
+    "/v1/connect/intentions/check" Quick [
+        GET: Named(&[Service], Read) => unsupported::check_intention
+    ],
+    "/v1/connect/intentions/exact" Quick [
+        GET: Named(&[Intention], Read) => unsupported::intention,
+        PUT DELETE: Named(&[Intention], Write) => unsupported::intention
+    ],
+    "/v1/connect/intentions/match" Quick [
+        GET: Named(&[Intention], Read) => unsupported::match_intentions
+    ],
+    "/v1/config" Quick [PUT: Named(&[Service, Mesh], Write) => unsupported::config_entry],
+    "/v1/config/" Quick [
+        GET: Named(&[Service, Mesh], Read) => unsupported::config_entry,
+        DELETE: Named(&[Service, Mesh], Write) => unsupported::config_entry
+    ],
+    "/v1/discovery-chain/" Quick [GET POST: OfPath(Service, Read) => "discovery chains"],
+    "/v1/exported-services" Quick [GET: Needs(Mesh, Read) => "exported services"],
+    "/v1/imported-services" Quick [GET: Needs(Mesh, Read) => connect::imported_services],
+    "/v1/peering/token" Quick [POST: Needs(Peering, Write) => "peering"],
+    "/v1/peering/establish" Quick [POST: Needs(Peering, Write) => "peering"],
+    "/v1/peering/" Quick [
+        GET: Needs(Peering, Read) => "peering",
+        DELETE: Needs(Peering, Write) => "peering"
+    ],
+    "/v1/peerings" Quick [GET: Needs(Peering, Read) => "peering"],
+    "/v1/query" Quick [
+        GET: Named(&[Query], Read) => unsupported::prepared_query,
+        POST: Named(&[Query], Write) => unsupported::prepared_query
+    ],
+    "/v1/query/" Quick [
+        GET: Named(&[Query], Read) => unsupported::prepared_query,
+        PUT DELETE: Named(&[Query], Write) => unsupported::prepared_query
+    ],
+    "/v1/coordinate/datacenters" Quick [GET: Open => coordinate::datacenters],
+    "/v1/coordinate/nodes" Long [GET: Rows(Node) => coordinate::nodes],
+    "/v1/coordinate/node/" Quick [GET: Named(&[Node], Read) => coordinate::node],
+    "/v1/coordinate/update" Quick [PUT: Named(&[Node], Write) => coordinate::update],
+    "/v1/operator/raft/configuration" Quick [
+        GET: Needs(Operator, Read) => operator::raft_configuration
+    ],
+    "/v1/operator/raft/peer" Quick [DELETE: Needs(Operator, Write) => operator::remove_peer],
+    "/v1/operator/raft/transfer-leader" Quick [
+        POST PUT: Needs(Operator, Write) => operator::transfer_leader
+    ],
+    "/v1/operator/keyring" Quick [
+        GET: Needs(Keyring, Read) => "the keyring",
+        POST PUT DELETE: Needs(Keyring, Write) => "the keyring"
+    ],
+    "/v1/operator/autopilot/configuration" Quick [
+        GET: Needs(Operator, Read) => operator::autopilot::configuration,
+        PUT: Needs(Operator, Write) => operator::autopilot::configure
+    ],
+    "/v1/operator/autopilot/health" Quick [
+        GET: Needs(Operator, Read) => operator::autopilot::health
+    ],
+    "/v1/operator/autopilot/state" Quick [GET: Needs(Operator, Read) => operator::autopilot::state],
+    "/v1/operator/features" Quick [GET: Needs(Operator, Read) => operator::feature::list],
+    "/v1/operator/feature/" Quick [
+        GET: Needs(Operator, Read) => operator::feature::read,
+        PUT: Needs(Operator, Write) => operator::feature::set
+    ],
+    "/v1/operator/usage" Long [GET: Needs(Operator, Read) => operator::usage::usage],
+    "/v1/operator/utilization" Quick [GET: Needs(Operator, Read) => unsupported::utilization],
+    "/v1/operator/backup" Quick [GET: Needs(Operator, Read) => operator::snapshot::schedule],
+    "/v1/snapshot" Quick [
+        GET: Needs(Acl, Write) => operator::snapshot::save,
+        PUT: Needs(Acl, Write) => operator::snapshot::restore
+    ],
+    "/v1/snapshot/acl" Quick [PUT: Needs(Acl, Write) => operator::snapshot::restore_acl],
+    "/v1/snapshot/keys" Quick [PUT: Needs(Acl, Write) => operator::snapshot::restore_keys],
+    "/v1/internal/federation-states" Quick [GET: Needs(Operator, Read) => "federation states"],
+    "/v1/internal/federation-states/mesh-gateways" Quick [
+        GET: Needs(Operator, Read) => "federation states"
+    ],
+    "/v1/internal/federation-state/" Quick [GET: Needs(Operator, Read) => "federation states"],
+    "/v1/internal/service-virtual-ip" Quick [PUT: Needs(Mesh, Write) => "virtual addresses"],
+    "/v1/internal/ui/nodes" Long [GET: Rows(Node) => internal::nodes],
+    "/v1/internal/ui/node/" Quick [GET: Rows(Node) => internal::node],
+    "/v1/internal/ui/services" Long [GET: Rows(Service) => internal::services],
+    "/v1/internal/ui/catalog-overview" Long [
+        GET: Needs(Operator, Read) => internal::catalog_overview
+    ],
+    "/v1/internal/ui/exported-services" Quick [GET: Rows(Service) => internal::exported_services],
+    "/v1/internal/ui/gateway-services-nodes/" Quick [
+        GET: OfPath(Service, Read) => internal::of_gateway
+    ],
+    "/v1/internal/ui/gateway-intentions/" Quick [
+        GET: OfPath(Service, Read) => internal::of_gateway
+    ],
+    "/v1/internal/ui/service-topology/" Long [
+        GET: OfPath(Service, Read) => internal::service_topology
+    ],
+    "/v1/internal/ui/metrics-proxy/" Quick [GET: Needs(Operator, Read) => internal::metrics_proxy],
+    "/v1/acl/bootstrap" Quick [PUT: Open => acl::bootstrap],
+    "/v1/acl/replication" Quick [GET: Open => acl::replication],
+    "/v1/acl/login" Quick [POST: Open => acl::login::login],
+    "/v1/acl/logout" Quick [POST: Token => acl::login::logout],
+    "/v1/acl/tokens" Long [GET: Needs(Acl, Read) => acl::read::list(Token)],
+    "/v1/acl/token" Quick [PUT: Needs(Acl, Write) => acl::write::create(Token)],
+    "/v1/acl/token/self" Quick [GET: Token => acl::read::own_token],
+    "/v1/acl/token/" Quick [
+        GET: Needs(Acl, Read) => acl::read::one(Token),
+        PUT: Needs(Acl, Write) => acl::write::update(Token),
+        DELETE: Needs(Acl, Write) => acl::write::delete(Token)
+    ],
+    "/v1/acl/policies" Quick [GET: Needs(Acl, Read) => acl::read::list(Policy)],
+    "/v1/acl/policy" Long [PUT: Needs(Acl, Write) => acl::write::create(Policy)],
+    "/v1/acl/policy/" Long [
+        GET: Needs(Acl, Read) => acl::read::one(Policy),
+        PUT: Needs(Acl, Write) => acl::write::update(Policy),
+        DELETE: Needs(Acl, Write) => acl::write::delete(Policy)
+    ],
+    "/v1/acl/policy/name/" Quick [GET: Needs(Acl, Read) => acl::read::named(Policy)],
+    "/v1/acl/roles" Quick [GET: Needs(Acl, Read) => acl::read::list(Role)],
+    "/v1/acl/role" Quick [PUT: Needs(Acl, Write) => acl::write::create(Role)],
+    "/v1/acl/role/" Quick [
+        GET: Needs(Acl, Read) => acl::read::one(Role),
+        PUT: Needs(Acl, Write) => acl::write::update(Role),
+        DELETE: Needs(Acl, Write) => acl::write::delete(Role)
+    ],
+    "/v1/acl/role/name/" Quick [GET: Needs(Acl, Read) => acl::read::named(Role)],
+    "/v1/acl/binding-rules" Quick [GET: Needs(Acl, Read) => acl::read::list(BindingRule)],
+    "/v1/acl/binding-rule" Quick [PUT: Needs(Acl, Write) => acl::write::create(BindingRule)],
+    "/v1/acl/binding-rule/" Quick [
+        GET: Needs(Acl, Read) => acl::read::one(BindingRule),
+        PUT: Needs(Acl, Write) => acl::write::update(BindingRule),
+        DELETE: Needs(Acl, Write) => acl::write::delete(BindingRule)
+    ],
+    "/v1/acl/auth-methods" Quick [GET: Needs(Acl, Read) => acl::read::list(Method)],
+    "/v1/acl/auth-method" Quick [PUT: Needs(Acl, Write) => acl::write::create(Method)],
+    "/v1/acl/auth-method/" Quick [
+        GET: Needs(Acl, Read) => acl::read::one(Method),
+        PUT: Needs(Acl, Write) => acl::write::update(Method),
+        DELETE: Needs(Acl, Write) => acl::write::delete(Method)
+    ],
+    "/v1/acl/templated-policies" Quick [GET: Needs(Acl, Read) => acl::templates::list],
+    "/v1/acl/templated-policy/name/" Quick [GET: Needs(Acl, Read) => acl::templates::read],
+    "/v1/acl/templated-policy/preview/" Quick [POST: Needs(Acl, Read) => acl::templates::preview],
+    "/v1/acl/oidc/auth-url" Quick [POST: Open => acl::login::begin],
+    "/v1/acl/oidc/callback" Quick [POST: Open => acl::login::finish],
+    "/v1/acl/explain" Long [GET: Token => acl::insight::explain],
+    "/v1/acl/who-can" Long [GET: Needs(Acl, Read) => acl::insight::who_can],
+    "/v1/acl/usage" Long [GET: Needs(Acl, Read) => acl::insight::usage],
+    "/v1/internal/acl/authorize" Quick [POST: Token => acl::insight::authorize],
+    "/v1/agent/token/" Quick [PUT: Needs(Agent, Write) => acl::set_agent_token],
+    "/v1/agent/self" Quick [GET: Needs(Agent, Read) => agent::self_],
+    "/v1/agent/host" Quick [GET: Needs(Operator, Read) => agent::host],
+    "/v1/agent/version" Quick [GET: Open => agent::version],
+    "/v1/agent/members" Quick [GET: Rows(Node) => agent::members],
+    "/v1/agent/join/" Quick [PUT: Needs(Agent, Write) => agent::control::join],
+    "/v1/agent/leave" Quick [PUT: Needs(Agent, Write) => agent::control::leave],
+    "/v1/agent/reload" Quick [PUT: Needs(Agent, Write) => agent::control::reload],
+    "/v1/agent/force-leave/" Quick [PUT: Needs(Operator, Write) => agent::control::force_leave],
+    "/v1/agent/maintenance" Quick [PUT: Needs(Node, Write) => agent::local::maintain_node],
+    "/v1/agent/metrics" Quick [GET: Needs(Agent, Read) => agent::metrics::read],
+    "/v1/agent/metrics/stream" Quick [GET: Needs(Agent, Read) => agent::metrics::stream],
+    "/v1/agent/monitor" Quick [GET: Needs(Agent, Read) => agent::monitor::stream],
+    "/v1/agent/why/service/" Long [GET: OfPath(Service, Read) => agent::why::service],
+    "/v1/agent/load-balancers" Quick [GET: Needs(Agent, Read) => agent::load_balancers],
+    "/v1/agent/services" Long [GET: Rows(Service) => agent::local::services],
+    "/v1/agent/service/" Quick [GET: Named(&[Service], Read) => agent::local::service],
+    "/v1/agent/checks" Long [GET: Rows(Service) => agent::local::checks],
+    "/v1/agent/health/service/id/" Quick [
+        GET: Named(&[Service], Read) => agent::local::health_by_id
+    ],
+    "/v1/agent/health/service/name/" Long [
+        GET: OfPath(Service, Read) => agent::local::health_by_name
+    ],
+    "/v1/agent/service/register" Quick [
+        PUT: Named(&[Service], Write) => agent::local::register_service
+    ],
+    "/v1/agent/service/deregister/" Quick [
+        PUT: Named(&[Service], Write) => agent::local::deregister_service
+    ],
+    "/v1/agent/service/maintenance/" Quick [
+        PUT: Named(&[Service], Write) => agent::local::maintain_service
+    ],
+    "/v1/agent/check/register" Quick [
+        PUT: Named(&[Service, Node], Write) => agent::local::register_check
+    ],
+    "/v1/agent/check/deregister/" Quick [
+        PUT: Named(&[Service, Node], Write) => agent::local::deregister_check
+    ],
+    "/v1/agent/check/pass/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::pass],
+    "/v1/agent/check/warn/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::warn],
+    "/v1/agent/check/fail/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::fail],
+    "/v1/agent/check/update/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::update],
+    "/v1/agent/connect/authorize" Quick [POST: Named(&[Service], Write) => unsupported::authorize],
+    "/v1/agent/connect/ca/roots" Quick [GET: Open => agent::ca_roots],
+    "/v1/agent/connect/ca/leaf/" Quick [GET: OfPath(Service, Write) => "leaf certificates"],
 }
 
 #[cfg(test)]
@@ -247,13 +371,6 @@ mod tests {
     fn patterns_are_unique() {
         let patterns: BTreeSet<_> = ROUTES.iter().map(|route| route.pattern).collect();
         assert_eq!(patterns.len(), ROUTES.len());
-    }
-
-    #[test]
-    fn the_list_of_long_routes_has_only_known_patterns() {
-        for pattern in LISTS.iter().chain([&EVENT_PATTERN]) {
-            assert!(ROUTES.iter().any(|route| route.pattern == *pattern), "{pattern}");
-        }
     }
 
     #[test]

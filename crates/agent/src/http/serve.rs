@@ -40,11 +40,13 @@ impl Service for Api {
         let path = head.uri.path().to_owned();
         let query = head.uri.query().unwrap_or_default();
         let query_bytes = query.len();
+        let params = Params::parse(query);
         let call = Call {
             method: head.method,
             rest: Vec::new(),
             query: query.to_owned(),
-            params: Params::parse(query),
+            caller: super::access::caller(&params, &head.headers),
+            params,
             headers: headers_read(&head.headers),
             body,
             transfer: transfer.clone(),

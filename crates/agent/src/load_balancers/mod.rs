@@ -114,7 +114,8 @@ impl LoadBalancers {
         let handle = self.handle.clone();
         let ready = Ready::new(settings.clone(), own_place, move |target| {
             let handle = handle.clone();
-            async move { watches::fetch(&handle, target).await }
+            let caller = handle.api().operation.access.dns_token();
+            async move { watches::fetch(&handle, caller, target).await }
         })?;
         if self.running.iter().any(|balancer| balancer.settings.check() == Ok(address)) {
             prepared.changed.push(ready);

@@ -18,7 +18,7 @@ use tribune_state::View;
 
 use crate::host::process::Process;
 use crate::host::{self, unix_time};
-use crate::http::operator::usage;
+use crate::http::endpoints::operator::usage;
 use crate::pool::LanPool;
 use crate::self_registration::CONSUL_VERSION;
 

@@ -12,7 +12,7 @@ use hyper::{Method, StatusCode};
 use tribune_runtime::metrics::{Counter, CounterFamily, Registry, Sample};
 
 use crate::http::Reply;
-use crate::http::catalog::cached::CACHE;
+use crate::http::endpoints::catalog::cached::CACHE;
 use crate::http::routes::ROUTES;
 
 /// The methods that routes have.

@@ -39,12 +39,16 @@ static PAGES: Semaphore = Semaphore::const_new(PAGES_MAX);
 ///
 /// # Errors
 /// Those of the cluster.
-pub async fn page(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
+pub async fn page(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let _turn = PAGES.acquire().await.map_err(|error| HttpError::internal(error.to_string()))?;
     let title =
         format!("{} · {}", escape(&api.config.node.datacenter), escape(&api.config.node.name));
-    let summary = lookup::ask(&api, query::summary()).await?;
-    let html = render(&title, &summary, &api.operation.load_balancers.status());
+    let summary = lookup::ask(&api, &call.caller, query::summary()).await?;
+    let rights = crate::http::access::rights(&api, &call.caller).await?;
+    let mut balanced = api.operation.load_balancers.status();
+    balanced
+        .retain(|_| rights.allows(tribune_state::acl::Resource::Agent.read(&api.config.node.name)));
+    let html = render(&title, &summary, &balanced);
     Ok(Reply::bytes(StatusCode::OK, TYPE_HTML, Bytes::from(html)))
 }
 

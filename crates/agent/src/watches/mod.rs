@@ -59,10 +59,10 @@ pub fn of(config: &RuntimeConfig) -> Result<Vec<Watching>, PlanError> {
 }
 
 async fn run(watching: Watching, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
-    let Watching { plan, handler } = watching;
+    let Watching { plan, handler, token } = watching;
     let mut runner = Runner::new(plan);
     loop {
-        match runner.next(|target| fetch(&handle, target)).await {
+        match runner.next(|target| fetch(&handle, token.secret().into(), target)).await {
             Ok(change) => handler::call(&handler, &change, prober.as_ref()).await,
             // The next query waits for its time.
             Err(error) => tracing::warn!(
@@ -74,13 +74,18 @@ async fn run(watching: Watching, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>
 }
 
 /// Reads a path of this agent's API within the process.
-pub async fn fetch(handle: &ApiHandle, target: String) -> Result<Fetched, Error> {
+pub async fn fetch(
+    handle: &ApiHandle,
+    caller: tribune_state::Caller,
+    target: String,
+) -> Result<Fetched, Error> {
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
     let call = Call {
         method: Method::GET,
         rest: Vec::new(),
         query: query.to_owned(),
         params: Params::parse(query),
+        caller,
         headers: HeaderMap::new(),
         body: RequestBody::Whole(Bytes::new()),
         transfer: Arc::new(Transfer::new(Ipv4Addr::LOCALHOST.into())),

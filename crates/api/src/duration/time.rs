@@ -15,6 +15,15 @@ pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 pub struct GoTime(pub Option<Timestamp>);
 
 impl GoTime {
+    pub fn from_unix_ms(unix_ms: u64) -> Self {
+        GoTime(Timestamp::from_millisecond(unix_ms.cast_signed()).ok())
+    }
+
+    /// Milliseconds since 1970, and 0 for an earlier time; none for Go's zero time.
+    pub fn unix_ms(self) -> Option<u64> {
+        self.0.map(|time| time.as_millisecond().max(0).cast_unsigned())
+    }
+
     /// From seconds since 1970; a value out of range becomes the zero time.
     pub fn from_unix_secs(unix_secs: i64) -> Self {
         GoTime(Timestamp::from_second(unix_secs).ok())

@@ -20,6 +20,20 @@ pub struct RestoreReport {
 }
 
 impl RestoreReport {
+    /// Keeps only what concerns access control.
+    ///
+    /// # Errors
+    /// If there is no token.
+    pub fn keep_acl(&mut self) -> Result<(), String> {
+        self.taken.retain(|what, _| what.contains("ACL"));
+        self.left_out.retain(|what, _| what.contains("ACL"));
+        if self.taken.contains_key("ACL tokens") {
+            Ok(())
+        } else {
+            Err("the snapshot has no tokens".to_owned())
+        }
+    }
+
     /// Makes this the report of a restore that takes only so many keys.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //!
 //! Source: archives of Consul 1.8.7 and 1.23, compared with the answers of their HTTP API.
 
+mod acl;
 pub(crate) mod msgpack;
 pub(crate) mod read;
 mod rows;
@@ -19,7 +20,7 @@ const AUTOPILOT: u8 = 9;
 const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
 
-const NO_ACL: &str = "Tribune has no access control yet";
+const NO_LEGACY: &str = "they are older than Consul 1.4";
 const NO_MESH: &str = "Tribune has no service mesh yet";
 const NO_PEERING: &str = "Tribune has no cluster peering";
 const OWN_CA: &str = "the cluster keeps its own CA";
@@ -32,7 +33,7 @@ const RECORD_TYPES: &[RecordType] = &[
     (REGISTER, "Register", None),
     (KEY, "KVS", None),
     (SESSION, "Session", None),
-    (4, "ACL", Some(("ACL tokens", NO_ACL))),
+    (4, "ACL", Some(("legacy ACL tokens", NO_LEGACY))),
     (5, "Tombstone", INTERNAL),
     (COORDINATES, "CoordinateBatchUpdate", None),
     (7, "PreparedQuery", Some(("prepared queries", "Tribune has no prepared queries yet"))),
@@ -43,12 +44,12 @@ const RECORD_TYPES: &[RecordType] = &[
     (14, "ConnectCAProviderState", Some(("CA records", OWN_CA))),
     (15, "ConnectCAConfig", Some(("CA records", OWN_CA))),
     (INDEX, "Index", INTERNAL),
-    (17, "ACLToken", Some(("ACL tokens", NO_ACL))),
-    (19, "ACLPolicy", Some(("ACL policies", NO_ACL))),
+    (17, "ACLToken", None),
+    (19, "ACLPolicy", None),
     (CONFIG_ENTRY, "ConfigEntry", Some(("configuration entries", NO_MESH))),
-    (23, "ACLRole", Some(("ACL roles", NO_ACL))),
-    (25, "ACLBindingRule", Some(("ACL binding rules", NO_ACL))),
-    (27, "ACLAuthMethod", Some(("ACL auth methods", NO_ACL))),
+    (23, "ACLRole", None),
+    (25, "ACLBindingRule", None),
+    (27, "ACLAuthMethod", None),
     (29, "ChunkingState", INTERNAL),
     (30, "FederationState", INTERNAL),
     (31, "SystemMetadata", INTERNAL),
@@ -60,3 +61,7 @@ const RECORD_TYPES: &[RecordType] = &[
     (40, "PeeringSecrets", Some(("peering records", NO_PEERING))),
     (42, "Resource", Some(("resources", "Tribune does not have Consul's experimental API"))),
 ];
+
+pub(crate) fn record_name(kind: tribune_state::acl::AclKind) -> &'static str {
+    RECORD_TYPES.iter().find(|known| known.0 == acl::code(kind)).map_or("", |known| known.1)
+}

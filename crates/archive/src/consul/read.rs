@@ -6,10 +6,13 @@ use std::io::{self, BufRead};
 
 use serde_json::Value;
 use tribune_api::connect::ENTRY_KINDS;
+use tribune_state::Index;
+use tribune_state::acl::AclKind;
 
 use super::msgpack::Decoder;
 use super::{
-    AUTOPILOT, CONFIG_ENTRY, COORDINATES, KEY, NO_PEERING, RECORD_TYPES, REGISTER, SESSION, rows,
+    AUTOPILOT, CONFIG_ENTRY, COORDINATES, INDEX, KEY, NO_LEGACY, NO_PEERING, RECORD_TYPES,
+    REGISTER, SESSION, acl, rows,
 };
 use crate::{Contents, Row, invalid};
 
@@ -50,7 +53,22 @@ pub(crate) fn read(
 }
 
 fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::Result<Vec<Row>> {
+    if let Some(kind) = AclKind::ALL.into_iter().find(|kind| acl::code(*kind) == code) {
+        let row = acl::read(kind, decoder)?;
+        if row.is_none() {
+            contents.count_left_out("legacy ACL tokens", NO_LEGACY);
+        }
+        return Ok(Vec::from_iter(row));
+    }
     Ok(match code {
+        INDEX => {
+            let record = decoder.value()?;
+            let index =
+                record.get("Key").filter(|key| *key == acl::BOOTSTRAP).and(record.get("Value"));
+            Vec::from_iter(
+                index.and_then(Value::as_u64).map(|index| Row::AclBootstrap(Index(index))),
+            )
+        }
         REGISTER => {
             let record = expect_map(decoder.value()?)?;
             if record.get("PeerName").and_then(Value::as_str).is_none_or(str::is_empty) {

@@ -56,7 +56,7 @@ struct ServiceCheck {
     namespace: String,
 }
 
-fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
+pub(super) fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
     for part in [Some(&record), record.get("Service"), record.get("Check")].into_iter().flatten() {
         let named = |field| part.get(field).and_then(Value::as_str).unwrap_or_default();
         if ["Namespace", "Partition"].map(named).iter().any(|name| !["", "default"].contains(name))
@@ -67,7 +67,7 @@ fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
     from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is wrong: {why}")))
 }
 
-fn require(text: &str, what: &str) -> io::Result<()> {
+pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
     if text.is_empty() { Err(invalid(format!("{what} is missing"))) } else { Ok(()) }
 }
 

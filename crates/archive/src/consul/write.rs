@@ -11,7 +11,7 @@ use tribune_state::catalog::NodeRow;
 use tribune_state::kv::KvRow;
 
 use super::msgpack::{put, put_bytes};
-use super::{AUTOPILOT, COORDINATES, INDEX, KEY, REGISTER, SESSION, VERSION};
+use super::{AUTOPILOT, COORDINATES, INDEX, KEY, REGISTER, SESSION, VERSION, acl};
 use crate::{ArchiveWriter, Meta, Row, invalid, to_json};
 
 /// Writes an archive that Consul restores. It reads the input twice, since the size comes first.
@@ -60,8 +60,10 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Coordinate(_) => (COORDINATES, json!([to_json(row)])),
         Row::Session(_) => (SESSION, to_json(row)),
         Row::Autopilot(_) => (AUTOPILOT, to_json(row)),
+        Row::Acl(row) => return acl::write(out, row),
+        Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
-        Row::FeatureGates(_) => return Ok(()),
+        Row::FeatureGates(_) | Row::CaRoot(_) => return Ok(()),
     };
     out.push(code);
     put(out, &record)

@@ -102,6 +102,7 @@ pub const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Watching {
     pub plan: Plan,
     pub handler: Handler,
+    pub token: crate::Token,
 }
 
 impl Watching {
@@ -111,7 +112,8 @@ impl Watching {
     /// The first mistake.
     pub fn parse(block: &Value) -> Result<Watching, PlanError> {
         let mut keys = Keys::in_any_case(block.as_object().cloned().unwrap_or_default());
-        let watching = Watching { plan: keys.plan()?, handler: keys.handler()? };
+        let token = crate::Token::new(keys.text("token")?);
+        let watching = Watching { token, plan: keys.plan()?, handler: keys.handler()? };
         keys.end()?;
         Ok(watching)
     }
@@ -139,7 +141,7 @@ impl Keys {
         if self.truth("stale")? {
             call = call.with_bare("stale");
         }
-        // There are no access lists yet, so the token has no effect.
+        // Whoever fetches sends it.
         self.text("token")?;
         Ok(Plan { kind, target: call.path_and_query() })
     }

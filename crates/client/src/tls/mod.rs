@@ -67,6 +67,17 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// Trusts the certificates of a text; with an empty one, those of the system. None if it is
+    /// neither.
+    pub fn trusting(pem: &str) -> Option<Credentials> {
+        let mut roots = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+            roots.add(certificate.ok()?).ok()?;
+        }
+        let roots = Some(roots).filter(|roots| !roots.is_empty());
+        (roots.is_some() || pem.is_empty()).then_some(Credentials { roots, identity: None })
+    }
+
     /// Reads the files.
     ///
     /// # Errors

@@ -297,21 +297,14 @@ fn rates(limits: &LimitsConfig, settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Refuses ACLs that deny by default: without ACLs this agent would allow everything.
 fn acls(settings: &Settings, findings: &mut Findings) {
-    let denies = settings.get::<String>("acl.default_policy") == "deny";
-    let (enabled, policy) = (settings.origin("acl.enabled"), settings.origin("acl.default_policy"));
-    match settings.get::<bool>("acl.enabled") {
-        true if denies => findings.rule(format!("{enabled} with \"deny\" in {policy}: {NO_ACLS}")),
-        true => findings.warn(format!(
-            "{enabled}: this release has no ACLs and allows every request; with \
-             acl.default_policy = \"deny\" the agent does not start"
-        )),
-        false if denies && !settings.is_set("acl.enabled") => findings.warn(format!(
+    let is_unset = !settings.get::<bool>("acl.enabled") && !settings.is_set("acl.enabled");
+    if is_unset && settings.get::<String>("acl.default_policy") == "deny" {
+        let policy = settings.origin("acl.default_policy");
+        findings.warn(format!(
             "{policy}: \"deny\" has no effect, since acl.enabled is not set: every request is \
              allowed"
-        )),
-        false => {}
+        ));
     }
 }
 
@@ -412,10 +405,6 @@ pub fn encryption_key(settings: &Settings, findings: &mut Findings) -> Vec<u8> {
     findings.rule(format!("encrypt has invalid key: {complaint}"));
     Vec::new()
 }
-
-const NO_ACLS: &str = "this release has no ACLs and would allow every request. Remove these \
-    settings, or set acl.enabled = false, and restrict access by addresses (client_addr, \
-    addresses), HTTPS with verify_incoming, or http_config.allow_write_http_from";
 
 /// A UUID in its usual form, with hyphens.
 const UUID_CHARS: usize = 36;

@@ -4,16 +4,16 @@
 use super::*;
 
 pub const ALIASES: &[Row] = keys! {
-    "acl.disabled_ttl" Duration "" idle("without ACLs, acl.enabled decides") : "has no effect";
+    "acl.disabled_ttl" Duration "" idle("acl.enabled decides") : "has no effect";
     "acl_agent_master_token" Secret "" now("acl.tokens.agent_recovery") : "old name";
     "acl_agent_token" Secret "" now("acl.tokens.agent") : "old name";
     "acl_datacenter" Text "" now("primary_datacenter") implies("acl.enabled")
         : "old name";
     "acl_default_policy" Text "" now("acl.default_policy") : "old name";
-    "acl_disabled_ttl" Duration "" idle("without ACLs, acl.enabled decides") : "has no effect";
+    "acl_disabled_ttl" Duration "" idle("acl.enabled decides") : "has no effect";
     "acl_down_policy" Text "" now("acl.down_policy") : "old name";
     "acl_enable_key_list_policy" Bool "" now("acl.enable_key_list_policy") : "old name";
-    "acl_enforce_version_8" Bool "" idle("without ACLs, acl.enabled decides") : "has no effect";
+    "acl_enforce_version_8" Bool "" idle("acl.enabled decides") : "has no effect";
     "acl_master_token" Secret "" now("acl.tokens.initial_management") : "old name";
     "acl_replication_token" Secret "" now("acl.tokens.replication") : "old name";
     "acl_token" Secret "" now("acl.tokens.default") : "old name";

@@ -10,27 +10,28 @@ const NO_GRPC: &str = "there is no gRPC yet";
 
 settings! { SecurityConfig "Access control, TLS, the mesh's certificates and peers."
     acl_enabled "acl.enabled" Bool "false" guards : "check permissions of every request";
-    "acl.default_policy" Text "allow" used one_of("allow, deny") guards
+    acl_default_policy "acl.default_policy" Text "allow" one_of("allow, deny") guards
         : "the policy without a matching rule: allow or deny";
-    "acl.down_policy" Text "extend-cache" one_of("allow, deny, extend-cache, async-cache")
-        idle("without ACLs, acl.enabled decides")
+    acl_down_policy "acl.down_policy" Text "extend-cache" guards
+        one_of("allow, deny, extend-cache, async-cache")
         : "the policy while no server answers: allow, deny, extend-cache or async-cache";
-    "acl.token_ttl" Duration "30s" : "how long a token's rights are cached";
-    "acl.policy_ttl" Duration "30s" : "how long a policy is cached";
-    "acl.role_ttl" Duration "30s" : "how long a role is cached";
-    "acl.enable_key_list_policy" Bool "false" idle("without ACLs, acl.enabled decides")
+    acl_token_ttl "acl.token_ttl" Duration "30s" : "how long a client agent keeps a token's rights";
+    acl_policy_ttl "acl.policy_ttl" Duration "30s" : "the same, if it is shorter";
+    acl_role_ttl "acl.role_ttl" Duration "30s" : "the same, if it is shorter";
+    acl_key_list_policy "acl.enable_key_list_policy" Bool "false" guards
         : "listing keys needs the list permission";
     "acl.enable_token_replication" Bool "false" : "copy tokens from the primary datacenter";
-    "acl.enable_token_persistence" Bool "false" : "keep tokens set by the API on disk";
-    "acl.tokens.initial_management" Secret "" : "token with all rights, made at first start";
-    "acl.tokens.agent" Secret "" reload : "token the agent works with";
-    "acl.tokens.agent_recovery" Secret "" reload
+    acl_token_persistence "acl.enable_token_persistence" Bool "false"
+        : "keep tokens set by the API on disk";
+    "acl.tokens.initial_management" Secret "" used : "token with all rights, made by the leader";
+    "acl.tokens.agent" Secret "" used reload : "token a client agent writes its node with";
+    "acl.tokens.agent_recovery" Secret "" used reload
         : "token that manages the agent while no server answers";
-    "acl.tokens.default" Secret "" reload : "token of requests without one";
+    "acl.tokens.default" Secret "" used reload : "token of requests without one";
     "acl.tokens.replication" Secret "" reload : "token that copies from the primary datacenter";
-    "acl.tokens.config_file_service_registration" Secret "" reload
+    "acl.tokens.config_file_service_registration" Secret "" used reload
         : "token that registers services of files";
-    "acl.tokens.dns" Secret "" reload : "token DNS answers with";
+    "acl.tokens.dns" Secret "" used reload : "token for DNS and load balancers";
     "acl.tokens.managed_service_provider" Objects "" : "only in Consul Enterprise";
     "acl.msp_disable_bootstrap" Bool "false" : "only in Consul Enterprise";
     "tls.defaults.ca_file" Text "" used reload guards : "CA certificate to check peers with";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvSet};
-use tribune_state::{Body, Command, Key, Outcome, Query, Source, Visible, codec};
+use tribune_state::{Body, Caller, Command, Key, Outcome, Query, Source, codec};
 use tribune_storage::LogEvent;
 
 use super::server::{SYNC_MS, Server};
@@ -244,7 +244,7 @@ impl Cluster {
             let request = RequestId(self.next);
             self.reads.insert(request, self.acknowledged.last().copied());
             let query = Query::Kv(KvQuery::List(Key::default()));
-            let query = codec::encode_query(&query, &Visible::All);
+            let query = codec::encode_query(&query, &Caller::Anonymous);
             self.servers[at].inputs.push(Input::Read { request, query });
         }
     }
@@ -255,7 +255,7 @@ impl Cluster {
         let set = KvSet { key: key(self.next), value: vec![b'v'; 100].into(), flags: 0 };
         let command = Command::Kv(KvCommand::Cas(set, tribune_state::Index(0)));
         let request = RequestId(self.next);
-        let proposal = Proposal { request, command, source: Source::Http, origin: None };
+        let proposal = Proposal { request, command, write: Source::Http.into(), origin: None };
         self.servers[at].inputs.push(Input::Propose(proposal));
     }
 

@@ -17,8 +17,9 @@ pub fn command(
     server: u64,
     command: Command,
 ) -> Result<Outcome, ClusterError> {
-    let propose =
-        |request| Input::Propose(Proposal { request, command, source: Source::Http, origin: None });
+    let propose = |request| {
+        Input::Propose(Proposal { request, command, write: Source::Http.into(), origin: None })
+    };
     let Answer::Write(result) = ask(cluster, server, propose) else { panic!("not a write") };
     result
 }

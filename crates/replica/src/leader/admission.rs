@@ -1,24 +1,28 @@
 //! Prepares a command for the log. Every server must get the same result from an entry, so applying
 //! it cannot use a clock or random numbers. The leader settles such things beforehand: it checks
-//! the command against its own data, such as lock delays, and adds ids and the time.
+//! the command against the caller's rights and its own data, such as lock delays, and adds ids and
+//! the time.
 //!
 //! Wall time and random values enter the log only here.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
+use tribune_state::acl::{self, AclCommand, Denial, Resolver, Rights};
 use tribune_state::catalog::CatalogCommand;
 use tribune_state::kv::KvCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
-use tribune_state::{Command, Key, Outcome, Stamp, level};
+use tribune_state::{Command, Key, Outcome, Stamp, View, level};
 
 use crate::apply::Apply;
 use crate::consensus::members::Members;
-use crate::leader::writes::Write;
+use crate::leader::writes::PendingWrite;
 use crate::leader::{LeaderState, leave};
+use crate::request_types::Write;
 
 /// Adds ids and the time to commands.
 #[derive(Debug)]
@@ -26,6 +30,7 @@ pub(crate) struct Admission {
     entropy: ChaCha12Rng,
     /// The newest wall time so far. Stamps never go back.
     wall_ms_newest: u64,
+    acl: Arc<Resolver>,
 }
 
 /// The data that admission depends on. `now` is the time of the replica's clock.
@@ -57,12 +62,13 @@ pub(crate) enum AdmissionResult {
     Entry(Stamp, Box<Command>),
     /// Answer at once, without an entry.
     Answer(Outcome),
+    Denied(Denial),
 }
 
 impl Admission {
     /// `wall_ms` is the wall time, or the newest stamp in the state if that is later.
-    pub fn new(entropy: ChaCha12Rng, wall_ms: u64) -> Admission {
-        Admission { entropy, wall_ms_newest: wall_ms }
+    pub fn new(entropy: ChaCha12Rng, wall_ms: u64, acl: Arc<Resolver>) -> Admission {
+        Admission { entropy, wall_ms_newest: wall_ms, acl }
     }
 
     /// Advances the clock to the current wall time, or to the newest stamp applied.
@@ -71,8 +77,14 @@ impl Admission {
     }
 
     /// Checks and completes a command.
-    pub fn admit(&mut self, leader: &AdmissionContext<'_>, write: Write) -> AdmissionResult {
-        let Write { mut command, source, origin, .. } = write;
+    pub fn admit(&mut self, leader: &AdmissionContext<'_>, write: PendingWrite) -> AdmissionResult {
+        let author = match self.authorize(leader.apply.view(), &write) {
+            Ok((Rights::All, None)) => None,
+            Ok((rights, None)) => rights.accessor().parse().ok(),
+            Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
+            Err(why) => return AdmissionResult::Denied(why),
+        };
+        let PendingWrite { mut command, options: Write { source, .. }, origin, .. } = write;
         let level = leader.leader_state.next_level(leader.apply.view());
         if let Err(why) = level::may_write(level, &command) {
             return AdmissionResult::Answer(Outcome::Refused(why));
@@ -89,8 +101,22 @@ impl Admission {
             return AdmissionResult::Answer(Outcome::Flag(false));
         }
         self.add_ids(leader, &mut command);
-        let stamp = Stamp { wall_ms: self.wall_ms_newest, source, origin, ..Stamp::default() };
+        let stamp =
+            Stamp { wall_ms: self.wall_ms_newest, author, source, origin, ..Stamp::default() };
         AdmissionResult::Entry(stamp, Box::new(command))
+    }
+
+    fn authorize(
+        &self,
+        view: &View,
+        write: &PendingWrite,
+    ) -> Result<(Rights, Option<Outcome>), Denial> {
+        let needs_acl = matches!(&write.command, Command::Acl(command) if *command != AclCommand::RemoveExpired);
+        if needs_acl && !self.acl.settings.is_enabled {
+            return Err(Denial::Disabled);
+        }
+        let rights = self.acl.rights(view, &write.options.caller, || self.wall_ms_newest)?;
+        acl::admit(view, &rights, &write.command).map(|outcome| (rights, outcome))
     }
 
     fn add_ids(&mut self, leader: &AdmissionContext<'_>, command: &mut Command) {

@@ -3,6 +3,7 @@
 //! admits only commands that remove data. If the log cannot be written, it admits none.
 
 use tribune_state::Command;
+use tribune_state::acl::AclCommand;
 use tribune_state::backup::BackupCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
@@ -67,6 +68,7 @@ fn frees_space(command: &Command) -> bool {
         Command::Session(command) => matches!(command, SessionCommand::Destroy(_)),
         Command::Catalog(command) => only_deregisters(command),
         Command::Txn(txn) => txn.ops.iter().all(op_frees_space),
+        Command::Acl(command) => matches!(command, AclCommand::Delete(..)),
         Command::Backup(command) => matches!(command, BackupCommand::Cancel { .. }),
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }

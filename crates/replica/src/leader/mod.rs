@@ -5,6 +5,7 @@
 //! Deadlines use the replica's clock, which stops during a suspension. So a suspension extends
 //! every deadline by its length.
 
+mod acl;
 pub(crate) mod admission;
 pub(crate) mod coordinates;
 pub(crate) mod disk_space;
@@ -37,7 +38,7 @@ use crate::leader::registration::OwnRegistration;
 use crate::leader::restore::RestoreWatch;
 use crate::leader::session_ttl::SessionTtl;
 use crate::leader::tombstones::{TOMBSTONES_PER_ENTRY_MAX, Tombstones};
-use crate::leader::writes::{Write, WriteContext, Writes};
+use crate::leader::writes::{PendingWrite, WriteContext, Writes};
 use crate::request_types::SignalOutcome;
 
 /// The tasks of a leader: it writes, ends sessions, and removes what nobody needs any more.
@@ -129,12 +130,13 @@ impl Leader {
         self.state.apply_events(now, view, events);
         if events.contains(&Event::Restored) {
             self.pool.begin(now);
+            self.state.acl.has_built_ins = false;
         }
         self.pool.apply_events(view, events);
     }
 
     /// Writes a command for a client, or for another server.
-    pub fn write(&mut self, context: LeaderContext<'_>, write: Write) {
+    pub fn write(&mut self, context: LeaderContext<'_>, write: PendingWrite) {
         let (writes, mut context) = self.write_context(context);
         writes.propose(&mut context, write);
     }
@@ -181,6 +183,7 @@ pub(crate) struct LeaderState {
     pub running: BTreeSet<u64>,
     /// The last entry with which this leader registered itself.
     pub registered_through: u64,
+    pub acl: acl::AclTasks,
     restore: RestoreWatch,
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tribune_state::Command;
 use tribune_state::stamp::Origin;
 
-use crate::leader::writes::{LoggedWrite, Requester, Write};
+use crate::leader::writes::{LoggedWrite, PendingWrite, Requester};
 use crate::request_types::{ClusterError, Priority};
 
 /// The maximum size of an entry. It bounds the messages to a follower and the log in memory.
@@ -27,7 +27,7 @@ pub(crate) struct Proposals {
     /// The writes in the log, by index.
     in_log: BTreeMap<u64, LoggedWrite>,
     in_log_bytes: usize,
-    queue: VecDeque<(usize, Write)>,
+    queue: VecDeque<(usize, PendingWrite)>,
     queue_bytes: usize,
 }
 
@@ -43,7 +43,7 @@ impl Proposals {
     }
 
     /// Queues a write until the log may accept it.
-    pub fn queue(&mut self, write: Write, bytes: usize) {
+    pub fn queue(&mut self, write: PendingWrite, bytes: usize) {
         self.queue_bytes += bytes;
         self.queue.push_back((bytes, write));
     }
@@ -54,7 +54,7 @@ impl Proposals {
     }
 
     /// Removes the first write from the queue.
-    pub fn next(&mut self) -> Option<Write> {
+    pub fn next(&mut self) -> Option<PendingWrite> {
         let (bytes, write) = self.queue.pop_front()?;
         self.queue_bytes -= bytes;
         Some(write)
@@ -63,8 +63,8 @@ impl Proposals {
     /// Removes the queued writes that `may` refuses, and returns them with the reasons.
     pub fn refuse_queued(
         &mut self,
-        mut may: impl FnMut(&Write) -> Result<(), ClusterError>,
-    ) -> Vec<(Write, ClusterError)> {
+        mut may: impl FnMut(&PendingWrite) -> Result<(), ClusterError>,
+    ) -> Vec<(PendingWrite, ClusterError)> {
         let mut refused = Vec::new();
         for (bytes, write) in std::mem::take(&mut self.queue) {
             match may(&write) {
@@ -103,7 +103,7 @@ impl Proposals {
     }
 
     /// Removes and returns all writes: those in the log, and those in the queue.
-    pub fn drain(&mut self) -> (Vec<LoggedWrite>, Vec<Write>) {
+    pub fn drain(&mut self) -> (Vec<LoggedWrite>, Vec<PendingWrite>) {
         (self.in_log_bytes, self.queue_bytes) = (0, 0);
         let queued = std::mem::take(&mut self.queue).into_iter().map(|(_, write)| write);
         (std::mem::take(&mut self.in_log).into_values().collect(), queued.collect())

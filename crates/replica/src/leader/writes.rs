@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tribune_state::codec::{decode_entry, encode_entry, encoded_bytes};
 use tribune_state::session::{SessionCommand, at_risk};
 use tribune_state::stamp::Origin;
-use tribune_state::{Command, Outcome, Source};
+use tribune_state::{Caller, Command, Outcome};
 use tribune_storage::LogEntry;
 
 use crate::apply::Apply;
@@ -19,15 +19,15 @@ use crate::leader::LeaderState;
 use crate::leader::admission::{Admission, AdmissionContext, AdmissionResult};
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::proposals::{ENTRY_BYTES_MAX, Proposals, UNSYNCED_BYTES_MAX};
-use crate::request_types::{ClusterError, Priority, RequestId};
+use crate::request_types::{ClusterError, Priority, RequestId, Write};
 
 /// A command for the leader to write.
 #[derive(Debug)]
-pub(crate) struct Write {
+pub(crate) struct PendingWrite {
     /// Who gets the answer; none for a command of the leader itself.
     pub requester: Option<Requester>,
     pub command: Command,
-    pub source: Source,
+    pub options: Write,
     /// Identifies the write, if it may arrive again.
     pub origin: Option<Origin>,
     /// The requester waits until then; none if it waits for any time.
@@ -75,7 +75,7 @@ pub(crate) struct Writes {
 /// A write of a client that was in the log when this server lost its leadership.
 pub(crate) enum LostWrite {
     /// It can be sent to the next leader.
-    Repeatable(RequestId, Origin, Command, Source),
+    Repeatable(RequestId, Origin, Command, Write),
     Failed(RequestId, ClusterError),
 }
 
@@ -107,7 +107,7 @@ impl Writes {
     }
 
     /// Admits a write, or queues it until the log may accept more.
-    pub fn propose(&mut self, context: &mut WriteContext<'_>, write: Write) {
+    pub fn propose(&mut self, context: &mut WriteContext<'_>, write: PendingWrite) {
         if let (Some(Requester::Server(_)), Some(origin)) = (write.requester, write.origin)
             && !self.of_servers.insert((origin.process, origin.sequence))
         {
@@ -127,7 +127,7 @@ impl Writes {
     fn try_propose(
         &mut self,
         context: &mut WriteContext<'_>,
-        write: Write,
+        write: PendingWrite,
     ) -> Result<(), ClusterError> {
         let has_space = self.disk_space.admits(&write.command);
         if context.now >= self.takeover_until {
@@ -140,7 +140,8 @@ impl Writes {
             return self.admit_and_append(context, write);
         }
         let bytes = encoded_bytes(&write.command);
-        if !self.proposals.has_room(bytes, Priority::of_write(&write.command, write.source)) {
+        if !self.proposals.has_room(bytes, Priority::of_write(&write.command, write.options.source))
+        {
             return Err(ClusterError::Overloaded);
         }
         self.proposals.queue(write, bytes);
@@ -163,15 +164,16 @@ impl Writes {
 
     /// Proposes a command of the leader itself, to which no limits apply.
     pub fn propose_own(&mut self, context: &mut WriteContext<'_>, command: Command) {
-        let (requester, source, origin, deadline) = (None, Source::Server, None, None);
-        let write = Write { requester, command, source, origin, deadline };
+        let (requester, options, origin, deadline) = (None, Write::of_server(), None, None);
+        let write = PendingWrite { requester, command, options, origin, deadline };
         if let AdmissionResult::Entry(stamp, command) = self.admit(context, write) {
-            let _ = self.append(context, encode_entry(&stamp, &command), None, None);
+            let _ =
+                self.append(context, encode_entry(&stamp, &command), None, None, Caller::Server);
             note_ends(context, &command);
         }
     }
 
-    fn admit(&mut self, context: &WriteContext<'_>, write: Write) -> AdmissionResult {
+    fn admit(&mut self, context: &WriteContext<'_>, write: PendingWrite) -> AdmissionResult {
         let WriteContext { now, apply, leader_state, consensus } = context;
         let members = consensus.members();
         let context = AdmissionContext { now: *now, leader_state, apply, members };
@@ -181,10 +183,12 @@ impl Writes {
     fn admit_and_append(
         &mut self,
         context: &mut WriteContext<'_>,
-        write: Write,
+        write: PendingWrite,
     ) -> Result<(), ClusterError> {
         let (requester, origin) = (write.requester, write.origin);
+        let caller = write.options.caller.clone();
         match self.admit(context, write) {
+            AdmissionResult::Denied(why) => return Err(why.into()),
             AdmissionResult::Answer(outcome) => self.answer(requester, origin, Ok(outcome)),
             AdmissionResult::Entry(stamp, command) => {
                 let entry = encode_entry(&stamp, &command);
@@ -196,7 +200,7 @@ impl Writes {
                 if !self.proposals.has_room(bytes, priority) {
                     return Err(ClusterError::Overloaded);
                 }
-                self.append(context, entry, requester, origin)?;
+                self.append(context, entry, requester, origin, caller)?;
                 note_ends(context, &command);
             }
         }
@@ -209,12 +213,13 @@ impl Writes {
         entry: Bytes,
         requester: Option<Requester>,
         origin: Option<Origin>,
+        caller: Caller,
     ) -> Result<(), ClusterError> {
         let bytes = entry.len();
         let position = context.consensus.propose(entry.into());
         let (index, term) = position.ok_or(ClusterError::NoLeader)?;
         // Only a write with an origin can be repeated after a loss of leadership.
-        let data = origin.and_then(|_| context.consensus.last_entry());
+        let data = origin.and_then(|_| Some((context.consensus.last_entry()?, caller)));
         self.proposals.insert(index, LoggedWrite { term, requester, origin, bytes, data });
         Ok(())
     }
@@ -271,13 +276,13 @@ impl Writes {
 
     /// Refuses the queued writes whose requesters have given up.
     pub fn refuse_late(&mut self, now: Duration) {
-        let is_late = |write: &Write| write.deadline.is_some_and(|deadline| deadline <= now);
+        let is_late = |write: &PendingWrite| write.deadline.is_some_and(|deadline| deadline <= now);
         self.refuse_queued(
             |write| if is_late(write) { Err(ClusterError::Overloaded) } else { Ok(()) },
         );
     }
 
-    fn refuse_queued(&mut self, may: impl FnMut(&Write) -> Result<(), ClusterError>) {
+    fn refuse_queued(&mut self, may: impl FnMut(&PendingWrite) -> Result<(), ClusterError>) {
         for (write, error) in self.proposals.refuse_queued(may) {
             self.answer(write.requester, write.origin, Err(error));
         }
@@ -290,18 +295,24 @@ impl Writes {
         let (logged, queued) = self.proposals.drain();
         let logged = logged.into_iter().filter_map(|write| {
             let Some(Requester::Client(request)) = write.requester else { return None };
-            let entry = write.data.and_then(|data| decode_entry(&data).ok());
+            let entry =
+                write.data.and_then(|(data, caller)| Some((decode_entry(&data).ok()?, caller)));
             Some(match write.origin.zip(entry) {
-                Some((origin, (stamp, command))) => {
-                    LostWrite::Repeatable(request, origin, command, stamp.source)
-                }
+                Some((origin, ((stamp, command), caller))) => LostWrite::Repeatable(
+                    request,
+                    origin,
+                    command,
+                    Write { caller, ..stamp.source.into() },
+                ),
                 None => LostWrite::Failed(request, ClusterError::LeadershipLost),
             })
         });
         let queued = queued.into_iter().filter_map(|write| {
             let Some(Requester::Client(request)) = write.requester else { return None };
             Some(match write.origin {
-                Some(origin) => LostWrite::Repeatable(request, origin, write.command, write.source),
+                Some(origin) => {
+                    LostWrite::Repeatable(request, origin, write.command, write.options)
+                }
                 None => LostWrite::Failed(request, ClusterError::NoLeader),
             })
         });
@@ -316,8 +327,8 @@ pub(crate) struct LoggedWrite {
     pub requester: Option<Requester>,
     pub origin: Option<Origin>,
     pub bytes: usize,
-    /// The entry, if the write can be repeated.
-    pub data: Option<Bytes>,
+    /// The entry and its caller, if the write can be repeated.
+    pub data: Option<(Bytes, Caller)>,
 }
 
 /// True if the limit for entries that are not durable allows another of this size, and no other
@@ -379,13 +390,20 @@ mod tests {
             apply: &Apply::new(store),
             leader_state: &mut LeaderState::default(),
         };
-        let mut writes = Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0));
+        let mut writes =
+            Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0, Default::default()));
         writes.set_disk_space(DiskSpace::Low, Duration::ZERO, Duration::ZERO);
         for (origin, is_done) in [(origin, true), (None, false)] {
-            let (requester, source) = (Some(Requester::Server(2)), Source::Http);
+            let (requester, options) = (Some(Requester::Server(2)), Write::default());
             writes.propose(
                 &mut context,
-                Write { requester, command: command.clone(), source, origin, deadline: None },
+                PendingWrite {
+                    requester,
+                    command: command.clone(),
+                    options,
+                    origin,
+                    deadline: None,
+                },
             );
             let answers = writes.take_answers();
             assert_eq!(answers.first().map(|answer| answer.result.is_ok()), Some(is_done));
@@ -394,14 +412,17 @@ mod tests {
 
     #[test]
     fn a_queued_write_is_refused_once_its_requester_has_given_up() {
-        let mut writes = Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0));
+        let mut writes =
+            Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0, Default::default()));
         let command = Command::Kv(KvCommand::Delete("a".into()));
         for number in 1..=3 {
             let requester = Some(Requester::Server(number));
             let origin = Some(Origin { process: number, sequence: 1, answered: 0 });
             let deadline = (number < 3).then(|| Duration::from_secs(number));
-            let (command, source) = (command.clone(), Source::Http);
-            writes.proposals.queue(Write { requester, command, source, origin, deadline }, 1 << 10);
+            let (command, options) = (command.clone(), Write::default());
+            writes
+                .proposals
+                .queue(PendingWrite { requester, command, options, origin, deadline }, 1 << 10);
         }
         writes.refuse_late(Duration::from_secs(1));
         let refused: Vec<WriteAnswer> = writes.take_answers();

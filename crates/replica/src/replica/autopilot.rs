@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tribune_state::level::{LEVEL_GATES, LEVEL_MAX, LEVEL_OPERATOR, Level};
+use tribune_state::level::{LEVEL_ACL, LEVEL_GATES, LEVEL_MAX, LEVEL_OPERATOR, Level};
 use tribune_state::system::{
     AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, SystemCommand,
 };
@@ -15,6 +15,7 @@ use tribune_state::{Command, Index};
 use super::Replica;
 use crate::consensus::members::{MemberChange, Members};
 use crate::disk_health::DiskHealth;
+use crate::leader::Leader;
 
 /// A member becomes unhealthy only at this interval, so that one late message seldom counts.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
@@ -105,7 +106,7 @@ pub(super) fn replaced(replica: &Replica, members: &Members, now: Duration) -> O
     voter.or(members.learners.iter().find(is_gone)).copied()
 }
 
-/// The commands that raise the level, write the first settings, and forget old servers.
+/// The commands that raise the level, write the first settings, and forget old servers and tokens.
 pub(super) fn commands(replica: &mut Replica, members: &Members) -> Vec<Command> {
     let mut commands = Vec::new();
     // A server that is about to become a member may support less.
@@ -133,7 +134,18 @@ pub(super) fn commands(replica: &mut Replica, members: &Members) -> Vec<Command>
         let (raft_id, reason) = (left.server.raft_id, LeaveReason::Pruned);
         SystemCommand::Leave { raft_id, reason }
     }));
-    commands.into_iter().map(Command::System).collect()
+    let mut commands: Vec<_> = commands.into_iter().map(Command::System).collect();
+    let settings = &replica.config.acl.settings;
+    if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
+        let Leader { state, writes, .. } = &mut replica.leadership.tasks;
+        commands.extend(state.acl.tick(
+            &replica.clock,
+            view.acl(),
+            settings,
+            &mut writes.admission,
+        ));
+    }
+    commands
 }
 
 /// The highest level that every member supports; none if one of them is not known yet.

@@ -3,7 +3,7 @@
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::system::GateSource;
-use tribune_state::{Body, NodeName, Query, View, Visible};
+use tribune_state::{Body, NodeName, Query, Rights, View};
 
 use super::Replica;
 use crate::clusters::{ClusterId, ClusterTag};
@@ -92,10 +92,11 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
             && services.all(|service| is_server && service.id.as_str() == SERVER_SERVICE)
     };
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
-    let settings = view.answer(&Query::Autopilot, &Visible::All).body;
+    let settings = view.answer(&Query::Autopilot, &Rights::All).body;
     let mut gates = view.feature_gates().into_iter().flat_map(|policy| policy.gates.values());
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
+        || view.acl().all().any(|row| !view.acl().is_built_in(row))
         || view.sessions().iter().next().is_some()
         || matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
         || gates.any(|gate| gate.source == GateSource::Operator)

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_state::Command::Backup;
+use tribune_state::Command::{Acl, Backup};
 use tribune_state::backup::BackupCommand::{Cancel, Part};
 use tribune_state::stamp::Origin;
 use tribune_state::{Outcome, level};
@@ -12,7 +12,7 @@ use super::open_requests::client_effect;
 use super::{Replica, members, transfer};
 use crate::effect::{Effect, RemoteQuery};
 use crate::forwarding::ClientAnswer;
-use crate::leader::writes::{LostWrite, Requester, Write, WriteAnswer};
+use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
 
@@ -35,7 +35,8 @@ pub(super) fn request(
         return;
     }
     // A leader of an earlier version cannot read these, so it would not even refuse them.
-    if let LeaderWork::Write(command @ Backup(Part { offset: 0, .. } | Cancel { .. }), _) = &work
+    if let LeaderWork::Write(command @ (Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_)), _) =
+        &work
         && let Err(why) = level::may_write(replica.log.apply.view().system().level, command)
     {
         return effects
@@ -56,9 +57,9 @@ pub(super) fn carry_out(
     effects: &mut Vec<Effect>,
 ) {
     match work {
-        LeaderWork::Write(command, source) => {
+        LeaderWork::Write(command, options) => {
             let requester = Some(Requester::Client(request));
-            write(replica, Write { requester, command, source, origin, deadline: None });
+            write(replica, PendingWrite { requester, command, options, origin, deadline: None });
         }
         LeaderWork::Signal(signal) => {
             let outcome = carry_out_signal(replica, &signal);
@@ -84,11 +85,11 @@ pub(super) fn serve(replica: &mut Replica, from: u64, request: LeaderRequest) {
         return;
     }
     match work {
-        LeaderWork::Write(command, source) => {
+        LeaderWork::Write(command, options) => {
             let origin = Some(Origin { process, sequence: number, answered });
             let requester = Some(Requester::Server(from));
             let deadline = Some(replica.clock.now() + Duration::from_millis(remaining_ms));
-            write(replica, Write { requester, command, source, origin, deadline });
+            write(replica, PendingWrite { requester, command, options, origin, deadline });
         }
         LeaderWork::Signal(signal) => {
             // Otherwise the other server sends it to the next leader.
@@ -124,11 +125,16 @@ fn carry_out_signal(replica: &mut Replica, signal: &Signal) -> Option<SignalOutc
             state.coordinates.put(update);
             SignalOutcome::Done
         }
+        Signal::ReportUsage(report) => {
+            state.acl.keep(report);
+            SignalOutcome::Done
+        }
+        Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Members { .. } => SignalOutcome::Members(members::status(replica)),
     })
 }
 
-fn write(replica: &mut Replica, write: Write) {
+fn write(replica: &mut Replica, write: PendingWrite) {
     let (leader, context) = replica.leader_context();
     leader.write(context, write);
 }
@@ -157,8 +163,9 @@ pub(super) fn lose_writes(replica: &mut Replica, effects: &mut Vec<Effect>) {
     let deadline = replica.clock.now() + replica.config.leader_wait;
     for write in replica.leadership.tasks.writes.lose() {
         match write {
-            LostWrite::Repeatable(request, origin, command, source) => {
-                let work = LeaderWork::Write(command, source);
+            LostWrite::Repeatable(request, origin, command, mut options) => {
+                options.caller = replica.config.acl.for_peer(replica.log.view(), &options.caller);
+                let work = LeaderWork::Write(command, options);
                 let earlier =
                     replica.requests.forwarding.take_back(origin, request, work, deadline);
                 effects.extend(earlier.map(client_effect));

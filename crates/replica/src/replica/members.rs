@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_state::system::{LeaveReason, LeftServer, ServerRow, SystemCommand};
-use tribune_state::{Command, Source, View};
+use tribune_state::{Caller, Command, View};
 
 use super::{Replica, autopilot, cluster, leader_work, no_leader};
 use crate::consensus::members::{MemberChange, Members};
@@ -17,7 +17,7 @@ use crate::membership::{GONE_AFTER, Hello};
 use crate::message::{MessageBody, ServerMessage};
 use crate::processes::Rival;
 use crate::refusal::{self, Comparison, Refusal};
-use crate::request_types::{LeaderWork, MemberStatus, RequestId};
+use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 
 /// The interval of the introductions of a server that wants to join.
 const HELLO_EVERY: Duration = Duration::from_millis(200);
@@ -402,7 +402,8 @@ fn register(replica: &mut Replica, now: Duration, effects: &mut Vec<Effect>) {
     replica.membership.registered_at = Some(now);
     let Some(registration) = &replica.config.own else { return };
     for command in registration::own_registration(replica.log.view(), registration) {
-        let work = LeaderWork::Write(command, Source::Server);
+        let caller = replica.config.acl.for_peer(replica.log.view(), &Caller::Server);
+        let work = LeaderWork::Write(command, Write { caller, ..Write::default() });
         leader_work::request(replica, RequestId(0), work, None, effects);
     }
 }

@@ -81,7 +81,8 @@ impl Replica {
         let clock = Clock::new(now, config.raft_multiplier);
         let (process, reads) = (entropy.next_u64(), Reads::new(entropy.next_u64()));
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
-        let writes = Writes::new(Admission::new(entropy, config.wall_ms.max(log.apply.stamp_ms())));
+        let wall_ms = config.wall_ms.max(log.apply.stamp_ms());
+        let writes = Writes::new(Admission::new(entropy, wall_ms, config.acl.clone()));
         Ok(Replica {
             log,
             membership: Membership::new(hello),
@@ -160,8 +161,11 @@ impl Replica {
         let now = self.clock.now();
         match input {
             Input::Message(message) => self.receive(message, effects)?,
-            Input::Propose(Proposal { request, command, source, origin }) => {
-                let work = LeaderWork::Write(command, source);
+            Input::Propose(Proposal { request, command, mut write, origin }) => {
+                if !self.leads() {
+                    write.caller = self.config.acl.for_peer(self.log.view(), &write.caller);
+                }
+                let work = LeaderWork::Write(command, write);
                 leader_work::request(self, request, work, origin, effects);
             }
             Input::Signal { request, signal } => {

@@ -58,4 +58,8 @@ pub enum ClusterError {
          (see the server's log)"
     )]
     Unsaved,
+    /// Access control refuses it. Client agents of earlier versions get
+    /// [`ClusterError::UnknownRequest`].
+    #[error(transparent)]
+    Denied(#[from] tribune_state::acl::Denial),
 }

@@ -8,7 +8,7 @@ mod signal;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tribune_state::{Command, Index, Source, Visible};
+use tribune_state::{Caller, Command, Index, Source};
 
 pub use self::error::ClusterError;
 pub use self::priority::Priority;
@@ -22,18 +22,65 @@ pub struct RequestId(pub u64);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum LeaderWork {
     /// Write this command.
-    Write(Command, Source),
+    Write(Command, Write),
     /// Change the data that only the leader holds in memory.
     Signal(Signal),
 }
 
-/// The options of a write.
-#[derive(Clone, Debug, Default)]
+/// What a write has besides its command, from the HTTP handler to admission.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SentWrite", into = "SentWrite")]
 pub struct Write {
     /// The datacenter; none is that of this server.
     pub datacenter: Option<String>,
     /// The interface that received the command.
     pub source: Source,
+    /// Admission checks its rights. The entry has only its accessor.
+    pub caller: Caller,
+}
+
+impl Write {
+    /// A write of a server itself.
+    pub fn of_server() -> Write {
+        Write { caller: Caller::Server, ..Write::default() }
+    }
+}
+
+impl From<Source> for Write {
+    fn from(source: Source) -> Write {
+        Write { source, ..Write::default() }
+    }
+}
+
+/// Without a token, a write has the bytes of its source, which earlier versions can read.
+#[derive(Serialize, Deserialize)]
+enum SentWrite {
+    Server,
+    Http,
+    Agent,
+    WithCaller(Source, Caller),
+}
+
+impl From<Write> for SentWrite {
+    fn from(write: Write) -> SentWrite {
+        match (write.source, write.caller) {
+            (Source::Server, Caller::Anonymous) => SentWrite::Server,
+            (Source::Http, Caller::Anonymous) => SentWrite::Http,
+            (Source::Agent, Caller::Anonymous) => SentWrite::Agent,
+            (source, caller) => SentWrite::WithCaller(source, caller),
+        }
+    }
+}
+
+impl From<SentWrite> for Write {
+    fn from(sent: SentWrite) -> Write {
+        match sent {
+            SentWrite::Server => Source::Server.into(),
+            SentWrite::Http => Source::Http.into(),
+            SentWrite::Agent => Source::Agent.into(),
+            SentWrite::WithCaller(source, caller) => Write { caller, ..source.into() },
+        }
+    }
 }
 
 /// The options of a read.
@@ -41,8 +88,8 @@ pub struct Write {
 pub struct Read {
     /// The datacenter; none is that of this server.
     pub datacenter: Option<String>,
-    /// The rows that the client may see.
-    pub visible: Visible,
+    /// The server that answers works out its rights.
+    pub caller: Caller,
     /// The consistency mode.
     pub consistency: Consistency,
     /// Makes this a blocking query.
@@ -50,6 +97,18 @@ pub struct Read {
     /// The component that reads. The agent's own reads keep services correct, so no limit of the
     /// configuration holds for them.
     pub source: Source,
+}
+
+impl Read {
+    /// A read that any server answers at once.
+    pub fn stale(caller: &Caller) -> Read {
+        Read { consistency: Consistency::Stale, ..Read::of(caller) }
+    }
+
+    /// A read of the newest state.
+    pub fn of(caller: &Caller) -> Read {
+        Read { caller: caller.clone(), ..Read::default() }
+    }
 }
 
 /// The index and the time limit of a blocking query. The server adds up to a sixteenth to the time,

@@ -55,6 +55,7 @@ impl Priority {
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,
+            Signal::ReportUsage(_) | Signal::Usage(_) => Priority::List,
             Signal::Coordinate(_) => Priority::Write,
             Signal::Members { .. } => Priority::Read,
         }
@@ -62,7 +63,7 @@ impl Priority {
 
     pub(crate) fn of_work(work: &LeaderWork) -> Priority {
         match work {
-            LeaderWork::Write(command, source) => Priority::of_write(command, *source),
+            LeaderWork::Write(command, write) => Priority::of_write(command, write.source),
             LeaderWork::Signal(signal) => Priority::of_signal(signal),
         }
     }

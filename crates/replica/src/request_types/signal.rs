@@ -1,9 +1,10 @@
 //! Requests about the data that only the leader holds in memory. They need no entry in the log.
 
 use serde::{Deserialize, Serialize};
-use tribune_state::SessionId;
+use tribune_state::acl::{Need, Resource, UsageReport};
 use tribune_state::coordinate::CoordinateRow;
 use tribune_state::system::ServerRow;
+use tribune_state::{NodeName, SessionId};
 
 /// A change of the data that only the leader holds, or a question about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,6 +25,24 @@ pub enum Signal {
         /// The Raft id of the next leader, if it matters.
         to: Option<u64>,
     },
+    /// Keep the rights that an agent has counted.
+    ReportUsage(Box<UsageReport>),
+    /// Return what all agents have counted for this accessor.
+    Usage(String),
+}
+
+impl Signal {
+    /// The right that it needs. That for a session depends on its node.
+    pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Need<'a> {
+        match self {
+            Signal::SessionRenew(_) => Resource::Session.write(node_of_session),
+            Signal::Coordinate(row) => Resource::Node.write(&row.node),
+            Signal::ReportUsage(report) => Resource::Node.write(&report.node),
+            Signal::Members { .. } => Resource::Operator.read(""),
+            Signal::TransferLeadership { .. } => Resource::Operator.write(""),
+            Signal::Usage(_) => Resource::Acl.read(""),
+        }
+    }
 }
 
 /// The outcome of a signal.
@@ -35,6 +54,8 @@ pub enum SignalOutcome {
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
+    /// The counts of each agent.
+    Usage(Vec<UsageReport>),
 }
 
 /// A member of the cluster.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{CatalogBody, Instance, InstanceStatus};
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
-use tribune_state::{Answer, Body, Index, Key, Query, View, Visible};
+use tribune_state::{Answer, Body, Index, Key, Query, Rights, View};
 
 use crate::requests::ServerAccess;
 
@@ -102,7 +102,7 @@ impl Drop for CountedAnswer {
 /// encode them, so their bytes are counted apart from their number.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
-    pub(super) answers: Cache<(Query, Visible), Arc<S>, ANSWERS_MAX>,
+    pub(super) answers: Cache<(Query, Rights), Arc<S>, ANSWERS_MAX>,
     size: Arc<CacheSize>,
     /// The index of each list of keys at its last read.
     lists: Cache<Key, Index, PREFIXES_BYTES_MAX>,
@@ -120,7 +120,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
         self.size.bytes()
     }
 
-    fn find(&mut self, key: &(Query, Visible), index: Index) -> Option<Arc<S>> {
+    fn find(&mut self, key: &(Query, Rights), index: Index) -> Option<Arc<S>> {
         let is_current = |cached: &S| cached.as_ref().answer().index == index;
         self.answers.find(key, |cached| is_current(cached).then(|| cached.clone()))
     }
@@ -132,7 +132,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
         last == Some(index)
     }
 
-    fn insert(&mut self, key: (Query, Visible), answer: Arc<S>) {
+    fn insert(&mut self, key: (Query, Rights), answer: Arc<S>) {
         self.answers.insert(key, answer, 1);
         if self.bytes() > ANSWERS_BYTES_MAX {
             self.answers.age();
@@ -145,14 +145,14 @@ pub(super) fn answer<S: ServerAccess>(
     server: &S,
     view: &View,
     query: &Query,
-    visible: &Visible,
+    rights: &Rights,
 ) -> Arc<S::Shared> {
     let mut computed = None;
     let index = match query {
         // To find the rows of a list is cheap, so that happens each time. The cached answer saves
         // encoding them, if they are the same rows.
         Query::Kv(KvQuery::List(prefix)) => {
-            let answer = view.answer(query, visible);
+            let answer = view.answer(query, rights);
             let is_cacheable = (LIST_BYTES_MIN..=LIST_BYTES_MAX)
                 .contains(&rows_bytes(&answer.body))
                 && server.with_answers(|cache| cache.is_repeated(prefix, answer.index));
@@ -165,12 +165,12 @@ pub(super) fn answer<S: ServerAccess>(
         query => view.indexes(query).map(|indexes| indexes.answer),
     };
     let Some(index) = index else {
-        let answer = computed.unwrap_or_else(|| view.answer(query, visible));
+        let answer = computed.unwrap_or_else(|| view.answer(query, rights));
         // A group of blocking queries may keep this query. Its compiled filter is not needed there.
         query.unload();
         return Arc::new(S::Shared::from(answer.into()));
     };
-    let key = (query.clone(), visible.clone());
+    let key = (query.clone(), rights.clone());
     let (found, size) = server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
     let is_same = |cached: &Arc<S::Shared>| {
         let body = &cached.as_ref().as_ref().answer().body;
@@ -182,7 +182,7 @@ pub(super) fn answer<S: ServerAccess>(
         return cached;
     }
     // Compute the answer without access to the cache, since this may take long.
-    let answer = computed.unwrap_or_else(|| view.answer(query, visible));
+    let answer = computed.unwrap_or_else(|| view.answer(query, rights));
     query.unload();
     let own_bytes = size_of::<S::Shared>() + query_bytes(&key);
     let answer = CountedAnswer::new(answer, Some(size), own_bytes);
@@ -192,7 +192,7 @@ pub(super) fn answer<S: ServerAccess>(
 }
 
 /// The size of a query in bytes. Its names and filters may be as long as the URL of a request.
-pub(super) fn query_bytes(query: &(Query, Visible)) -> usize {
+pub(super) fn query_bytes(query: &(Query, Rights)) -> usize {
     /// Counts the hashed bytes.
     struct Bytes(usize);
     impl Hasher for Bytes {
@@ -225,6 +225,7 @@ pub fn rows_bytes(body: &Body) -> usize {
             let row = |row: &Arc<KvRow>| ROW_BYTES + row.key().len() + row.value().len();
             return rows.iter().map(row).sum();
         }
+        Body::Acl(rows) => return tribune_state::codec::encoded_bytes(rows),
         _ => return ROW_BYTES,
     };
     let rows = match body {

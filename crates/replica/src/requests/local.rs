@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::answer_cache::{AnswerCache, CountedAnswer};
 use super::waiters::Waiters;
-use super::{Role, ServerAccess, View};
+use super::{Resolver, Role, ServerAccess, View};
 
 /// The data of a server that requests use. `W` wakes a blocking query.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub struct LocalServer<W> {
     pub answers: RefCell<AnswerCache<CountedAnswer>>,
     /// The waiting queries.
     pub waiters: RefCell<Waiters<W>>,
+    /// Finds the rights of callers.
+    pub acl: Resolver,
     view: RefCell<Arc<View>>,
 }
 
@@ -29,6 +31,7 @@ impl<W> LocalServer<W> {
     /// A server with this state.
     pub fn new(view: View) -> LocalServer<W> {
         LocalServer {
+            acl: Resolver::default(),
             now: Cell::default(),
             role: Cell::default(),
             answers: RefCell::default(),
@@ -44,6 +47,14 @@ impl<W> ServerAccess for LocalServer<W> {
 
     fn now(&self) -> Duration {
         self.now.get()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.view().system().stamp_ms
+    }
+
+    fn acl(&self) -> &Resolver {
+        &self.acl
     }
 
     fn role(&self) -> Role {

@@ -16,9 +16,10 @@ pub mod waiters;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_state::acl::{self, Denial, Resolver};
 use tribune_state::codec::{decode_query, encode_answer};
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::{Answer, View};
+use tribune_state::{Answer, Caller, Event, Query, Rights, View};
 
 use self::answer_cache::{AnswerCache, CountedAnswer};
 pub use self::rate::{LimitMode, RateLimit, RateVerdict, RequestLimits};
@@ -38,6 +39,12 @@ pub trait ServerAccess {
 
     /// The time since the node started.
     fn now(&self) -> Duration;
+    /// The time in milliseconds since 1970, for tokens that expire.
+    fn wall_ms(&self) -> u64;
+
+    /// Finds the rights of callers.
+    fn acl(&self) -> &Resolver;
+
     /// The current role.
     fn role(&self) -> Role;
     /// The maximum time that a request waits for a leader.
@@ -57,7 +64,8 @@ pub trait ServerAccess {
 pub enum Wakeup<S> {
     /// The new answer.
     Answer(Arc<S>),
-    /// The index of its answer is high enough. The query must compute the answer itself.
+    /// The index of its answer is high enough, or its rights have changed. The query must compute
+    /// the answer itself.
     Change,
     /// The state of this server becomes old. The leader has the answer.
     Stuck,
@@ -76,13 +84,29 @@ pub fn check_datacenter(requested: Option<&str>, own_datacenter: &str) -> Result
     }
 }
 
+/// The rights of a caller, if they allow a query.
+///
+/// # Errors
+/// If they do not.
+pub fn authorize<S: ServerAccess>(
+    server: &S,
+    view: &View,
+    caller: &Caller,
+    query: &Query,
+) -> Result<Rights, Denial> {
+    let rights = server.acl().rights(view, caller, || server.wall_ms())?;
+    acl::may_ask(&server.acl().settings, &rights, query).map(|()| rights)
+}
+
 /// Answers the query of another server. This may take long.
 pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMessage {
     let RemoteQuery { own: own_id, own_process, from, request } = query;
     let QueryRequest { process, number, at, query, .. } = request;
-    let answer = decode_query(&query).ok().and_then(|(query, visible)| {
+    let answer = decode_query(&query).ok().and_then(|(query, caller)| {
         let view = server.view();
-        let shared = answer_cache::answer(server, &view, &query, &visible);
+        // The other server refuses it by its own state.
+        let rights = authorize(server, &view, &caller, &query).ok()?;
+        let shared = answer_cache::answer(server, &view, &query, &rights);
         // A cached answer has the position of an earlier state, which had the same rows.
         let answer = Answer { at: view.at(), ..shared.as_ref().as_ref().answer().clone() };
         encode_answer(&answer, ANSWER_BYTES_MAX)
@@ -123,12 +147,25 @@ pub fn announce<S: ServerAccess>(
     mut wake: impl FnMut(S::Waker, Wakeup<S::Shared>),
 ) -> Option<View> {
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
+    let changes_rights =
+        |event: &Event| matches!(event, Event::Acl { changes_rights: true } | Event::Reset);
+    if server.acl().settings.is_enabled && events.iter().any(changes_rights) {
+        let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
+        // A group may have its rights from a newer state than that of the events.
+        let newest = server.view();
+        let has_changed = |rights| !server.acl().still_hold(&newest, rights, server.wall_ms());
+        for group in groups.iter().filter(|group| has_changed(&group.rights)) {
+            for waker in server.with_waiters(|waiters| waiters.take_group(group)) {
+                wake(waker, Wakeup::Change);
+            }
+        }
+    }
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
         let change = view.indexes(&group.query).filter(|_| group.query.has_filter());
         let (index, answer) = match change {
             Some(indexes) => (indexes.change, None),
             None => {
-                let shared = answer_cache::answer(server, &view, &group.query, &group.visible);
+                let shared = answer_cache::answer(server, &view, &group.query, &group.rights);
                 (shared.as_ref().as_ref().answer().index, Some(shared))
             }
         };

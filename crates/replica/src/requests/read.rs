@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_state::acl::Denial;
 use tribune_state::codec::{decode_answer, encode_query};
-use tribune_state::{LogIndex, Query, View};
+use tribune_state::{LogIndex, Query, Rights, View};
 
 use super::answer_cache::CountedAnswer;
 use super::waiters::Ticket;
-use super::{ClusterError, Consistency, Read, ServerAccess, Wait, Wakeup, answer_cache};
+use super::{ClusterError, Consistency, Read, ServerAccess, Wait, Wakeup, answer_cache, authorize};
 use crate::effect::{ConfirmedRead, Role};
 
 /// A blocking query waits longer by up to this fraction of its time, at random. So queries that
@@ -28,6 +29,10 @@ const STUCK_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct ReadRequest {
     query: Query,
     read: Read,
+    /// Those of the caller, in the last state that was checked.
+    rights: Rights,
+    /// True once the leader was asked.
+    is_confirmed: bool,
     /// The last entry of the newest state that was checked.
     seen_at: LogIndex,
     ticket: Option<Ticket>,
@@ -53,7 +58,14 @@ pub enum ReadStep<S> {
 impl ReadRequest {
     /// A read that arrives now.
     pub fn new(query: Query, read: Read) -> ReadRequest {
-        ReadRequest { query, read, seen_at: LogIndex(0), ticket: None }
+        ReadRequest {
+            query,
+            read,
+            rights: Rights::All,
+            is_confirmed: false,
+            seen_at: LogIndex(0),
+            ticket: None,
+        }
     }
 
     /// Returns the first step.
@@ -66,7 +78,7 @@ impl ReadRequest {
         match self.read.consistency {
             Consistency::Default if is_current => self.check(server, &view),
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
-                ReadStep::Confirm(encode_query(&self.query, &self.read.visible))
+                self.confirm(server, &view)
             }
             // Agents ask to which cluster this server belongs before they use it. That never
             // changes.
@@ -75,8 +87,16 @@ impl ReadRequest {
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
             // Also a leader needs the answer of another one if it hands over because of its disk.
-            _ => ReadStep::Confirm(encode_query(&self.query, &self.read.visible)),
+            _ => self.confirm(server, &view),
         }
+    }
+
+    fn confirm<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
+        self.is_confirmed = true;
+        ReadStep::Confirm(encode_query(
+            &self.query,
+            &server.acl().for_peer(view, &self.read.caller),
+        ))
     }
 
     /// Continues after [`ReadStep::AwaitCaughtUp`]. If the time is over, the read uses the current
@@ -104,11 +124,21 @@ impl ReadRequest {
             // The query waits here for changes, although this server is far behind. It will see
             // them later, and misses none.
             Some(answer) if self.wait().is_some_and(|wait| answer.index <= wait.index) => {
+                match authorize(server, &server.view(), &self.read.caller, &self.query) {
+                    Ok(rights) => self.rights = rights,
+                    Err(_) => {
+                        return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
+                    }
+                }
                 ReadStep::Park
             }
             Some(answer) => ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into()))),
             None if is_stale => self.check(server, &server.view()),
-            None if server.role().is_stuck() => ReadStep::Done(Err(ClusterError::AnswerTooLong)),
+            None if server.role().is_stuck() => {
+                let denial =
+                    authorize(server, &server.view(), &self.read.caller, &self.query).err();
+                ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
+            }
             // The state of this server will soon have the answer.
             None => ReadStep::Confirm(Bytes::new()),
         }
@@ -116,6 +146,15 @@ impl ReadRequest {
 
     fn check<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.seen_at = view.at();
+        let follows = |role: Role| role.leader != 0 && !role.is_leader;
+        self.rights = match authorize(server, view, &self.read.caller, &self.query) {
+            Ok(rights) => rights,
+            // The token may be newer than this state.
+            Err(Denial::UnknownToken) if !self.is_confirmed && follows(server.role()) => {
+                return self.confirm(server, view);
+            }
+            Err(why) => return ReadStep::Done(Err(why.into())),
+        };
         match self.wait() {
             None => ReadStep::Done(Ok(self.answer(server, view))),
             Some(wait) => match self.answer_past(server, view, wait) {
@@ -137,7 +176,7 @@ impl ReadRequest {
     }
 
     fn answer<S: ServerAccess>(&self, server: &S, view: &View) -> Arc<S::Shared> {
-        answer_cache::answer(server, view, &self.query, &self.read.visible)
+        answer_cache::answer(server, view, &self.query, &self.rights)
     }
 
     /// The answer, if its index is above that of the query. Does not compute the answer if the
@@ -165,7 +204,7 @@ impl ReadRequest {
         random: u64,
     ) -> ReadStep<S::Shared> {
         let Some(wait) = self.wait() else { return self.check(server, &server.view()) };
-        let key = (self.query.clone(), self.read.visible.clone());
+        let key = (self.query.clone(), self.rights.clone());
         let (view, ticket) = server.with_waiters(|waiters| {
             let view = server.view();
             let ticket = waiters.register(&view, key, wait.index, waker);
@@ -175,6 +214,10 @@ impl ReadRequest {
             return ReadStep::Done(Err(ClusterError::TooManyWait));
         }
         self.ticket = ticket;
+        let wall_ms = server.wall_ms();
+        if !server.acl().still_hold(&view, &self.rights, wall_ms) {
+            return self.woken(server, Some(Wakeup::Change));
+        }
         if view.at() > std::mem::replace(&mut self.seen_at, view.at())
             && let Some(answer) = self.answer_past(server, &view, wait)
         {
@@ -183,7 +226,9 @@ impl ReadRequest {
         }
         self.query.unload();
         let wait_max = if server.role().is_stuck() { STUCK_WAIT_MAX } else { Duration::MAX };
-        ReadStep::Wait(server.now() + wait_time(wait.max.min(wait_max), random))
+        let token_ms = self.rights.expires_ms().unwrap_or(u64::MAX).saturating_sub(wall_ms);
+        let time = wait_time(wait.max.min(wait_max), random).min(Duration::from_millis(token_ms));
+        ReadStep::Wait(server.now() + time)
     }
 
     /// Continues after [`ReadStep::Wait`]. Without a message the time is over, and the query gets

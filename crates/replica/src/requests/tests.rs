@@ -9,7 +9,7 @@ use tribune_state::catalog::{
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::system::SystemCommand;
-use tribune_state::{Command, Entry, Index, LogIndex, Query, Stamp, Store, Visible};
+use tribune_state::{Command, Entry, Index, LogIndex, Query, Rights, Stamp, Store};
 
 use super::answer_cache::{ANSWERS_BYTES_MAX, ANSWERS_MAX, AnswerCache, CountedAnswer, answer};
 use super::local::{LEADER_WAIT, LocalServer};
@@ -70,7 +70,7 @@ impl TestServer {
     }
 
     fn ask(&self, query: &Query) -> Arc<CountedAnswer> {
-        answer(&self.access, &self.view(), query, &Visible::All)
+        answer(&self.access, &self.view(), query, &Rights::All)
     }
 
     fn cached_answers(&self) -> usize {

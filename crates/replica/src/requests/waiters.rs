@@ -2,12 +2,12 @@
 //! would be too slow. So they are indexed by topic, and a write's events select the few whose
 //! answer may differ. Published changes gather here until they are announced.
 //!
-//! Identical queries form a group and share one answer. A waiting query keeps no state in memory.
-//! `W` wakes a query.
+//! Identical queries of one token form a group and share one answer.
+//! A waiting query keeps no state in memory. `W` wakes a query.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_state::{Event, Index, LogIndex, Query, Topic, View, Visible, watch};
+use tribune_state::{Event, Index, LogIndex, Query, Rights, Topic, View, watch};
 
 use crate::apply::EVENTS_MAX;
 use crate::effect::StateUpdate;
@@ -17,7 +17,8 @@ use crate::requests::answer_cache::query_bytes;
 #[derive(Debug)]
 pub struct Waiters<W> {
     groups: BTreeMap<u64, Group<W>>,
-    by_query: BTreeMap<(Query, Visible), u64>,
+    /// With the accessor: tokens with equal rights lose them one by one.
+    by_query: BTreeMap<((Query, Rights), String), u64>,
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
     /// The number of groups that wait for a prefix of each length. Only these lengths are looked
     /// up.
@@ -41,7 +42,7 @@ pub const WAITING_BYTES_MAX: usize = 64 << 20;
 struct Group<W> {
     bytes: usize,
     query: Query,
-    visible: Visible,
+    rights: Rights,
     topics: Vec<Topic>,
     /// The last entry of the state that the topics belong to.
     topics_at: LogIndex,
@@ -56,7 +57,7 @@ pub struct AffectedGroup {
     /// The query of the group.
     pub query: Query,
     /// The rows that its clients may see.
-    pub visible: Visible,
+    pub rights: Rights,
 }
 
 /// Identifies a waiting query.
@@ -98,14 +99,14 @@ impl<W> Waiters<W> {
     pub fn register(
         &mut self,
         view: &View,
-        key: (Query, Visible),
+        key: (Query, Rights),
         index: Index,
         waiter: W,
     ) -> Option<Ticket> {
         if self.waiting >= WAITING_MAX {
             return None;
         }
-        let group = match self.by_query.get(&key) {
+        let group = match self.by_query.get(&with_accessor(key.clone())) {
             Some(group) => *group,
             None => self.add_group(view, key)?,
         };
@@ -130,15 +131,20 @@ impl<W> Waiters<W> {
     /// Removes all waiting queries.
     pub fn take_all(&mut self) -> Vec<W> {
         let groups: Vec<u64> = self.groups.keys().copied().collect();
-        let mut all = Vec::new();
-        for number in groups {
-            let waiting = self.groups.get_mut(&number).map(|group| &mut group.waiting);
-            let waiting = waiting.map(std::mem::take).unwrap_or_default();
-            all.extend(waiting.into_values().map(|(_, waiter)| waiter));
-            self.drop_group(number);
-        }
-        self.waiting = 0;
-        all
+        groups.into_iter().flat_map(|number| self.take(number)).collect()
+    }
+
+    /// Removes all queries of a group.
+    pub fn take_group(&mut self, group: &AffectedGroup) -> Vec<W> {
+        self.take(group.group)
+    }
+
+    fn take(&mut self, number: u64) -> Vec<W> {
+        let waiting = self.groups.get_mut(&number).map(|group| &mut group.waiting);
+        let waiting = waiting.map(std::mem::take).unwrap_or_default();
+        self.waiting -= waiting.len();
+        self.drop_group(number);
+        waiting.into_values().map(|(_, waiter)| waiter).collect()
     }
 
     /// Records a published state. True if this is the first since [`Waiters::take_unannounced`]:
@@ -169,9 +175,9 @@ impl<W> Waiters<W> {
     pub fn affected(&mut self, events: &[Event]) -> Vec<AffectedGroup> {
         let mut touched = Vec::new();
         for number in self.affected_numbers(events) {
-            if let Some(Group { query, visible, .. }) = self.groups.get(&number) {
-                let (query, visible) = (query.clone(), visible.clone());
-                touched.push(AffectedGroup { group: number, query, visible });
+            if let Some(Group { query, rights, .. }) = self.groups.get(&number) {
+                let (query, rights) = (query.clone(), rights.clone());
+                touched.push(AffectedGroup { group: number, query, rights });
             }
         }
         touched
@@ -229,7 +235,7 @@ impl<W> Waiters<W> {
         }
     }
 
-    fn add_group(&mut self, view: &View, key: (Query, Visible)) -> Option<u64> {
+    fn add_group(&mut self, view: &View, key: (Query, Rights)) -> Option<u64> {
         let bytes = query_bytes(&key);
         if self.query_bytes + bytes > WAITING_BYTES_MAX {
             return None;
@@ -239,10 +245,10 @@ impl<W> Waiters<W> {
         let number = self.next;
         let topics = view.topics(&key.0);
         self.add_topics(number, &topics);
-        self.by_query.insert(key.clone(), number);
-        let (query, visible) = key;
+        self.by_query.insert(with_accessor(key.clone()), number);
+        let (query, rights) = key;
         let topics_at = view.at();
-        let group = Group { bytes, query, visible, topics, topics_at, waiting: BTreeMap::new() };
+        let group = Group { bytes, query, rights, topics, topics_at, waiting: BTreeMap::new() };
         self.groups.insert(number, group);
         Some(number)
     }
@@ -251,7 +257,7 @@ impl<W> Waiters<W> {
         let Some(group) = self.groups.remove(&number) else { return };
         self.query_bytes -= group.bytes;
         self.remove_topics(number, &group.topics);
-        self.by_query.remove(&(group.query, group.visible));
+        self.by_query.remove(&with_accessor((group.query, group.rights)));
     }
 
     fn add_topics(&mut self, number: u64, topics: &[Topic]) {
@@ -287,6 +293,11 @@ impl<W> Waiters<W> {
     }
 }
 
+fn with_accessor(key: (Query, Rights)) -> ((Query, Rights), String) {
+    let accessor = key.1.accessor().to_owned();
+    (key, accessor)
+}
+
 #[cfg(test)]
 mod tests {
     use tribune_state::catalog::{
@@ -313,7 +324,7 @@ mod tests {
             let mut woken = 0;
             let view = self.store.view();
             for group in self.waiters.affected(&applied.events) {
-                let index = view.answer(&group.query, &group.visible).index;
+                let index = view.answer(&group.query, &group.rights).index;
                 woken += self.waiters.take_due(&view, &group, index).len();
             }
             woken
@@ -322,9 +333,9 @@ mod tests {
         /// Waits until the index of the answer has risen by more than `more`.
         fn wait(&mut self, query: Query, more: u64) {
             let view = self.store.view();
-            let index = view.answer(&query, &Visible::All).index;
+            let index = view.answer(&query, &Rights::All).index;
             let index = Index(index.0 + more);
-            self.waiters.register(&view, (query, Visible::All), index, ()).expect("there is room");
+            self.waiters.register(&view, (query, Rights::All), index, ()).expect("there is room");
         }
     }
 
@@ -353,7 +364,7 @@ mod tests {
         let name_bytes = 60_000;
         let mut register = |n: usize| {
             let query = Query::Kv(KvQuery::Get(format!("{n:0name_bytes$}").as_str().into()));
-            waiters.register(&view, (query, Visible::All), Index(1), ())
+            waiters.register(&view, (query, Rights::All), Index(1), ())
         };
         let tickets: Vec<_> = (0..).map_while(&mut register).collect();
         assert!((WAITING_BYTES_MAX / name_bytes).abs_diff(tickets.len()) < 10);

@@ -13,7 +13,7 @@ const ANSWERS_BYTES_MAX: usize = 16 << 20;
 /// The memory of an answer besides its bytes. It bounds the number of short ones.
 const ANSWER_FIXED_BYTES: usize = 1 << 10;
 
-/// The answers by their encoded queries.
+/// The answers by their encoded queries, which have the token.
 #[derive(Debug, Default)]
 pub(super) struct Answers(Cache<Bytes, RememberedAnswer, ANSWERS_BYTES_MAX>);
 
@@ -25,6 +25,8 @@ pub(super) struct RememberedAnswer {
     /// The contact of its server with the leader.
     pub contact: Contact,
     pub received_at: Duration,
+    /// Those of its caller at that time.
+    pub rights: tribune_state::Rights,
 }
 
 impl Answers {
@@ -35,6 +37,10 @@ impl Answers {
     /// The last answer to a query.
     pub fn find(&mut self, query: &Bytes) -> Option<RememberedAnswer> {
         self.0.find(query, |answer| Some(answer.clone()))
+    }
+
+    pub fn forget(&mut self, query: &Bytes) {
+        self.0.remove(query);
     }
 
     /// Remembers an answer in place of an earlier one.
@@ -53,7 +59,12 @@ mod tests {
         let query = |number: usize| Bytes::from(format!("{number:16384}"));
         let answer = |bytes| {
             let (contact, received_at) = (Contact::default(), Duration::ZERO);
-            RememberedAnswer { rows: vec![0; bytes].into(), contact, received_at }
+            RememberedAnswer {
+                rows: vec![0; bytes].into(),
+                contact,
+                received_at,
+                rights: Default::default(),
+            }
         };
         let mut answers = Answers::default();
         for number in 0..3000 {

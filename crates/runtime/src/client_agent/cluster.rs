@@ -1,6 +1,6 @@
 //! The interface of the cluster on a client agent.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,12 +10,13 @@ use tokio::time::timeout;
 use tribune_agent_core::client_agent::RequestKind;
 use tribune_replica::ENTRY_BYTES_MAX;
 use tribune_replica::requests::{Priority, RateLimit, check_datacenter, wait_time};
+use tribune_state::acl::TokenRules;
 use tribune_state::codec::encode_query;
-use tribune_state::{Command, Outcome, Query, Source};
+use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, query};
 
 use super::answers::RememberedAnswer;
 use super::connection::{ReceivedAnswer, ReceivedRows};
-use super::{ClientAgent, REQUESTS_BYTES_MAX, Shared};
+use super::{ClientAgent, REQUESTS_BYTES_MAX, Shared, rights};
 use crate::clock::whole_ms;
 use crate::cluster::{
     Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, Pending, Read,
@@ -23,14 +24,15 @@ use crate::cluster::{
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
+use crate::login::{Login, LoginOutcome};
 use crate::rpc::agent_message::{self, AgentRead, AgentWork, ExportStep, Reply};
-use crate::shared::SharedAnswer;
+use crate::shared::{Rows, SharedAnswer};
 
 /// A longer answer is decoded on a thread for blocking work.
 const LONG_ANSWER_BYTES: usize = 256 << 10;
 
 /// How long a stale read waits for a server if the agent remembers an answer.
-const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long the error of a request waits for its cause.
 const WHY_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -44,14 +46,10 @@ fn admit(shared: &Shared, priority: Priority, bytes: usize) -> Result<(), Cluste
     if has_room { Ok(()) } else { Err(ClusterError::Overloaded) }
 }
 
-fn rate(shared: &Shared) -> MutexGuard<'_, Option<RateLimit>> {
-    shared.rate.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Counts a request against the limit of the configuration, unless it has none.
 fn check_rate(shared: &Shared, has_limit: bool) -> Result<(), ClusterError> {
     let now = shared.clock.now();
-    if !has_limit || rate(shared).as_mut().is_none_or(|limit| limit.allows(now)) {
+    if !has_limit || shared.state().rate.as_mut().is_none_or(|limit| limit.allows(now)) {
         return Ok(());
     }
     shared.metrics.rpc_exceeded.incr();
@@ -66,16 +64,60 @@ pub(super) async fn read_rows(
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
     check_rate(shared, read.source != Source::Agent)?;
-    let encoded = encode_query(&query, &read.visible);
-    admit(shared, Priority::of_read(&query, &read), encoded.len())?;
-    let wait = read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait());
-    if let Some(wait) = wait
-        && let Some(changed) = await_change(shared, &encoded, &read, wait).await
-    {
-        return remember(shared, encoded, &changed?).await;
+    with_token(&read.caller, |caller| read_as(shared, &query, &read, caller)).await
+}
+
+/// A server of an earlier version cannot read a token, and needs none.
+async fn with_token<T, F: Future<Output = Result<T, ClusterError>>>(
+    caller: &Caller,
+    request: impl Fn(Caller) -> F,
+) -> Result<T, ClusterError> {
+    match request(caller.clone()).await {
+        Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
+            request(Caller::Anonymous).await
+        }
+        result => result,
     }
-    // If the time is over, the client gets the current answer.
-    read_now(shared, encoded, &read).await
+}
+
+async fn read_as(
+    shared: &Arc<Shared>,
+    query: &Query,
+    read: &Read,
+    caller: Caller,
+) -> Result<Arc<SharedAnswer>, ClusterError> {
+    let encoded = encode_query(query, &caller);
+    admit(shared, Priority::of_read(query, read), encoded.len())?;
+    let changed = match read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+        Some(wait) => await_change(shared, &encoded, read, wait).await,
+        None => None,
+    };
+    let answer = match changed {
+        Some(Ok(rows)) => remember(shared, encoded.clone(), &caller, &rows).await,
+        Some(Err(error)) => Err(error),
+        // If the time is over, the client gets the current answer.
+        None => read_now(shared, encoded.clone(), read).await,
+    };
+    if let Err(ClusterError::Denied(why)) = &answer {
+        shared.answers().forget(&encoded);
+        if *why == tribune_state::acl::Denial::UnknownToken {
+            shared.rights.forget(&caller);
+        }
+    }
+    answer
+}
+
+pub(super) async fn request_rules(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    consistency: Consistency,
+) -> Result<Option<TokenRules>, ClusterError> {
+    let typed = query::own_rules();
+    let (query, seen_at) = (encode_query(&typed.query, caller), shared.state().contact.seen_at);
+    admit(shared, Priority::Write, query.len())?;
+    let read = AgentRead { query, consistency, after: 0, seen_at };
+    let rows = request_rows(shared, RequestKind::Stale, Source::Agent, read).await?;
+    Ok(Rows::of(decode(&rows).await?, typed.rows)?.clone())
 }
 
 /// Waits for an answer with a higher index; none if the time is over.
@@ -95,7 +137,7 @@ async fn await_change(
 async fn read_now(
     shared: &Arc<Shared>,
     query: Bytes,
-    &Read { consistency, source, .. }: &Read,
+    &Read { consistency, source, ref caller, .. }: &Read,
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     let is_stale = consistency == Consistency::Stale;
     let remembered = if is_stale { shared.answers().find(&query) } else { None };
@@ -109,8 +151,13 @@ async fn read_now(
         Some(_) => timeout(STALE_WAIT_MAX, request).await.unwrap_or(Err(ClusterError::NoLeader)),
     };
     match (answered, remembered) {
-        (Ok(rows), _) => remember(shared, query, &rows).await,
+        (Ok(rows), _) => remember(shared, query, caller, &rows).await,
         (Err(ClusterError::NoLeader | ClusterError::LeadershipLost), Some(remembered)) => {
+            if rights::of(shared, caller, consistency).await? != remembered.rights
+                && !shared.rights.allows_when_down()
+            {
+                return Err(ClusterError::NoLeader);
+            }
             let contact = aged_contact(shared, &remembered);
             decode(&Arc::new(ReceivedRows::new(remembered.rows, contact))).await
         }
@@ -120,14 +167,17 @@ async fn read_now(
 
 /// Decodes an answer, and keeps it for the time without a server.
 async fn remember(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     query: Bytes,
+    caller: &Caller,
     rows: &Arc<ReceivedRows>,
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     let answer = decode(rows).await?;
     let (contact, received_at) = (rows.contact(), shared.clock.now());
-    let remembered = RememberedAnswer { rows: rows.bytes().clone(), contact, received_at };
-    shared.answers().put(query, remembered);
+    if let Ok(rights) = rights::of(shared, caller, Consistency::Stale).await {
+        let rows = rows.bytes().clone();
+        shared.answers().put(query, RememberedAnswer { rows, contact, received_at, rights });
+    }
     Ok(answer)
 }
 
@@ -153,7 +203,7 @@ async fn write_command(
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
     };
-    let work = agent_message::encode(&AgentWork::Write(command, write.source));
+    let work = agent_message::encode(&AgentWork::Write(command, write));
     let (have, limit) = (work.len(), ENTRY_BYTES_MAX);
     if have > limit + REQUEST_FIXED_BYTES {
         return Err(ClusterError::TooLarge { have, limit });
@@ -165,9 +215,16 @@ async fn write_command(
     }
 }
 
-async fn send_signal(shared: &Arc<Shared>, signal: Signal) -> Result<SignalOutcome, ClusterError> {
+async fn send_signal(
+    shared: &Arc<Shared>,
+    signal: Signal,
+    caller: Caller,
+) -> Result<SignalOutcome, ClusterError> {
     let priority = Priority::of_signal(&signal);
-    let work = agent_message::encode(&AgentWork::Signal(signal));
+    let work = agent_message::encode(&match caller {
+        Caller::Anonymous => AgentWork::Signal(signal),
+        caller => AgentWork::SignalOf(caller, signal),
+    });
     admit(shared, priority, work.len())?;
     match request_reply(shared, RequestKind::Read, work.into()).await?.as_ref() {
         Reply::Signalled(outcome) => Ok(outcome.clone()),
@@ -175,14 +232,18 @@ async fn send_signal(shared: &Arc<Shared>, signal: Signal) -> Result<SignalOutco
     }
 }
 
-async fn export(shared: Arc<Shared>, read: Read) -> Result<Export, ClusterError> {
+async fn export(shared: Arc<Shared>, read: &Read, caller: Caller) -> Result<Export, ClusterError> {
     check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
     check_rate(&shared, true)?;
     let id = random_u64();
     let kind =
         if read.consistency == Consistency::Stale { RequestKind::Stale } else { RequestKind::Read };
     let request = move |step| {
-        let (shared, work) = (shared.clone(), agent_message::encode(&AgentWork::Export(id, step)));
+        let work = match caller.clone() {
+            Caller::Anonymous => AgentWork::Export(id, step),
+            caller => AgentWork::ExportOf(caller, id, step),
+        };
+        let (shared, work) = (shared.clone(), agent_message::encode(&work));
         async move { request_reply(&shared, kind, work.into()).await }
     };
     let Reply::ExportHead(head) = *request(ExportStep::Begin(read.consistency)).await? else {
@@ -271,7 +332,12 @@ impl Cluster for ClientAgent {
         command: Command,
         write: Write,
     ) -> Pending<'_, Result<Outcome, ClusterError>> {
-        Box::pin(write_command(&self.shared, command, write))
+        Box::pin(async move {
+            let send = |caller| {
+                write_command(&self.shared, command.clone(), Write { caller, ..write.clone() })
+            };
+            with_token(&write.caller, send).await
+        })
     }
 
     fn ask(
@@ -282,8 +348,34 @@ impl Cluster for ClientAgent {
         Box::pin(read_rows(&self.shared, query, read))
     }
 
-    fn signal(&self, signal: Signal) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
-        Box::pin(send_signal(&self.shared, signal))
+    fn signal(
+        &self,
+        signal: Signal,
+        caller: Caller,
+    ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+        Box::pin(async move {
+            with_token(&caller, |caller| send_signal(&self.shared, signal.clone(), caller)).await
+        })
+    }
+
+    fn rights(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+    ) -> Pending<'_, Result<Rights, ClusterError>> {
+        Box::pin(async move { rights::of(&self.shared, &caller, consistency).await })
+    }
+
+    fn login(&self, login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
+        Box::pin(async {
+            let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
+            check_rate(&self.shared, true)?;
+            admit(&self.shared, Priority::Write, work.len())?;
+            match request_reply(&self.shared, RequestKind::Read, work.into()).await?.as_ref() {
+                Reply::Login(outcome) => Ok(outcome.clone()),
+                _ => Err(ClusterError::UnknownRequest),
+            }
+        })
     }
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
@@ -291,7 +383,9 @@ impl Cluster for ClientAgent {
     }
 
     fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
-        Box::pin(export(self.shared.clone(), read))
+        Box::pin(async move {
+            with_token(&read.caller, |caller| export(self.shared.clone(), &read, caller)).await
+        })
     }
 
     fn memory_use(&self) -> Vec<MemoryUse> {
@@ -302,11 +396,11 @@ impl Cluster for ClientAgent {
 
     fn set_limits(&self, limits: &ClusterLimits) {
         let at_once = limits.agent_requests_at_once.into();
-        *rate(&self.shared) = RateLimit::new(limits.agent_requests_per_s, at_once);
+        self.shared.state().rate = RateLimit::new(limits.agent_requests_per_s, at_once);
     }
 
-    fn memory(&self) -> Arc<dyn Memory> {
-        Arc::new(self.clone())
+    fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
+        Arc::new((self.clone(), caller.clone()))
     }
 
     fn status(&self) -> Status {

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::ConnectionId;
 use tribune_state::codec::{decode_answer, encode_query};
-use tribune_state::{Visible, query};
+use tribune_state::{Caller, query};
 use uuid::Uuid;
 
 use super::Shared;
@@ -151,7 +151,7 @@ async fn open(shared: &Shared, address: SocketAddr) -> io::Result<TcpStream> {
 /// Asks a server to which cluster its data belongs. None if it does not say it.
 async fn cluster_of(stream: &mut TcpStream) -> io::Result<Option<Uuid>> {
     let system = query::system();
-    let query = encode_query(&system.query, &Visible::All);
+    let query = encode_query(&system.query, &Caller::Anonymous);
     let read = AgentRead { query, consistency: Consistency::Stale, after: 0, seen_at: 0 };
     let work = agent_message::encode(&AgentWork::Read(read)).into();
     let remaining_ms = whole_ms(CONNECT_TIME_MAX);

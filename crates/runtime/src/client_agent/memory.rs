@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_state::codec::encode_query;
-use tribune_state::{Body, Index, Query, Visible};
+use tribune_state::{Body, Caller, Index, Query};
 
 use super::cluster::read_rows;
 use super::{ClientAgent, Shared};
-use crate::cluster::{Consistency, Memory, Read, Wait};
+use crate::cluster::{ClusterError, Consistency, Memory, Read, Wait};
 use crate::shared::SharedAnswer;
 
 /// The maximum number of queries that are followed.
@@ -33,7 +33,7 @@ const WAIT_TIME: Duration = Duration::from_secs(60);
 const RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// A read.
-type Key = (Query, Visible);
+type Key = (Query, Caller);
 
 /// The queries that are followed.
 #[derive(Debug, Default)]
@@ -43,6 +43,8 @@ pub(super) struct FollowedQueries(BTreeMap<Key, FollowedQuery>);
 struct FollowedQuery {
     /// None until the first answer.
     answer: Option<Arc<SharedAnswer>>,
+    /// When it came. Other rights give another answer at the same index.
+    answered_at: Duration,
     used_at: Duration,
     _task: AbortOnDropHandle<()>,
 }
@@ -60,9 +62,9 @@ impl FollowedQueries {
     }
 }
 
-impl Memory for ClientAgent {
-    fn answer(&self, query: &Query, visible: &Visible) -> Option<Body> {
-        let (shared, key) = (&self.shared, (query.clone(), visible.clone()));
+impl Memory for (ClientAgent, Caller) {
+    fn answer(&self, query: &Query) -> Option<Body> {
+        let (shared, key) = (&self.0.shared, (query.clone(), self.1.clone()));
         let now = shared.clock.now();
         let mut followed = shared.followed();
         if let Some(known) = followed.0.get_mut(&key) {
@@ -70,50 +72,58 @@ impl Memory for ClientAgent {
             return known.answer.as_ref().map(|answer| answer.answer().body.clone());
         }
         // One question may be the only one of its kind, such as for a name that does not exist.
-        let is_known = shared.answers().find(&encode_query(query, visible)).is_some();
+        let is_known = shared.answers().find(&encode_query(query, &self.1)).is_some();
         if is_known && followed.make_room(now) {
             let task = shared.runtime.spawn(follow(shared.clone(), key.clone()));
             let task = AbortOnDropHandle::new(task);
-            followed.0.insert(key, FollowedQuery { answer: None, used_at: now, _task: task });
+            followed.0.insert(
+                key,
+                FollowedQuery { answer: None, answered_at: now, used_at: now, _task: task },
+            );
         }
         None
     }
 
-    fn index(&self, query: &Query, visible: &Visible) -> Option<Index> {
-        let mut followed = self.shared.followed();
-        let known = followed.0.get_mut(&(query.clone(), visible.clone()))?;
-        known.used_at = self.shared.clock.now();
-        Some(known.answer.as_ref()?.answer().index)
+    fn index(&self, query: &Query) -> Option<Index> {
+        let mut followed = self.0.shared.followed();
+        let known = followed.0.get_mut(&(query.clone(), self.1.clone()))?;
+        known.used_at = self.0.shared.clock.now();
+        known.answer.as_ref().and(u64::try_from(known.answered_at.as_nanos()).ok()).map(Index)
     }
 }
 
 /// Replaces the answer to a query. False if nobody needs it any more.
-fn update(shared: &Shared, key: &Key, answer: Arc<SharedAnswer>) -> bool {
+fn update(shared: &Shared, key: &Key, answer: Option<Arc<SharedAnswer>>) -> bool {
     let mut followed = shared.followed();
     let Some(known) = followed.0.get_mut(key) else { return false };
     if known.used_at + IDLE_MAX < shared.clock.now() {
         followed.0.remove(key);
         return false;
     }
-    known.answer = Some(answer);
+    (known.answer, known.answered_at) = (answer, shared.clock.now());
     true
 }
 
 async fn follow(shared: Arc<Shared>, key: Key) {
-    let mut index = Index(0);
+    let (mut index, mut granted) = (Index(0), None);
+    let max = shared.rights.ttl().map_or(WAIT_TIME, |ttl| (ttl / 2).clamp(RETRY_TIME, WAIT_TIME));
     // At the end of the agent, queries no longer wait.
     while !shared.ending.is_cancelled() {
-        let wait = (index.0 > 0).then_some(Wait { index, max: WAIT_TIME });
-        let (visible, consistency) = (key.1.clone(), Consistency::Stale);
-        let read = Read { visible, consistency, wait, ..Read::default() };
-        match read_rows(&shared, key.0.clone(), read).await {
-            Ok(answer) => {
-                index = answer.answer().index;
-                if !update(&shared, &key, answer) {
-                    return;
-                }
+        let wait = (index.0 > 0).then_some(Wait { index, max });
+        let answer = read_rows(&shared, key.0.clone(), Read { wait, ..Read::stale(&key.1) }).await;
+        let rights = super::rights::of(&shared, &key.1, Consistency::Stale).await.ok();
+        let is_lost = matches!(answer, Err(ClusterError::Denied(_)))
+            || rights != granted && !shared.rights.allows_when_down();
+        let (answer, has_failed) = (answer.as_ref().ok().cloned(), answer.is_err());
+        if !has_failed || is_lost {
+            (index, granted) =
+                (answer.as_ref().map_or(Index(0), |found| found.answer().index), rights);
+            if !update(&shared, &key, answer) {
+                return;
             }
-            Err(_) => sleep(RETRY_TIME).await,
+        }
+        if has_failed {
+            sleep(RETRY_TIME).await;
         }
     }
 }

@@ -7,7 +7,9 @@
 mod answers;
 mod cluster;
 mod connection;
+mod frames;
 mod memory;
+mod rights;
 mod servers;
 #[cfg(test)]
 mod tests;
@@ -25,23 +27,25 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::client_agent::{
-    ConnectionId, Failure, RequestKind, SentRequest, ServerEffect, ServerRequests, Ticket,
+    ConnectionId, Failure, RequestKind, ServerEffect, ServerRequests, Ticket,
 };
 use tribune_replica::clusters::OwnCluster;
 use tribune_replica::requests::RateLimit;
 
 use self::answers::Answers;
 use self::connection::{ReceivedAnswer, ReceivedRows};
+use self::frames::{complete, send, send_work};
 use self::memory::FollowedQueries;
+pub use self::rights::{DownPolicy, RightsCache};
 pub use self::servers::{PoolChanges, follow_pool};
 use crate::clock::{Clock, whole_ms};
 use crate::cluster::{ClusterError, Contact, Status};
 use crate::entropy::{random_bytes, random_u64};
 use crate::metrics::{Counter, Registry};
+use crate::rpc::PortAccess;
 use crate::rpc::agent_message::{
-    self, ANSWER_BYTES_MAX, AgentRequest, AgentWork, AnswerHead, Content, Greeting, Reply,
+    self, ANSWER_BYTES_MAX, AgentWork, AnswerHead, Content, Greeting, Reply,
 };
-use crate::rpc::{PortAccess, frame};
 
 /// The configuration of a client agent.
 #[derive(Debug)]
@@ -56,6 +60,7 @@ pub struct ClientAgentConfig {
     pub access: Arc<PortAccess>,
     /// The registry for its metrics.
     pub metrics: Registry,
+    pub rights: RightsCache,
 }
 
 /// A running client agent. A clone is cheap.
@@ -83,11 +88,10 @@ struct Shared {
     own_cluster: watch::Receiver<OwnCluster>,
     answers: Mutex<Answers>,
     followed: Mutex<FollowedQueries>,
+    rights: RightsCache,
     /// Cancelled when the agent is about to stop, to end all waiting queries.
     ending: CancellationToken,
     metrics: ClientMetrics,
-    /// The limit on the requests of this agent.
-    rate: Mutex<Option<RateLimit>>,
 }
 
 struct State {
@@ -98,6 +102,8 @@ struct State {
     contact: LastContact,
     /// True once the log says that no server is reachable.
     is_loss_reported: bool,
+    /// The limit on the requests of this agent.
+    rate: Option<RateLimit>,
 }
 
 /// Gets the answer to a request.
@@ -167,7 +173,7 @@ impl ClientAgent {
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
     ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
-        let ClientAgentConfig { datacenter, node, server_wait, access, metrics } = config;
+        let ClientAgentConfig { datacenter, node, server_wait, access, metrics, rights } = config;
         let greeting = Greeting { process: random_u64(), node, datacenter };
         let shared = Arc::new(Shared {
             clock: Clock::start(),
@@ -180,6 +186,7 @@ impl ClientAgent {
                 wakes_at: None,
                 contact: LastContact::default(),
                 is_loss_reported: false,
+                rate: None,
             }),
             is_due_earlier: Notify::new(),
             server_returned: Notify::new(),
@@ -194,7 +201,7 @@ impl ClientAgent {
                 rpc_failed: metrics.counter("client.rpc.failed", Vec::new()),
                 rpc_exceeded: metrics.counter("client.rpc.exceeded", Vec::new()),
             },
-            rate: Mutex::default(),
+            rights,
         });
         let run = run(shared.clone(), own_cluster);
         (ClientAgent { shared }, run)
@@ -339,6 +346,7 @@ impl Shared {
         tracing::info!(%address, "connected to a server");
         self.known().refusal = None;
         let was_lost = std::mem::take(&mut self.state().is_loss_reported);
+        send_work(&self.state(), id, u64::MAX, &AgentWork::KnowsTokens);
         self.step(|requests, now| requests.connected(now, id));
         self.has_found_server.send_replace(true);
         if was_lost {
@@ -460,35 +468,4 @@ impl Shared {
         let silence = self.clock.now().saturating_sub(at.unwrap_or_default());
         Contact { known_leader: false, last_contact_ms: last_contact_ms + whole_ms(silence) }
     }
-}
-
-/// The whole answer, of which these bytes are the last part.
-fn complete(state: &mut State, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
-    let connection = state.connections.get_mut(&id);
-    match connection.and_then(|connection| connection.parts.remove(&number)) {
-        Some(mut parts) => {
-            parts.extend_from_slice(&last);
-            parts.into()
-        }
-        None => last,
-    }
-}
-
-fn send(state: &State, id: ConnectionId, request: SentRequest) {
-    let SentRequest { number, answered, remaining, body } = request;
-    let remaining_ms = whole_ms(remaining);
-    let request = AgentRequest { number, answered, remaining_ms, work: body };
-    let mut framed = Vec::new();
-    // Longer requests are refused before.
-    frame::put_frame(&mut framed, &agent_message::encode(&request));
-    if let Some(connection) = state.connections.get(&id) {
-        // The task reports its end.
-        let _ = connection.outgoing.send(framed);
-    }
-}
-
-fn send_work(state: &State, id: ConnectionId, number: u64, work: &AgentWork) {
-    let (answered, remaining) = (0, Duration::ZERO);
-    let body = agent_message::encode(work).into();
-    send(state, id, SentRequest { number, answered, remaining, body });
 }

@@ -8,14 +8,14 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery};
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
-use tribune_state::{Body, Command, Index, Outcome, Query, Source, Visible};
+use tribune_state::{Body, Command, Index, Outcome, Query,  Source};
 use uuid::Uuid;
 
 use super::*;
 use crate::ca;
 use crate::cluster::{Cluster, ClusterLimits, Consistency, LimitMode, Read, Wait, Write};
 use crate::disk::FileDisk;
-use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old};
+use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old, frame};
 use crate::server::tests::{config, get, put, value};
 use crate::server::{self, Server, ServerConfig, ServerControl};
 
@@ -71,7 +71,14 @@ fn start_with(datacenter: &str, servers: &[SocketAddr], server_wait: Duration) -
     let (node, datacenter) = ("client1".to_owned(), datacenter.to_owned());
     let metrics = Registry::new();
     let access = access_with_old(&[]);
-    let config = ClientAgentConfig { datacenter, node, server_wait, access, metrics };
+    let config = ClientAgentConfig {
+        datacenter,
+        node,
+        server_wait,
+        access,
+        metrics,
+        rights: Default::default(),
+    };
     let (agent, run) = ClientAgent::start(config, servers);
     let mut tasks = JoinSet::new();
     tasks.spawn(run);
@@ -358,9 +365,9 @@ async fn a_query_that_comes_again_is_answered_from_memory_and_kept_up_to_date() 
     let test = start("dc1", &[address]);
     let agent = &test.agent;
     agent.propose(put("a", "1"), Write::default()).await.expect("written");
-    let memory = agent.memory();
+    let memory = agent.memory(&tribune_state::Caller::Anonymous);
     let known = |text: &str| {
-        let answer = memory.answer(&get("a"), &Visible::All);
+        let answer = memory.answer(&get("a"));
         answer.and_then(|answer| value(&answer)).as_deref() == Some(text)
     };
     assert!(!known("1"), "nobody has read it yet");

@@ -15,13 +15,14 @@ use tribune_agent_core::{
     AgentCore, CatalogSnapshot, Effect, Input, Note, ProbeOutcome, ProbeRequest, ProbeResult,
     RequestError, RequestId, Save, WriteResult,
 };
+use tribune_state::acl::AgentTokens;
 use tribune_state::catalog::{CheckStatus, NodeInfo};
 use tribune_state::{Command, Outcome, Source, query};
 use tribune_storage::DiskError;
 
 use super::follow::NodeWatches;
 use super::{LocalRows, Message, Prober, RemovedService, log};
-use crate::cluster::{Cluster, Consistency, Read, Write};
+use crate::cluster::{Cluster, ClusterError, Read, Write};
 use crate::disk::FileDisk;
 
 /// The agent's core, and what its effects need.
@@ -45,7 +46,13 @@ const PROBE_GRACE: Duration = Duration::from_secs(2);
 
 impl Driver {
     /// Runs until `shutdown`, then saves what is not on disk yet.
-    pub async fn run(mut self, mut inbox: mpsc::Receiver<Message>, shutdown: CancellationToken) {
+    pub async fn run(
+        mut self,
+        mut inbox: mpsc::Receiver<Message>,
+        mut tokens: watch::Receiver<AgentTokens>,
+        shutdown: CancellationToken,
+    ) {
+        self.core.set_tokens(tokens.borrow_and_update().clone());
         self.step(Input::Tick);
         loop {
             let deadline = self.core.next_deadline().map(|at| self.began + at);
@@ -65,6 +72,9 @@ impl Driver {
                 followed = self.watches.next(), if !self.watches.is_empty() => {
                     followed.into_iter().for_each(|input| self.step(input));
                 }
+                Ok(()) = tokens.changed() => {
+                    self.core.set_tokens(tokens.borrow_and_update().clone());
+                }
                 message = inbox.recv() => match message {
                     Some(message) => self.accept(message),
                     None => break,
@@ -76,7 +86,10 @@ impl Driver {
 
     fn accept(&mut self, message: Message) {
         match message {
-            Message::Request(request, answer) => {
+            Message::Request(request, rights, answer) => {
+                if let Err(why) = self.core.authorize(&request, &rights) {
+                    return drop(answer.send(Err(RequestError::Denied(why))));
+                }
                 self.requests += 1;
                 let id = RequestId(self.requests);
                 self.answers.insert(id, answer);
@@ -103,7 +116,10 @@ impl Driver {
                 self.published.send_modify(|published| published.apply(changes));
             }
             Effect::Probe(request) => self.probe(*request),
-            Effect::Follow(follow) => self.watches.begin(&self.cluster, *follow),
+            Effect::Follow(follow) => {
+                let caller = self.core.caller_of_check(&follow.check);
+                self.watches.begin(&self.cluster, *follow, caller);
+            }
             Effect::Propose(command) => self.propose(*command),
             Effect::ReadCatalog => self.read_catalog(),
             Effect::Persist(save) => self.persist(save),
@@ -147,15 +163,23 @@ impl Driver {
     }
 
     fn propose(&mut self, command: Command) {
-        let cluster = self.cluster.clone();
+        let (cluster, caller) = (self.cluster.clone(), self.core.caller_of_write());
         self.running.spawn(async move {
-            let write = Write { source: Source::Agent, ..Write::default() };
+            let write = Write { caller, ..Source::Agent.into() };
             let result = match cluster.propose(command, write).await {
                 Ok(Outcome::Refused(refusal)) => {
                     warn!(%refusal, "the catalog refuses a service or check of this agent");
                     WriteResult::Failed
                 }
                 Ok(_) => WriteResult::Written,
+                Err(ClusterError::Denied(why)) => {
+                    warn!(
+                        %why,
+                        "the catalog does not accept a node, service or check of this agent: check \
+                         the token of its definition, and acl.tokens"
+                    );
+                    WriteResult::Denied
+                }
                 Err(error) => {
                     warn!(
                         %error,
@@ -188,12 +212,13 @@ impl Driver {
     /// Reads this node's rows. A stale read has the writes of this agent, which is sufficient.
     fn read_catalog(&mut self) {
         let cluster = self.cluster.clone();
+        let read = Read { source: Source::Agent, ..Read::stale(&self.core.caller_of_node()) };
         let query = query::node_info(self.core.node_name().clone());
         self.running.spawn(async move {
-            let (consistency, source) = (Consistency::Stale, Source::Agent);
-            let read = Read { consistency, source, ..Read::default() };
             match cluster.read(query, read).await {
                 Ok(answer) => Input::Catalog(Box::new(snapshot(&answer))),
+                // Services may have tokens that work.
+                Err(ClusterError::Denied(_)) => Input::Catalog(Box::default()),
                 Err(error) => {
                     warn!(
                         %error,

@@ -9,15 +9,15 @@ use tokio::task::JoinSet;
 use tracing::warn;
 use tribune_agent_core::{Follow, FollowResult, FollowedNode, Input, SeenIndexes};
 use tribune_state::ids::{CheckId, NodeName};
-use tribune_state::{Index, Source, query};
+use tribune_state::{Caller, Index, Source, query};
 
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 
 /// A read ends after this time even if nothing has changed.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A node, and the indexes of its last read.
-type Target = (NodeName, SeenIndexes);
+/// A node, the indexes of its last read, and the token of the checks.
+type Target = (NodeName, SeenIndexes, Caller);
 
 /// The reads under way.
 #[derive(Debug, Default)]
@@ -29,8 +29,8 @@ pub(super) struct NodeWatches {
 
 impl NodeWatches {
     /// Reads the node, or waits for the same read that is under way.
-    pub fn begin(&mut self, cluster: &Arc<dyn Cluster>, follow: Follow) {
-        let target = (follow.node, follow.after);
+    pub fn begin(&mut self, cluster: &Arc<dyn Cluster>, follow: Follow, caller: Caller) {
+        let target = (follow.node, follow.after, caller);
         let waiting = self.waiting.entry(target.clone()).or_default();
         waiting.push((follow.check, follow.generation));
         if waiting.len() == 1 {
@@ -67,8 +67,9 @@ impl NodeWatches {
 
 async fn read_node(
     cluster: &dyn Cluster,
-    (name, after): &Target,
+    (name, after, caller): &Target,
 ) -> Result<FollowedNode, ClusterError> {
+    let read = |after| Read { caller: caller.clone(), ..read(after) };
     let node = query::node(name.clone());
     let checks = query::node_checks(name.clone());
     if *after != SeenIndexes::default() {

@@ -24,6 +24,7 @@ use tribune_agent_core::{
     WhyRuns, read_registrations,
 };
 use tribune_state::ServiceName;
+use tribune_state::acl::{AgentTokens, Rights};
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::ids::{CheckId, ServiceId};
 
@@ -50,7 +51,7 @@ pub struct Local {
 #[derive(Debug)]
 enum Message {
     /// A request for a change.
-    Request(Request, oneshot::Sender<Result<(), RequestError>>),
+    Request(Request, Rights, oneshot::Sender<Result<(), RequestError>>),
     /// A request for the diagnostics of a service's checks and of the node's.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
     /// The address of another living agent with the name of this one.
@@ -87,6 +88,7 @@ impl Local {
         mut settings: Settings,
         data_dir: Option<&Path>,
         cluster: Arc<dyn Cluster>,
+        tokens: watch::Receiver<AgentTokens>,
         prober: Arc<dyn Prober>,
         shutdown: CancellationToken,
         tasks: &mut JoinSet<()>,
@@ -110,7 +112,7 @@ impl Local {
             answers: BTreeMap::new(),
             requests: 0,
         };
-        tasks.spawn(driver.run(inbox, shutdown));
+        tasks.spawn(driver.run(inbox, tokens, shutdown));
         Ok(Local { messages, published })
     }
 
@@ -120,7 +122,15 @@ impl Local {
     /// # Errors
     /// If the request is refused, or the agent is stopping.
     pub async fn request(&self, request: Request) -> Result<(), RequestError> {
-        self.send(|answer| Message::Request(request, answer)).await?
+        self.request_with(request, Rights::All).await
+    }
+
+    /// The same for a client with these rights.
+    ///
+    /// # Errors
+    /// Also if a right is missing.
+    pub async fn request_with(&self, request: Request, rights: Rights) -> Result<(), RequestError> {
+        self.send(|answer| Message::Request(request, rights, answer)).await?
     }
 
     /// The runs of a service's checks and of the node's, for diagnostics.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tribune_agent_core::{Declarations, DeclaredService, Follow, Input, SeenIndexes, TtlUpdate};
 use tribune_state::catalog::{CheckStatus, NodeRow};
 use tribune_state::ids::{Index, LogIndex};
-use tribune_state::{Command, Entry, Outcome, Query, Stamp, Store, View};
+use tribune_state::{Caller, Command, Entry, Outcome, Query, Rights, Stamp, Store, View};
 
 use super::follow::NodeWatches;
 use super::*;
@@ -35,18 +35,18 @@ impl Cluster for OneServer {
     fn ask(
         &self,
         query: Query,
-        read: Read,
+        _: Read,
     ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
-        let answer = self.view().answer(&query, &read.visible);
+        let answer = self.view().answer(&query, &Rights::All);
         Box::pin(async move { Ok(Arc::new(CountedAnswer::from(answer).into())) })
     }
 
-    fn signal(&self, _: Signal) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+    fn signal(&self, _: Signal, _: Caller) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
         Box::pin(async { Err(ClusterError::NoLeader) })
     }
 
-    fn memory(&self) -> Arc<dyn Memory> {
-        Arc::new(self.view())
+    fn memory(&self, _: &Caller) -> Arc<dyn Memory> {
+        Arc::new((Arc::new(self.view()), Rights::All))
     }
 
     fn status(&self) -> Status {
@@ -99,8 +99,16 @@ impl Agent {
         let mut tasks = JoinSet::new();
         let prober = Arc::new(Fixed { ends });
         let stop = shutdown.clone();
-        let local =
-            Local::start(settings, data_dir, cluster.clone(), prober, stop, &mut tasks).unwrap();
+        let local = Local::start(
+            settings,
+            data_dir,
+            cluster.clone(),
+            tokio::sync::watch::Sender::default().subscribe(),
+            prober,
+            stop,
+            &mut tasks,
+        )
+        .unwrap();
         Agent { local, cluster, shutdown, tasks }
     }
 
@@ -189,7 +197,11 @@ async fn alias_checks_with_the_same_indexes_share_one_read() {
     let at = [("a", "n", 0), ("b", "n", 0), ("c", "n", 7), ("d", "m", 0), ("e", "n", 0)];
     for (check, node, index) in at {
         let (check, node) = (check.into(), node.into());
-        watches.begin(&cluster, Follow { check, generation: 3, node, after: after(index) });
+        watches.begin(
+            &cluster,
+            Follow { check, generation: 3, node, after: after(index) },
+            Caller::Anonymous,
+        );
     }
     let mut groups = Vec::new();
     while !watches.is_empty() {
@@ -205,7 +217,7 @@ async fn alias_checks_with_the_same_indexes_share_one_read() {
     assert_eq!(groups, ["abe", "c", "d"]);
     // Each check can read again.
     let again = Follow { check: "a".into(), generation: 4, node: "n".into(), after: after(0) };
-    watches.begin(&cluster, again);
+    watches.begin(&cluster, again, Caller::Anonymous);
     assert_eq!(watches.next().await.len(), 1);
 }
 

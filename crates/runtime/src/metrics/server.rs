@@ -117,6 +117,7 @@ impl RequestMetrics {
             Command::Connect(_)
             | Command::System(_)
             | Command::Backup(_)
+            | Command::Acl(_)
             | Command::Coordinate(_) => return None,
         })
     }

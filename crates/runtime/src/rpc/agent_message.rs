@@ -6,12 +6,13 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tribune_replica::requests::{ClusterError, Consistency};
+use tribune_replica::requests::{ClusterError, Consistency, Write};
 use tribune_replica::{MessageError, Signal, SignalOutcome};
-use tribune_state::{Command, Outcome, Source};
+use tribune_state::{Caller, Command, Outcome};
 
 use crate::cluster::Status;
 use crate::export::ExportHead;
+use crate::login::{Login, LoginOutcome};
 
 /// The introduction of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +55,7 @@ pub(crate) enum AgentWork {
     /// Read.
     Read(AgentRead),
     /// Write this command.
-    Write(Command, Source),
+    Write(Command, Write),
     /// Change the data that only the leader holds in memory, or return it.
     Signal(Signal),
     /// Return why there is no leader.
@@ -64,6 +65,13 @@ pub(crate) enum AgentWork {
     OwnRead(AgentRead),
     /// Go on with the backup that has this id.
     Export(u64, ExportStep),
+    /// This agent can read the refusals of access control. It needs no answer.
+    KnowsTokens,
+    /// A signal with a token.
+    SignalOf(Caller, Signal),
+    /// A step of a backup with a token.
+    ExportOf(Caller, u64, ExportStep),
+    Login(Box<Login>),
 }
 
 /// A step of a backup.
@@ -132,6 +140,7 @@ pub(crate) enum Reply {
     ExportHead(ExportHead),
     /// Its next part; none if this server has no more.
     ExportPart(Option<Bytes>),
+    Login(LoginOutcome),
 }
 
 /// The maximum size of the content of one frame with a part of an answer. Others pass in between.

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,11 +25,12 @@ use tribune_replica::requests::{Priority, ServerAccess};
 use tribune_state::codec::decode_query;
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::stamp::Origin;
-use tribune_state::{Command, Index, Outcome, Source};
+use tribune_state::{Caller, Command, Index, Outcome, Query, Source};
 
 use super::Server;
+use super::access::known_rights;
 use super::exports::AgentExports;
-use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait};
+use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait, Write};
 use crate::rpc::agent_message::{
     self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply, Welcome,
 };
@@ -124,6 +126,8 @@ struct Agent {
     /// It gets one long answer after the other, since it may read slowly.
     long_answer: Semaphore,
     exports: AgentExports,
+    /// False for an agent of a version without access control.
+    knows_tokens: AtomicBool,
     frames: mpsc::Sender<Vec<u8>>,
     /// Cancelled when this server cannot carry out requests any more. Another one can.
     stopping: CancellationToken,
@@ -198,6 +202,7 @@ pub(super) async fn serve_agent(
         memory,
         requests: Arc::new(Semaphore::new(AGENT_BYTES_MAX)),
         long_answer: Semaphore::new(1),
+        knows_tokens: AtomicBool::new(false),
         exports: AgentExports::default(),
         frames,
         stopping: stopping.clone(),
@@ -258,6 +263,11 @@ impl AgentConnection {
                 let cause = answering.agent.server.why_no_leader().await;
                 return answering.reply(&Reply::NoLeader(cause)).await;
             }
+            Ok(AgentWork::KnowsTokens) => {
+                return self.agent.knows_tokens.store(true, Ordering::Relaxed);
+            }
+            Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
+            Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
             Ok(work) => work,
         };
         let Some(memory) = self.agent.reserve(&work, bytes) else {
@@ -288,20 +298,31 @@ impl Answering {
         memory: RequestMemory,
     ) {
         match work {
-            AgentWork::Cancel | AgentWork::Status | AgentWork::WhyNoLeader => {}
+            AgentWork::Cancel
+            | AgentWork::Status
+            | AgentWork::WhyNoLeader
+            | AgentWork::KnowsTokens
+            | AgentWork::Signal(_)
+            | AgentWork::Export(..) => {}
+            AgentWork::Login(login) => {
+                let outcome = timeout(remaining, self.agent.server.login(*login)).await;
+                self.finish(outcome, Reply::Login).await;
+            }
             AgentWork::Read(read) => self.read(read, Source::Http, remaining, memory).await,
             AgentWork::OwnRead(read) => self.read(read, Source::Agent, remaining, memory).await,
-            AgentWork::Write(command, source) => {
-                let write = self.write(command, source, origin, memory);
+            AgentWork::Write(command, mut write) => {
+                write.caller = write.caller.of_client_agent();
+                let write = self.write(command, write, origin, memory);
                 self.finish(timeout(remaining, write).await, Reply::Written).await;
             }
-            AgentWork::Export(id, step) => {
-                let answer = self.agent.exports.answer(&self.agent.server, id, step);
+            AgentWork::ExportOf(caller, id, step) => {
+                let caller = caller.of_client_agent();
+                let answer = self.agent.exports.answer(&self.agent.server, id, step, &caller);
                 self.finish(timeout(remaining, answer).await, |reply| reply).await;
             }
-            AgentWork::Signal(signal) => {
-                let server = self.agent.server.clone();
-                let change = until_done(async move { server.signal(signal).await }, memory);
+            AgentWork::SignalOf(caller, signal) => {
+                let (server, caller) = (self.agent.server.clone(), caller.of_client_agent());
+                let change = until_done(async move { server.signal(signal, caller).await }, memory);
                 self.finish(timeout(remaining, change).await, Reply::Signalled).await;
             }
         }
@@ -314,12 +335,21 @@ impl Answering {
         remaining: Duration,
         memory: RequestMemory,
     ) {
-        let after = Index(read.after);
+        let AgentRead { query, consistency, after, seen_at } = read;
+        let Ok((query, caller)) = decode_query(&query) else {
+            return self.fail(ClusterError::UnknownRequest).await;
+        };
+        let (after, caller) = (Index(after), caller.of_client_agent());
+        let wait = (after.0 > 0).then_some(Wait { index: after, max: remaining });
+        let read = Read { consistency, wait, source, ..Read::of(&caller) };
+        // Other rights give another answer at the same index.
+        let rights = || wait.and_then(|_| known_rights(&self.agent.server, &caller));
+        let before = rights();
         let limit = if after.0 > 0 { Duration::MAX } else { remaining };
-        match timeout(limit, self.ask(read, source, remaining)).await {
+        match timeout(limit, self.ask(query, read, seen_at)).await {
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
-            Ok(Ok(answer)) if after.0 > 0 && answer.answer().index <= after => {
+            Ok(Ok(answer)) if answer.answer().index <= after && rights() == before => {
                 self.reply(&Reply::Unchanged).await;
             }
             Ok(Ok(answer)) => self.send_rows(answer).await,
@@ -330,30 +360,26 @@ impl Answering {
     async fn write(
         &self,
         command: Command,
-        source: Source,
+        write: Write,
         origin: Origin,
         memory: RequestMemory,
     ) -> Result<Outcome, ClusterError> {
-        self.agent.admit(Priority::of_write(&command, source))?;
+        self.agent.admit(Priority::of_write(&command, write.source))?;
         let server = self.agent.server.clone();
-        let write = async move { server.propose_of_agent(command, source, origin).await };
+        let write = async move { server.write(command, write, Some(origin)).await };
         until_done(write, memory).await
     }
 
     async fn ask(
         &self,
-        read: AgentRead,
-        source: Source,
-        remaining: Duration,
+        query: Query,
+        read: Read,
+        seen_at: u64,
     ) -> Result<Arc<SharedAnswer>, ClusterError> {
-        let AgentRead { query, consistency, after, seen_at } = read;
-        let (query, visible) = decode_query(&query).map_err(|_| ClusterError::UnknownRequest)?;
-        let wait = (after > 0).then_some(Wait { index: Index(after), max: remaining });
-        let read = Read { datacenter: None, visible, consistency, wait, source };
         self.agent.admit(Priority::of_read(&query, &read))?;
         let server = &self.agent.server;
         let is_behind = server.shared.view().at().0 < seen_at;
-        if consistency == Consistency::Stale && is_behind && server.shared.role().leader != 0 {
+        if read.consistency == Consistency::Stale && is_behind && server.shared.role().leader != 0 {
             // The agent has seen a newer state on another server. The leader has at least that.
             let newest = Read { consistency: Consistency::Default, ..read.clone() };
             let answer = server.ask(query.clone(), newest).await;
@@ -403,6 +429,9 @@ impl Answering {
         let error = match error {
             ClusterError::RateLimited => ClusterError::Overloaded,
             ClusterError::Unsaved => ClusterError::LeadershipLost,
+            ClusterError::Denied(_) if !self.agent.knows_tokens.load(Ordering::Relaxed) => {
+                ClusterError::UnknownRequest
+            }
             error => error,
         };
         self.reply(&Reply::Failed(error)).await;

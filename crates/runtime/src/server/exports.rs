@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::Query;
+use tribune_state::acl::{Caller, Resource};
 
 use super::Server;
 use crate::cluster::{Cluster as _, ClusterError, Read};
@@ -18,7 +19,8 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
     let shared = &server.shared;
-    let at = server.ask(Query::Autopilot, Read { wait: None, ..read }).await?.answer().at;
+    server.rights(read.caller.clone(), read.consistency).await?.require(Resource::Acl.write(""))?;
+    let at = server.ask(Query::ConnectRoots, Read { wait: None, ..read }).await?.answer().at;
     let until = shared.now() + shared.leader_wait();
     while shared.view().at() < at {
         if shared.now() >= until {
@@ -39,11 +41,12 @@ impl AgentExports {
         server: &Server,
         id: u64,
         step: ExportStep,
+        caller: &Caller,
     ) -> Result<Reply, ClusterError> {
         let open = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (reply, offset, export) = match step {
             ExportStep::Begin(consistency) => {
-                let export = begin(server, Read { consistency, ..Read::default() }).await?;
+                let export = begin(server, Read { consistency, ..Read::of(caller) }).await?;
                 (Reply::ExportHead(export.head), 0, export)
             }
             ExportStep::Part(offset) => {

@@ -15,18 +15,20 @@ use tribune_replica::requests::{
 use tribune_replica::{Input, Role};
 use tribune_state::stamp::Origin;
 use tribune_state::system::{LeaveReason, SystemCommand};
-use tribune_state::{Command, Outcome, Query, Source, View};
+use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
 
+use super::access;
 use super::jobs::JobSender;
 use super::replica_thread::{ReplicaJob, Responder};
 use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, Contact, Memory, MemoryUse, NoMemory, Pending, Read,
-    Signal, SignalOutcome, Status, Write,
+    Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, NoMemory,
+    Pending, Read, Signal, SignalOutcome, Status, Write,
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
+use crate::login::{Authenticator, Login, LoginOutcome};
 use crate::metrics::server::RequestMetrics;
 use crate::shared::SharedAnswer;
 
@@ -177,44 +179,49 @@ impl Server {
         }
     }
 
-    async fn propose_inner(&self, command: Command, write: Write) -> Result<Outcome, ClusterError> {
-        check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)?;
-        self.check_write_rate(&command, write.source)?;
-        self.write(command, write.source, None).await
-    }
-
-    async fn write(
+    /// Queues a write at once, so that the future is small: it does not hold the command. A client
+    /// agent may send a write again with the same origin.
+    pub(super) fn write(
         &self,
         command: Command,
-        source: Source,
+        write: Write,
         origin: Option<Origin>,
-    ) -> Result<Outcome, ClusterError> {
-        let began = self.shared.now();
-        let sample = self.metrics.write(&command).cloned();
-        let priority = Priority::of_write(&command, source);
-        let job = |responder| ReplicaJob::Write(command, source, origin, responder);
-        let outcome = self.send(priority, job).await;
-        if let Some(sample) = sample {
-            sample.record_time(self.shared.now().saturating_sub(began));
-        }
-        outcome
-    }
-
-    /// Writes a command of a client agent, which may send it again with the same origin.
-    pub(super) async fn propose_of_agent(
-        &self,
-        command: Command,
-        source: Source,
-        origin: Origin,
-    ) -> Result<Outcome, ClusterError> {
-        self.count(async {
-            self.check_write_rate(&command, source)?;
-            self.write(command, source, Some(origin)).await
+    ) -> impl Future<Output = Result<Outcome, ClusterError>> {
+        let (began, sample) = (self.shared.now(), self.metrics.write(&command));
+        let reader = matches!(command, Command::Txn(_)).then(|| write.caller.clone());
+        let (priority, (responder, answer)) =
+            (Priority::of_write(&command, write.source), oneshot::channel());
+        let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
+            .and_then(|()| self.check_write_rate(&command, write.source))
+            .and_then(|()| {
+                self.jobs.request(ReplicaJob::Write(command, write, origin, responder), priority)
+            });
+        self.count(async move {
+            queued?;
+            let outcome = answer.await.unwrap_or(Err(ClusterError::Stopping));
+            if let Some(sample) = sample {
+                sample.record_time(self.shared.now().saturating_sub(began));
+            }
+            if matches!(outcome, Ok(Outcome::Refused(_))) {
+                self.metrics.request_error.incr();
+            }
+            match (outcome?, reader) {
+                (Outcome::Txn(outcome), Some(caller)) => {
+                    Ok(Box::pin(access::filtered(self, caller, outcome)).await)
+                }
+                (outcome, _) => Ok(outcome),
+            }
         })
-        .await
     }
 
-    async fn signal_inner(&self, signal: Signal) -> Result<SignalOutcome, ClusterError> {
+    async fn signal_inner(
+        &self,
+        signal: Signal,
+        caller: Caller,
+    ) -> Result<SignalOutcome, ClusterError> {
+        if !access::check_signal(self, &signal, caller).await? {
+            return Ok(SignalOutcome::NotFound);
+        }
         let began = self.shared.now();
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
@@ -261,7 +268,7 @@ impl Server {
         let Profile { raft_id, process, .. } = *self.profile;
         let reason = LeaveReason::Stopped { process };
         let command = Command::System(SystemCommand::Leave { raft_id, reason });
-        let why = match self.propose_inner(command, Write::default()).await {
+        let why = match self.propose(command, Write::of_server()).await {
             Ok(Outcome::Refused(why)) => why.to_string(),
             Err(error) => error.to_string(),
             Ok(_) => {
@@ -293,6 +300,11 @@ impl Server {
         View::clone(&self.shared.view())
     }
 
+    /// Accepts logins from now on.
+    pub fn set_authenticator(&self, authenticator: impl Authenticator) {
+        let _ = self.shared.authenticator.set(Box::new(authenticator));
+    }
+
     /// The number of waiting queries.
     pub fn waiting(&self) -> usize {
         self.shared.with_waiters(|waiters| waiters.count())
@@ -315,13 +327,7 @@ impl Cluster for Server {
         command: Command,
         write: Write,
     ) -> Pending<'_, Result<Outcome, ClusterError>> {
-        Box::pin(async move {
-            let outcome = self.count(self.propose_inner(command, write)).await;
-            if matches!(outcome, Ok(Outcome::Refused(_))) {
-                self.metrics.request_error.incr();
-            }
-            outcome
-        })
+        Box::pin(self.write(command, write, None))
     }
 
     fn ask(
@@ -340,8 +346,27 @@ impl Cluster for Server {
         })
     }
 
-    fn signal(&self, signal: Signal) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
-        Box::pin(self.count(self.signal_inner(signal)))
+    fn signal(
+        &self,
+        signal: Signal,
+        caller: Caller,
+    ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+        Box::pin(self.count(self.signal_inner(signal, caller)))
+    }
+
+    fn rights(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+    ) -> Pending<'_, Result<Rights, ClusterError>> {
+        Box::pin(access::rights(self, caller, consistency))
+    }
+
+    fn login(&self, login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
+        Box::pin(async {
+            let authenticator = self.shared.authenticator.get();
+            authenticator.ok_or(ClusterError::UnknownRequest)?.login(self, login).await
+        })
     }
 
     fn leave(&self) -> Pending<'_, ()> {
@@ -377,9 +402,13 @@ impl Cluster for Server {
         self.shared.agents_per_address_max.store(agents, Ordering::Relaxed);
     }
 
-    fn memory(&self) -> Arc<dyn Memory> {
-        match current_view(&*self.shared) {
-            Some(view) => view,
+    fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
+        let rights = |view: Arc<View>| {
+            let rights = self.shared.acl().rights(&view, caller, || self.shared.wall_ms());
+            Some((view, rights.ok()?))
+        };
+        match current_view(&*self.shared).and_then(rights) {
+            Some(memory) => Arc::new(memory),
             None => Arc::new(NoMemory),
         }
     }

@@ -3,6 +3,7 @@
 //! The HTTP API and DNS use the handle through [`crate::Cluster`].
 
 mod accepted_agents;
+mod access;
 mod client_agents;
 mod data_dir;
 mod disk_thread;

@@ -14,7 +14,7 @@ use tribune_replica::{
     Replica, RequestId, Signal, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
 };
 use tribune_state::stamp::Origin;
-use tribune_state::{Command, Event, Outcome, Source, View};
+use tribune_state::{Command, Event, Outcome, View};
 use tribune_storage::{Batch, Disk, LogEvent, LogJob};
 
 use super::disk_thread::DiskJob;
@@ -24,7 +24,7 @@ use super::shared::Shared;
 use super::start::ServerFailure;
 use crate::background;
 use crate::clock::{Clock, wall_ms};
-use crate::cluster::ClusterError;
+use crate::cluster::{ClusterError, Write};
 use crate::rpc::{Connections, FetchError, FetchedSnapshot, ReceivedMessage, RemoteSnapshot};
 
 /// Sends the answer to a request.
@@ -33,7 +33,7 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, ClusterError>>;
 /// A job for the replica's thread.
 pub(crate) enum ReplicaJob {
     /// A write, with the origin that a client agent gave it.
-    Write(Command, Source, Option<Origin>, Responder<Outcome>),
+    Write(Command, Write, Option<Origin>, Responder<Outcome>),
     /// A read that a quorum must confirm, with its query for the leader.
     Read(Bytes, Responder<ConfirmedRead>),
     /// A change of the data that only the leader holds.
@@ -144,10 +144,10 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
     fn take(&mut self, job: ReplicaJob) -> Result<Option<Input>, ServerFailure> {
         let requests = &mut self.requests;
         Ok(Some(match job {
-            ReplicaJob::Write(command, source, origin, responder) => {
+            ReplicaJob::Write(command, write, origin, responder) => {
                 let request = requests.next_id();
                 requests.writes.insert(request, responder);
-                Input::Propose(Proposal { request, command, source, origin })
+                Input::Propose(Proposal { request, command, write, origin })
             }
             ReplicaJob::Read(query, responder) => {
                 let request = requests.next_id();

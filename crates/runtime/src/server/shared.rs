@@ -1,7 +1,7 @@
 //! What the threads of a server share: its newest state, its role, and the waiting queries.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -14,8 +14,10 @@ use tribune_replica::requests::waiters::Waiters;
 use tribune_replica::requests::{RequestLimits, ServerAccess, Wakeup};
 use tribune_replica::{NoLeaderCause, Role};
 use tribune_state::View;
+use tribune_state::acl::Resolver;
 
 use crate::clock::Clock;
+use crate::login::Authenticator;
 use crate::shared::SharedAnswer;
 
 type Waker = oneshot::Sender<Wakeup<SharedAnswer>>;
@@ -23,6 +25,8 @@ type Waker = oneshot::Sender<Wakeup<SharedAnswer>>;
 /// The data that the threads of a server share.
 pub(crate) struct Shared {
     clock: Clock,
+    acl: Arc<Resolver>,
+    pub authenticator: OnceLock<Box<dyn Authenticator>>,
     pub leader_wait: Duration,
     view: ArcSwap<View>,
     pub role: watch::Sender<Role>,
@@ -41,9 +45,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn new(view: View, clock: Clock, leader_wait: Duration) -> Shared {
+    pub fn new(view: View, clock: Clock, leader_wait: Duration, acl: Arc<Resolver>) -> Shared {
         Shared {
             clock,
+            acl,
+            authenticator: OnceLock::new(),
             leader_wait,
             view: ArcSwap::from_pointee(view),
             role: watch::Sender::default(),
@@ -86,6 +92,14 @@ impl ServerAccess for Shared {
 
     fn now(&self) -> Duration {
         self.clock.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        crate::clock::wall_ms()
+    }
+
+    fn acl(&self) -> &Resolver {
+        &self.acl
     }
 
     fn role(&self) -> Role {

@@ -53,6 +53,8 @@ pub struct ServerConfig {
     pub autopilot: AutopilotSettings,
     /// The feature gates that a new cluster has set, by name.
     pub feature_gates: BTreeMap<String, bool>,
+    /// Finds the rights of callers.
+    pub acl: Arc<tribune_state::acl::Resolver>,
     /// The registration of this server in the catalog.
     pub own: Register,
     /// The cluster's id and its first CA root, for a new cluster.
@@ -211,7 +213,12 @@ pub fn start<D: Disk + Clone + 'static>(
         }
     };
     metrics.raft.restore_duration.set(clock.now().as_secs_f64() * 1e3);
-    let shared = Arc::new(Shared::new(replica.view().clone(), clock, config.leader_wait));
+    let shared = Arc::new(Shared::new(
+        replica.view().clone(),
+        clock,
+        config.leader_wait,
+        config.acl.clone(),
+    ));
     let process = replica.process_id();
     let notifier = start_notifier(shared.clone())?;
     let registry = &config.metrics;
@@ -313,6 +320,7 @@ fn own_replica_config(config: &ServerConfig, is_temporary: bool) -> ReplicaConfi
         hello: Some(hello(config)),
         raft_multiplier: config.raft_multiplier,
         autopilot: config.autopilot.clone(),
+        acl: config.acl.clone(),
         feature_gates: config.feature_gates.clone(),
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),

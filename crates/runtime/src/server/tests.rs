@@ -40,6 +40,7 @@ pub(crate) fn config() -> ServerConfig {
         remembered_cluster: None,
         raft_multiplier: 1,
         autopilot: AutopilotSettings::default(),
+        acl: Default::default(),
         feature_gates: std::collections::BTreeMap::new(),
         own: Register { node, skip_node_update: false, service: None, checks: Vec::new() },
         first: None,

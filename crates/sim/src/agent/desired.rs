@@ -199,6 +199,7 @@ impl Desired {
                 output: output.clone(),
             }),
             Desired::Maintain { service, enable, reason } => Request::Maintain {
+                token: Default::default(),
                 service: service.as_deref().map(Into::into),
                 enable: *enable,
                 reason: reason.clone(),

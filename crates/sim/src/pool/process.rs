@@ -426,5 +426,5 @@ pub fn write(world: &mut World, agent: usize) {
 fn put(request: RequestId, key: &str) -> Proposal {
     let set = KvSet { key: Key::from(key), value: b"v".to_vec().into(), flags: 0 };
     let command = Command::Kv(KvCommand::Set(set));
-    Proposal { request, command, source: Source::Http, origin: None }
+    Proposal { request, command, write: Source::Http.into(), origin: None }
 }

@@ -5,6 +5,7 @@ use std::mem::replace;
 
 use bytes::Bytes;
 
+use crate::acl::{AclKind, AclTables};
 use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVICE, TableIndexes};
 use crate::event::Event;
 use crate::ids::{Index, Key};
@@ -15,10 +16,9 @@ use crate::table::seconds_of;
 
 /// Replaces the tables of users. Later indexes are above `highest`, and above all earlier ones.
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
+    continue_above(writer, highest);
+    replace_acl(writer, staged.acl);
     let Writer { tables, index, events } = writer;
-    let gap = (highest.0 + 1).saturating_sub(index.0);
-    tables.system.index_base += gap;
-    index.0 += gap;
     let index = *index;
     tables.backup.history.restored = index;
 
@@ -32,6 +32,9 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
 
     let earlier = replace(&mut tables.catalog, staged.catalog);
     (tables.kv, tables.sessions) = (staged.kv, staged.sessions);
+    if !staged.connect.roots.is_empty() {
+        (tables.connect.roots, tables.connect.index) = (staged.connect.roots, index);
+    }
     tables.coordinates = staged.coordinates;
     tables.autopilot = staged.autopilot.or(tables.autopilot.take());
     tables.feature_gates = staged.feature_gates.or(tables.feature_gates.take());
@@ -40,6 +43,31 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         TableIndexes { nodes: index, services: index, checks: index, ..TableIndexes::default() };
     keep_running_agents(writer, &earlier);
     writer.events.extend([Event::Restored, Event::Reset]);
+}
+
+/// Replaces only the tokens, policies and the like.
+pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
+    continue_above(writer, highest);
+    replace_acl(writer, staged);
+    writer.events.extend([Event::Restored, Event::Acl { changes_rights: true }]);
+}
+
+fn continue_above(writer: &mut Writer<'_>, highest: Index) {
+    let gap = (highest.0 + 1).saturating_sub(writer.index.0);
+    writer.tables.system.index_base += gap;
+    writer.index.0 += gap;
+}
+
+/// A backup without tokens keeps those of the cluster, and none lets anybody bootstrap again.
+fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
+    if staged.list(AclKind::Token).next().is_none() {
+        return;
+    }
+    if staged.indexes.bootstrap.0 == 0 {
+        staged.indexes.bootstrap = writer.tables.acl.indexes.bootstrap;
+    }
+    staged.indexes.changed = AclKind::ALL.map(|kind| (kind, writer.index)).into();
+    writer.tables.acl = staged;
 }
 
 /// An agent that runs keeps its node, so that its programs can create sessions at once. If the

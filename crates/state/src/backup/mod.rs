@@ -45,6 +45,8 @@ pub enum RestoreScope {
     All(Index),
     /// The keys with a prefix.
     Keys(Key),
+    /// Tokens, policies and the like, from a backup with this index.
+    Acl(Index),
 }
 
 /// How scheduled backups go. Times are milliseconds since 1970.
@@ -139,10 +141,13 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
             let (tables, highest) =
                 backup.take(*id).or_else(empty).ok_or(CANCELLED)?.end(*bytes)?;
             match scope {
-                RestoreScope::All(index) if index.0 > INDEX_MAX => {
+                RestoreScope::All(index) | RestoreScope::Acl(index) if index.0 > INDEX_MAX => {
                     return Err(format!("its index is above {INDEX_MAX}"));
                 }
                 RestoreScope::All(index) => finish::all(writer, tables, highest.max(*index)),
+                RestoreScope::Acl(index) => {
+                    finish::only_acl(writer, tables.acl, highest.max(*index))
+                }
                 RestoreScope::Keys(prefix) => finish::keys(writer, &tables.kv, prefix),
             }
             writer.tables.backup.history.finished = Some(*id);

@@ -1,14 +1,16 @@
 //! The content of a backup: the rows of users, one after the other, each after its length.
 //!
-//! What makes a cluster this cluster is not in it: its id, its servers, its CA.
+//! What makes a cluster this cluster is not in it: its id and its servers.
 //! Invariant: a row comes after those that it refers to.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::acl::{AclKind, AclRow};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::codec::encoded_bytes;
+use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
 use crate::ids::Index;
 use crate::kv::KvRow;
@@ -34,6 +36,10 @@ pub enum Row {
     Key(Arc<KvRow>),
     Autopilot(AutopilotRow),
     FeatureGates(FeatureGates),
+    Acl(Arc<AclRow>),
+    /// The index of the first management token.
+    AclBootstrap(Index),
+    CaRoot(Arc<CaRoot>),
 }
 
 impl Row {
@@ -46,8 +52,21 @@ impl Row {
             Row::Coordinate(_) => "coordinates",
             Row::Session(_) => "sessions",
             Row::Key(_) => "keys",
-            Row::Autopilot(_) | Row::FeatureGates(_) => "settings",
+            Row::Autopilot(_) | Row::FeatureGates(_) | Row::AclBootstrap(_) => "settings",
+            Row::CaRoot(_) => "CA roots",
+            Row::Acl(row) => match row.kind() {
+                AclKind::Policy => "ACL policies",
+                AclKind::Role => "ACL roles",
+                AclKind::Method => "ACL auth methods",
+                AclKind::BindingRule => "ACL binding rules",
+                AclKind::Token => "ACL tokens",
+            },
         }
+    }
+
+    /// True for the rows of access control.
+    pub fn is_acl(&self) -> bool {
+        matches!(self, Row::Acl(_) | Row::AclBootstrap(_))
     }
 
     /// A row refers only to rows of a lower rank.
@@ -57,6 +76,7 @@ impl Row {
             Row::Service(_) => 1,
             Row::Check(_) | Row::Coordinate(_) | Row::Session(_) => 2,
             Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) => 3,
+            Row::Acl(_) | Row::AclBootstrap(_) | Row::CaRoot(_) => 3,
         }
     }
 
@@ -83,6 +103,9 @@ impl Row {
             Row::Key(row) => row.create_index.max(row.modify_index),
             Row::Autopilot(row) => row.create_index.max(row.modify_index),
             Row::FeatureGates(row) => row.index,
+            Row::Acl(row) => row.create_index.max(row.modify_index),
+            Row::CaRoot(row) => row.create_index.max(row.modify_index),
+            Row::AclBootstrap(index) => *index,
             Row::Coordinate(_) => Index(0),
         }
     }
@@ -160,4 +183,9 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         .chain(kv.rows.iter().map(|item| Row::Key(item.0.clone())))
         .chain(autopilot.clone().map(Row::Autopilot))
         .chain(feature_gates.clone().map(Row::FeatureGates))
+        .chain(tables.acl.all().cloned().map(Row::Acl))
+        .chain(
+            Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0).map(Row::AclBootstrap),
+        )
+        .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
 }

@@ -112,6 +112,12 @@ impl StagedRestore {
                 }
                 self.tables.kv.put(row);
             }
+            Row::Acl(row) if self.tables.acl.rival(&row).is_some() => {
+                return Err(format!("two of its rows have the name or secret of {:?}", row.id));
+            }
+            Row::Acl(row) => self.tables.acl.put(row),
+            Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
+            Row::CaRoot(root) => self.tables.connect.roots.push(root),
             Row::Autopilot(row) => self.tables.autopilot = Some(row),
             Row::FeatureGates(row) => self.tables.feature_gates = Some(row),
         }

@@ -7,7 +7,7 @@ use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, se
 use crate::kv::{KvCommand, KvQuery, KvSet};
 use crate::session::{SessionCommand, SessionRow};
 use crate::{
-    AppliedEntry, Command, Entry, Event, LogIndex, Query, Restore, SessionId, Store, Visible,
+    AppliedEntry, Command, Entry, Event, LogIndex, Query, Restore, Rights, SessionId, Store,
 };
 
 fn write(store: &mut Store, command: Command) -> AppliedEntry {
@@ -75,7 +75,7 @@ fn nothing_changes_before_the_last_entry_and_each_may_be_repeated() {
         assert_eq!(write(&mut store, command).outcome, Outcome::Done);
     }
     assert_eq!(rows_of(&store), backup);
-    let answer = store.view().answer(&Query::Kv(KvQuery::Get("a".into())), &Visible::All);
+    let answer = store.view().answer(&Query::Kv(KvQuery::Get("a".into())), &Rights::All);
     assert_eq!(answer.index, Index(5001));
     assert!(write(&mut store, Command::Kv(KvCommand::Set(set("a", "next")))).index > answer.index);
 }

@@ -59,6 +59,8 @@ pub enum Catalog {
     Address(IpAddr),
     /// The virtual address of a service in the mesh.
     VirtualAddress(ServiceName),
+    /// Every node with its services and checks, each with only what is needed to count them.
+    Census,
 }
 
 /// Which instances of a service catalog/service and health/service return.
@@ -184,7 +186,7 @@ impl CatalogQuery {
             Catalog::ServiceChecks(service) => vec![Topic::Service(service.folded())],
             Catalog::State(_) if self.reads_nodes() => vec![Topic::Checks, Topic::Nodes],
             Catalog::State(_) => vec![Topic::Checks],
-            Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump => {
+            Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
             Catalog::Nothing => vec![Topic::System],

@@ -15,6 +15,7 @@ use super::query::{
     Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,
 };
 use super::rows::{CatalogTables, CheckRow, CheckStatus, NodeRow, ServiceRow};
+use crate::acl::{Resource, RowFilter};
 use crate::coordinate::{CoordinateTables, sort_near};
 use crate::filter::Budget;
 use crate::ids::{Index, NodeName, ServiceName};
@@ -22,11 +23,12 @@ use crate::query::ReadIndexes;
 use crate::store::Tables;
 
 /// The answer to a read, without its indexes.
-pub(crate) fn body(tables: &Tables, query: &CatalogQuery) -> CatalogBody {
+pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>) -> CatalogBody {
     let reading = Reading {
         tables: &tables.catalog,
         coordinates: &tables.coordinates,
         query,
+        rights,
         budget: Budget::default(),
     };
     let found = reading.body();
@@ -83,7 +85,7 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         }
         Catalog::ServiceChecks(_) | Catalog::NodeChecks(_) => indexes.all.checks,
         Catalog::State(_) => with_nodes(indexes.all.checks),
-        Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump => {
+        Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump | Catalog::Census => {
             indexes.all.nodes.max(indexes.all.services).max(indexes.all.checks)
         }
         Catalog::Nothing => Index(0),
@@ -99,6 +101,7 @@ struct Reading<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
     query: &'a CatalogQuery,
+    rights: &'a RowFilter<'a>,
     /// The remaining cost of the read.
     budget: Budget,
 }
@@ -109,6 +112,16 @@ impl Reading<'_> {
             Catalog::Nodes => CatalogBody::Nodes(self.nodes()),
             Catalog::Node(name) => CatalogBody::Node(self.node(name)),
             Catalog::Services => CatalogBody::Services(self.names()),
+            Catalog::Service(read) if self.hides_mesh(read) => CatalogBody::Instances(Vec::new()),
+            Catalog::ServiceStatus(read) if self.hides_mesh(read) => {
+                CatalogBody::InstanceStatuses(Vec::new())
+            }
+            Catalog::Census => CatalogBody::NodeInfos(
+                self.tables.all_nodes().map(|node| self.census(&node.node)).collect(),
+            ),
+            Catalog::VirtualAddress(name) if !self.rights.shows(Resource::Service, name) => {
+                CatalogBody::Address(None)
+            }
             Catalog::Service(read) => CatalogBody::Instances(self.service(read)),
             Catalog::NodeChecks(name) => {
                 CatalogBody::Checks(self.checks(self.tables.checks_on(name)))
@@ -137,16 +150,47 @@ impl Reading<'_> {
         }
     }
 
+    fn hides_mesh(&self, read: &ServiceRead) -> bool {
+        read.connect && !self.rights.shows(Resource::Service, &read.service)
+    }
+
+    fn shows_node(&self, row: &NodeRow) -> bool {
+        self.rights.shows(Resource::Node, &row.node)
+    }
+
+    fn census(&self, node: &NodeName) -> NodeInfo {
+        let service = |row: &Arc<ServiceRow>| ServiceRow {
+            id: row.id.clone(),
+            service: row.service.clone(),
+            kind: row.kind.clone(),
+            connect_native: row.connect_native,
+            ..ServiceRow::default()
+        };
+        let check = |row: &Arc<CheckRow>| CheckRow {
+            service_id: row.service_id.clone(),
+            status: row.status.clone(),
+            ..CheckRow::default()
+        };
+        NodeInfo {
+            node: Arc::default(),
+            services: self.tables.services_on(node).map(service).map(Arc::new).collect(),
+            checks: self.tables.checks_on(node).map(check).map(Arc::new).collect(),
+        }
+    }
+
     fn nodes(&self) -> Vec<Arc<NodeRow>> {
-        let rows = self.tables.all_nodes().filter(|row| has_meta(row, &self.query.node_meta));
+        let rows = self
+            .tables
+            .all_nodes()
+            .filter(|row| self.shows_node(row) && has_meta(row, &self.query.node_meta));
         let mut rows: Vec<_> = rows.filter(|row| self.passes(row)).cloned().collect();
         self.sort(&mut rows, |row| &row.node);
         rows
     }
 
     fn node(&self, name: &NodeName) -> Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)> {
-        let node = self.tables.node(name)?.clone();
-        let rows = self.tables.services_on(name);
+        let node = self.tables.node(name).filter(|row| self.shows_node(row))?.clone();
+        let rows = self.tables.services_on(name).filter(|row| self.rights.shows_instance(row));
         let rows = rows.filter(|row| self.passes(row));
         Some((node, rows.cloned().collect()))
     }
@@ -154,7 +198,10 @@ impl Reading<'_> {
     fn names(&self) -> BTreeMap<ServiceName, Vec<String>> {
         let mut names: BTreeMap<ServiceName, Vec<&String>> = BTreeMap::new();
         let mut seen: BTreeSet<(&ServiceName, &String)> = BTreeSet::new();
-        let rows = self.tables.all_services();
+        let rows = self
+            .tables
+            .all_services()
+            .filter(|row| self.rights.shows(Resource::Service, &row.service));
         for row in rows.filter(|row| self.wants_node(&row.node) && self.wants_instance(row)) {
             let tags = names.entry(row.service.clone()).or_default();
             let row_tags = row.tags.as_deref().unwrap_or_default().iter();
@@ -178,6 +225,7 @@ impl Reading<'_> {
     }
 
     fn instances<'a>(&'a self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> Vec<Instance> {
+        let rows = rows.filter(|row| self.rights.shows_instance(row));
         let found = self.tables.with_checks(rows).take_while(|instance| {
             let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
             self.budget.spend(checks.saturating_mul(CHECK_STEPS))
@@ -191,7 +239,8 @@ impl Reading<'_> {
         read: &ServiceRead,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> Vec<InstanceStatus> {
-        let rows = rows.filter(|row| self.has_tags(row, &read.tags));
+        let rows =
+            rows.filter(|row| self.rights.shows_instance(row) && self.has_tags(row, &read.tags));
         let found = self.tables.with_status(rows);
         let found =
             found.filter(|instance| !read.passing || instance.status == CheckStatus::Passing);
@@ -210,15 +259,20 @@ impl Reading<'_> {
             IpAddr::V4(_) => text == printed,
             IpAddr::V6(_) => text.contains(':') && text.parse() == Ok(address),
         };
-        if let Some(node) = self.tables.all_nodes().find(|node| is_it(&node.address)) {
+        if let Some(node) =
+            self.tables.all_nodes().find(|node| is_it(&node.address) && self.shows_node(node))
+        {
             return Some((node.clone(), Vec::new()));
         }
-        let service = self.tables.all_services().find(|service| is_it(&service.address))?;
+        let service = self
+            .tables
+            .all_services()
+            .find(|service| is_it(&service.address) && self.rights.shows_instance(service))?;
         Some((self.tables.node(&service.node)?.clone(), vec![service.clone()]))
     }
 
     fn checks<'a>(&self, rows: impl Iterator<Item = &'a Arc<CheckRow>>) -> Vec<Arc<CheckRow>> {
-        let rows = rows.filter(|row| self.passes(row));
+        let rows = rows.filter(|row| self.rights.shows_check(row) && self.passes(row));
         let mut rows: Vec<_> = rows.cloned().collect();
         self.sort(&mut rows, |row| &row.node);
         rows
@@ -235,10 +289,24 @@ impl Reading<'_> {
     fn infos<'a>(&self, nodes: impl Iterator<Item = &'a Arc<NodeRow>>) -> Vec<NodeInfo> {
         let info = |node: &Arc<NodeRow>| NodeInfo {
             node: node.clone(),
-            services: self.tables.services_on(&node.node).cloned().collect(),
-            checks: self.tables.checks_on(&node.node).cloned().collect(),
+            services: self
+                .tables
+                .services_on(&node.node)
+                .filter(|row| self.rights.shows_instance(row))
+                .cloned()
+                .collect(),
+            checks: self
+                .tables
+                .checks_on(&node.node)
+                .filter(|row| self.rights.shows_check(row))
+                .cloned()
+                .collect(),
         };
-        nodes.map(info).filter(|info| self.passes(info)).collect()
+        nodes
+            .filter(|row| self.shows_node(row))
+            .map(info)
+            .filter(|info| self.passes(info))
+            .collect()
     }
 
     fn has_tags(&self, service: &ServiceRow, wanted: &[String]) -> bool {

@@ -14,7 +14,7 @@ use crate::ids::{CheckId, Index, LogIndex, NodeName, ServiceId, ServiceName};
 use crate::session::{Behavior, SessionCommand, SessionCreate};
 use crate::stamp::Stamp;
 use crate::summary::INSTANCES_MAX;
-use crate::{Body, Event, Outcome, Query, Refusal, SessionId, Store, Visible};
+use crate::{Body, Event, Outcome, Query, Refusal, Rights, SessionId, Store};
 
 /// A store with short methods for tests.
 #[derive(Default)]
@@ -51,11 +51,11 @@ impl World {
     /// The index for a client that did not wait.
     fn index_without_wait(&self, query: impl Into<CatalogQuery>) -> u64 {
         let query = Query::Catalog(query.into());
-        self.store.view().answer(&query, &Visible::All).index_without_wait.0
+        self.store.view().answer(&query, &Rights::All).index_without_wait.0
     }
 
     fn ask(&self, query: CatalogQuery) -> (u64, String) {
-        let answer = self.store.view().answer(&Query::Catalog(query), &Visible::All);
+        let answer = self.store.view().answer(&Query::Catalog(query), &Rights::All);
         let Body::Catalog(body) = answer.body else { panic!("not of the catalog") };
         (answer.index.0, show(&body))
     }
@@ -284,7 +284,7 @@ fn every_reason_keeps_an_instance_out_and_without_one_it_is_in() {
     world.done(register(node("n2"), Some(service("far", "web", 1)), sick));
     let query = Query::Catalog(CatalogQuery::service("web".into()));
     let Body::Catalog(CatalogBody::Instances(found)) =
-        world.store.view().answer(&query, &Visible::All).body
+        world.store.view().answer(&query, &Rights::All).body
     else {
         panic!("instances")
     };
@@ -736,7 +736,7 @@ proptest! {
                 model.checks.iter().map(|(key, row)| show_check(*key, row.1)).collect();
             let any = Catalog::State(STATE_ANY.to_owned()).into();
             prop_assert_eq!(world.ask(any).1, checks.join(" "));
-            let answer = world.store.view().answer(&Query::Summary, &Visible::All);
+            let answer = world.store.view().answer(&Query::Summary, &Rights::All);
             let Body::Summary(summary) = answer.body else { panic!("not a summary") };
             let counts = [summary.nodes.total, summary.services, summary.instances.total];
             prop_assert_eq!(counts, model.counts());
@@ -752,7 +752,7 @@ fn a_summary_begins_with_what_fails() {
     }
     world.done(web("z", "w", "critical"));
     world.done(web("y", "w", "warning"));
-    let Body::Summary(counted) = world.store.view().answer(&Query::Summary, &Visible::All).body
+    let Body::Summary(counted) = world.store.view().answer(&Query::Summary, &Rights::All).body
     else {
         panic!("not a summary")
     };

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::{AclIndexes, AclRow, Caller};
 use crate::backup::{BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::command::Command;
@@ -20,7 +21,7 @@ use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
 use crate::kv::{KvRow, Tombstone};
-use crate::query::{Answer, Query, Visible};
+use crate::query::{Answer, Query};
 use crate::session::SessionRow;
 use crate::stamp::Stamp;
 use crate::store::Tables;
@@ -88,21 +89,21 @@ pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], CodecError> {
 }
 
 /// The bytes of a query, for another server.
-pub fn encode_query(query: &Query, visible: &Visible) -> Bytes {
-    postcard::to_extend(&(query, visible), vec![MARK]).unwrap_or_default().into()
+pub fn encode_query(query: &Query, caller: &Caller) -> Bytes {
+    postcard::to_extend(&(query, caller), vec![MARK]).unwrap_or_default().into()
 }
 
 /// Reads a query back. This compiles its filter, which may take long.
 ///
 /// # Errors
 /// If the format is unknown, or the bytes are not exactly one query.
-pub fn decode_query(bytes: &[u8]) -> Result<(Query, Visible), CodecError> {
+pub fn decode_query(bytes: &[u8]) -> Result<(Query, Caller), CodecError> {
     decode(bytes)
 }
 
 /// The bytes of an answer, for another server; none if they are more than `bytes_max`.
 pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
-    encode(answer, bytes_max)
+    if answer.is_filtered { encode(&(answer, true), bytes_max) } else { encode(answer, bytes_max) }
 }
 
 /// The size comes first, so that the bytes take no more memory than they need.
@@ -118,7 +119,11 @@ fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
 /// # Errors
 /// If the format is unknown, or the bytes are not exactly one answer.
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
-    decode(bytes)
+    match postcard::take_from_bytes(without_mark(bytes)?) {
+        Ok((answer, [])) => Ok(answer),
+        Ok((answer, [1])) => Ok(Answer { is_filtered: true, ..answer }),
+        _ => Err(CodecError::Bytes),
+    }
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
@@ -182,6 +187,8 @@ pub(crate) enum Record {
     Backup(BackupHistory),
     Staged(RestoreProgress),
     StagedRow(Row),
+    AclIndexes(AclIndexes),
+    Acl(Arc<AclRow>),
 }
 
 /// Appends the bytes of a record.
@@ -239,6 +246,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(left_servers.values().map(|left| Record::LeftServer(left.clone())))
         .chain(feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
         .chain(tables.backup.records())
+        .chain(tables.acl.records())
 }
 
 pub(crate) fn load(tables: &mut Tables, record: Record) {
@@ -278,6 +286,8 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
             tables.left_servers.insert(left.server.raft_id, left);
         }
         Record::FeatureGates(row) => tables.feature_gates = Some(row),
+        Record::AclIndexes(indexes) => tables.acl.indexes = indexes,
+        Record::Acl(row) => tables.acl.put(row),
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),
         Record::StagedRow(row) => tables.backup.load_row(row),

@@ -24,7 +24,7 @@ fn the_types_of_entries_and_snapshots_stay_the_same() {
 }
 
 /// Client agents and other servers get answers. If the state has a secret, its answer has a type of
-/// its own, with [`crate::secret::HiddenText`].
+/// its own, with [`crate::secret::HiddenText`]. Tokens are no `Secret`: `acl/read.rs` guards them.
 #[test]
 fn no_answer_has_a_secret() {
     let mut types = Types::default();

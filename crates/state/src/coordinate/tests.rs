@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::catalog::{CatalogCommand, Deregister, NodeRow, Register};
 use crate::codec::{decode_entry, encode_entry};
-use crate::{Body, Command, Entry, Event, Index, LogIndex, NodeName, Query, Stamp, Store, Visible};
+use crate::{Body, Command, Entry, Event, Index, LogIndex, NodeName, Query, Rights, Stamp, Store};
 
 fn at(x: f64) -> Coordinate {
     let mut coordinate = Coordinate::default();
@@ -48,7 +48,7 @@ impl World {
     }
 
     fn list(&self, query: CoordinateQuery) -> (Index, Vec<String>) {
-        let answer = self.store.view().answer(&Query::Coordinate(query), &Visible::All);
+        let answer = self.store.view().answer(&Query::Coordinate(query), &Rights::All);
         let Body::Coordinate(rows) = answer.body else { panic!("coordinates") };
         (answer.index, rows.iter().map(|row| row.node.to_string()).collect())
     }

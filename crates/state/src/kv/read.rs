@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{KvRow, KvTables};
+use crate::acl::{Resource, RowFilter};
 use crate::ids::{Index, Key};
 use crate::watch::Topic;
 
@@ -54,19 +55,24 @@ impl KvQuery {
     }
 }
 
-pub(crate) fn answer(tables: &KvTables, query: &KvQuery) -> (Index, KvBody) {
+pub(crate) fn answer(
+    tables: &KvTables,
+    query: &KvQuery,
+    filter: &RowFilter<'_>,
+) -> (Index, KvBody) {
     match query {
         KvQuery::Get(key) => match tables.get(key) {
             Some(row) => (row.modify_index, KvBody::Rows(vec![row.clone()])),
             None => (tables.index, KvBody::Rows(Vec::new())),
         },
         KvQuery::List(prefix) => {
-            let rows: Vec<Arc<KvRow>> = tables.under(prefix).cloned().collect();
+            let mut rows: Vec<Arc<KvRow>> = tables.under(prefix).cloned().collect();
             let newest = rows.iter().map(|row| row.modify_index).max();
+            rows.retain(|row| filter.shows(Resource::Key, row.key()));
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
         }
         KvQuery::Keys { prefix, separator } => {
-            let (newest, keys) = names(tables, prefix, separator);
+            let (newest, keys) = names(tables, prefix, separator, filter);
             (prefix_index(tables, prefix, newest), KvBody::Keys(keys))
         }
     }
@@ -91,13 +97,20 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     if is_known { index } else { tables.index }
 }
 
-fn names(tables: &KvTables, prefix: &Key, separator: &[u8]) -> (Option<Index>, Vec<Key>) {
+fn names(
+    tables: &KvTables,
+    prefix: &Key,
+    separator: &[u8],
+    filter: &RowFilter<'_>,
+) -> (Option<Index>, Vec<Key>) {
     let mut newest = None;
     let mut names: Vec<Key> = Vec::new();
     for row in tables.under(prefix) {
         newest = newest.max(Some(row.modify_index));
         let name = cut(row.key(), prefix.as_bytes().len(), separator);
-        if names.last().is_none_or(|last| last.as_bytes() != name) {
+        if filter.shows(Resource::Key, row.key())
+            && names.last().is_none_or(|last| last.as_bytes() != name)
+        {
             names.push(Key::from(name));
         }
     }

@@ -27,10 +27,10 @@ fn a_prefix_index_moves_when_a_key_below_it_is_deleted() {
     apply(&mut kv, &KvCommand::Set(set("w/a", "1")), 5);
     apply(&mut kv, &KvCommand::Set(set("w/b", "1")), 6);
     apply(&mut kv, &KvCommand::Delete(Key::from("w/b")), 7);
-    let (index, _) = super::answer(&kv, &KvQuery::List(Key::from("w/")));
+    let (index, _) = answer_all(&kv, &KvQuery::List(Key::from("w/")));
     assert_eq!(index, Index(7));
     kv.reap(Index(7), u32::MAX);
-    let (index, _) = super::answer(&kv, &KvQuery::List(Key::from("w/")));
+    let (index, _) = answer_all(&kv, &KvQuery::List(Key::from("w/")));
     assert_eq!(index, Index(7), "reaping raises the floor");
 }
 
@@ -38,7 +38,7 @@ fn a_prefix_index_moves_when_a_key_below_it_is_deleted() {
 #[test]
 fn an_empty_prefix_has_the_index_of_its_own_deletions_or_else_of_the_table() {
     let mut kv = KvTables::default();
-    let index = |kv: &KvTables, prefix: &str| super::answer(kv, &KvQuery::List(prefix.into())).0;
+    let index = |kv: &KvTables, prefix: &str| answer_all(kv, &KvQuery::List(prefix.into())).0;
     apply(&mut kv, &KvCommand::Set(set("a/x", "1")), 5);
     apply(&mut kv, &KvCommand::Set(set("b", "1")), 6);
     assert_eq!(index(&kv, "none"), Index(6), "nothing was ever there");
@@ -85,9 +85,7 @@ fn names_are_cut_after_the_first_separator_beyond_the_prefix() {
         apply(&mut kv, &KvCommand::Set(set(key, "1")), n as u64 + 1);
     }
     let query = KvQuery::Keys { prefix: Key::from("web/"), separator: b"/".to_vec() };
-    let (_, KvBody::Keys(keys)) = super::answer(&kv, &query) else {
-        panic!("names were asked for")
-    };
+    let (_, KvBody::Keys(keys)) = answer_all(&kv, &query) else { panic!("names were asked for") };
     assert_eq!(keys, vec![Key::from("web/a/"), Key::from("web/host")]);
 }
 
@@ -151,7 +149,7 @@ proptest! {
                     model.retain(|key, _| !key.starts_with(&prefix));
                 }
             }
-            let (_, KvBody::Rows(rows)) = super::answer(&kv, &KvQuery::List(Key::default())) else {
+            let (_, KvBody::Rows(rows)) = answer_all(&kv, &KvQuery::List(Key::default())) else {
                 panic!("rows were asked for")
             };
             let rows: Vec<(String, String, u64)> = rows
@@ -183,4 +181,8 @@ fn reaping_removes_the_oldest_tombstones_up_to_its_limit() {
     assert_eq!(kv.oldest_tombstone(), Some((Index(6), &Key::from("a"))));
     kv.reap(Index(8), 2);
     assert_eq!((kv.floor, kv.tombstones().count()), (Index(6), 1));
+}
+
+fn answer_all(kv: &KvTables, query: &KvQuery) -> (Index, KvBody) {
+    super::answer(kv, query, &crate::acl::RowFilter::new(&crate::Rights::All))
 }

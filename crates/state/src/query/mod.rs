@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::typed::*;
 use crate::ids::{Index, LogIndex};
 use crate::summary::Summary;
-use crate::{backup, catalog, connect, coordinate, kv, session, system, txn};
+use crate::{acl, backup, catalog, connect, coordinate, kv, session, system, txn};
 
 /// One read. `Ord`, since identical waiting queries form one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -38,6 +38,8 @@ pub enum Query {
     FeatureGates,
     /// How scheduled backups go.
     BackupSchedule,
+    /// Tokens, policies and the like.
+    Acl(acl::AclQuery),
 }
 
 impl Query {
@@ -55,12 +57,13 @@ impl Query {
 
     /// True if the answer may have a row for each node, service or key.
     pub fn reads_many(&self) -> bool {
-        use catalog::Catalog::{Dump, NodeInfos, Nodes, Services, State};
+        use catalog::Catalog::{Census, Dump, NodeInfos, Nodes, Services, State};
         match self {
             Query::Kv(query) => !matches!(query, kv::KvQuery::Get(_)),
+            Query::Acl(query) => matches!(query, acl::AclQuery::List(_)),
             Query::Session(query) => matches!(query, session::SessionQuery::List),
             Query::Catalog(query) => {
-                matches!(query.what, Nodes | Services | State(_) | NodeInfos | Dump)
+                matches!(query.what, Nodes | Services | State(_) | NodeInfos | Dump | Census)
             }
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
@@ -72,14 +75,6 @@ impl Query {
     pub fn has_filter(&self) -> bool {
         matches!(self, Query::Catalog(query) if query.filter.is_some())
     }
-}
-
-/// Which rows the client may see. Access lists will add variants; every query has one already.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Visible {
-    /// Every row.
-    #[default]
-    All,
 }
 
 /// The indexes of an answer. They differ where the answer's index also moves with other rows.
@@ -103,6 +98,9 @@ pub struct Answer {
     pub at: LogIndex,
     /// The rows.
     pub body: Body,
+    /// True if access control left rows out. The codec appends it, for agents that send tokens.
+    #[serde(skip)]
+    pub is_filtered: bool,
 }
 
 /// The rows of an answer, by noun.
@@ -132,6 +130,10 @@ pub enum Body {
     FeatureGates(Option<system::FeatureGates>),
     /// How scheduled backups go; none without them.
     BackupSchedule(Option<std::sync::Arc<backup::Schedule>>),
+    /// Tokens, policies and the like.
+    Acl(Vec<acl::AclRow>),
+    /// The rules of the caller; none if the server has access control off.
+    Rules(Option<acl::TokenRules>),
 }
 
 #[cfg(test)]

@@ -124,13 +124,19 @@ fn answers() -> Vec<Answer> {
         Body::Bytes(300),
         Body::FeatureGates(Some(system::FeatureGates::default())),
     ]);
-    let answer =
-        |body| Answer { index: Index(300), index_without_wait: Index(2), at: LogIndex(301), body };
+    let answer = |body| Answer {
+        index: Index(300),
+        index_without_wait: Index(2),
+        at: LogIndex(301),
+        is_filtered: false,
+        body,
+    };
     bodies.into_iter().map(answer).collect()
 }
 
 fn encoded() -> Vec<bytes::Bytes> {
-    let queries = queries("a").into_iter().map(|query| encode_query(&query, &Visible::All));
+    let queries =
+        queries("a").into_iter().map(|query| encode_query(&query, &crate::Caller::Anonymous));
     queries.chain(answers().iter().filter_map(|answer| encode_answer(answer, 1 << 10))).collect()
 }
 
@@ -219,8 +225,8 @@ proptest! {
     #[test]
     fn queries_are_read_as_they_were_written(text in ".{0,20}") {
         for query in queries(&text) {
-            let bytes = encode_query(&query, &Visible::All);
-            prop_assert_eq!(decode_query(&bytes), Ok((query, Visible::All)));
+            let bytes = encode_query(&query, &crate::Caller::Anonymous);
+            prop_assert_eq!(decode_query(&bytes), Ok((query, crate::Caller::Anonymous)));
         }
     }
 
@@ -235,9 +241,9 @@ proptest! {
         let at = at.index(damaged.len());
         damaged[at] = byte;
         for bytes in [&bytes, &[&[1], &bytes[..]].concat(), &damaged, &damaged[..at].to_vec()] {
-            if let Ok((query, visible)) = decode_query(bytes) {
-                let again = encode_query(&query, &visible);
-                prop_assert_eq!(decode_query(&again), Ok((query, visible)));
+            if let Ok((query, rights)) = decode_query(bytes) {
+                let again = encode_query(&query, &rights);
+                prop_assert_eq!(decode_query(&again), Ok((query, rights)));
             }
             if let Ok(answer) = decode_answer(bytes) {
                 prop_assert!(encode_answer(&answer, usize::MAX).is_some());

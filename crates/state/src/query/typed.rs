@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Body, Query};
+use crate::acl::{AclQuery, AclRow, TokenRules};
 use crate::backup::Schedule;
 use crate::catalog::{
     Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, NodeInfo, NodeRow, ServiceRead,
@@ -61,6 +62,8 @@ queries! { Query: body => body;
     autopilot() = Query::Autopilot => Body::Autopilot: Option<AutopilotRow>;
     feature_gates() = Query::FeatureGates => Body::FeatureGates: Option<FeatureGates>;
     backup_schedule() = Query::BackupSchedule => Body::BackupSchedule: Option<Arc<Schedule>>;
+    acl(which: AclQuery) = Query::Acl(which) => Body::Acl: Vec<AclRow>;
+    own_rules() = Query::Acl(AclQuery::OwnRules) => Body::Rules: Option<TokenRules>;
     system() = Query::System => Body::System: SystemInfo;
     summary() = Query::Summary => Body::Summary: Summary;
 }
@@ -77,6 +80,7 @@ queries! { Catalog: Body::Catalog(body) => body;
     node(name: NodeName) = Catalog::Node(name) => CatalogBody::Node: NodeServices;
     node_at(address: IpAddr) = Catalog::Address(address) => CatalogBody::Node: NodeServices;
     node_infos() = Catalog::NodeInfos => CatalogBody::NodeInfos: Vec<NodeInfo>;
+    census() = Catalog::Census => CatalogBody::NodeInfos: Vec<NodeInfo>;
     node_info(name: NodeName) = Catalog::NodeInfo(name) => CatalogBody::NodeInfos: Vec<NodeInfo>;
     services() = Catalog::Services => CatalogBody::Services: BTreeMap<ServiceName, Vec<String>>;
     instances(of: ServiceRead) = Catalog::Service(of) => CatalogBody::Instances: Vec<Instance>;
@@ -101,10 +105,10 @@ impl From<Catalog> for Query {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Store, Visible};
+    use crate::{Rights, Store};
 
     fn fits<T>(typed: TypedQuery<T, impl Into<Query>>) -> bool {
-        (typed.rows)(&Store::default().view().body(&typed.query.into(), &Visible::All)).is_some()
+        (typed.rows)(&Store::default().view().body(&typed.query.into(), &Rights::All)).is_some()
     }
 
     #[test]

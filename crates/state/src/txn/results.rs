@@ -225,7 +225,7 @@ mod tests {
         }
         let list = Query::Kv(crate::kv::KvQuery::List("".into()));
         let rows =
-            |store: &Store| format!("{:?}", store.view().answer(&list, &crate::Visible::All).body);
+            |store: &Store| format!("{:?}", store.view().answer(&list, &crate::Rights::All).body);
         assert_eq!(rows(&applied), rows(&replayed));
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: the exit code and both streams are those of Consul's program for every command that
 //! it has too. Source: transcripts/cli.
 
+mod acl;
 mod agent;
 mod base;
 mod catalog;
@@ -180,6 +181,12 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
 fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     if let Some(text) = &failure.text {
         console.error(text);
+    }
+    // Scripts that call it `consul` get Consul's output.
+    if let Some(reason) = console.last_client.as_ref().and_then(|client| client.last_denial())
+        && !console.is_consul()
+    {
+        console.error(&format!("The token {reason}"));
     }
     if failure.shows_usage {
         console.eprint(&help::command(console.program(), command));

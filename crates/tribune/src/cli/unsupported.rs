@@ -8,14 +8,11 @@ use super::table::COMMANDS;
 
 /// Commands of Consul that this program does not have.
 const MISSING: &[&str] = &[
-    "acl",
     "config",
     "connect",
     "exec",
     "intention",
     "keyring",
-    "login",
-    "logout",
     "operator utilization",
     "peering",
     "resource",

@@ -94,6 +94,7 @@ const CORE: &[(&str, &[&str])] = &[
             "thiserror",
             "uuid",
             "bytes",
+            "sha2",
             "smallvec",
             "crc32c",
             "regex",

@@ -24,7 +24,9 @@ use tribune_runtime::server::Identity;
 use tribune_runtime::shared::{CountedAnswer, SharedAnswer};
 use tribune_state::catalog::{CheckStatus, NodeRow};
 use tribune_state::session::SessionCommand;
-use tribune_state::{Command, Entry, LogIndex, Outcome, Query, SessionId, Stamp, Store, View};
+use tribune_state::{
+    Caller, Command, Entry, LogIndex, Outcome, Query, Rights, SessionId, Stamp, Store, View,
+};
 
 use crate::http::operation::{Operation, ReloadRequest};
 use crate::http::wire::body::RequestBody;
@@ -87,14 +89,19 @@ impl Cluster for MemoryCluster {
     ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
         Box::pin(async move {
             known(read.datacenter.as_ref())?;
-            let answer = self.view().answer(&query, &read.visible);
+            let answer = self.view().answer(&query, &Rights::All);
             Ok(Arc::new(SharedAnswer::from(CountedAnswer::from(answer))))
         })
     }
 
-    fn signal(&self, signal: Signal) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+    fn signal(
+        &self,
+        signal: Signal,
+        _: Caller,
+    ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
         Box::pin(async move {
             let found = match signal {
+                Signal::ReportUsage(_) | Signal::Usage(_) => false,
                 Signal::Members { .. } => return Ok(SignalOutcome::Members(Vec::new())),
                 Signal::SessionRenew(id) => self.view().sessions().get(id).is_some(),
                 Signal::Coordinate(update) => {
@@ -109,8 +116,12 @@ impl Cluster for MemoryCluster {
         })
     }
 
-    fn memory(&self) -> Arc<dyn Memory> {
-        if self.has_memory { Arc::new(self.view()) } else { Arc::new(NoMemory) }
+    fn memory(&self, _: &Caller) -> Arc<dyn Memory> {
+        if self.has_memory {
+            Arc::new((Arc::new(self.view()), Rights::All))
+        } else {
+            Arc::new(NoMemory)
+        }
     }
 
     fn status(&self) -> Status {
@@ -184,6 +195,7 @@ impl Agent {
             settings,
             None,
             cluster.clone(),
+            tokio::sync::watch::Sender::default().subscribe(),
             Arc::new(AlwaysPassing),
             stop,
             &mut tasks,
@@ -215,6 +227,7 @@ impl Prober for AlwaysPassing {
 pub async fn send(api: &Arc<Api>, method: Method, target: &str, body: &[u8]) -> Reply {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let call = Call {
+        caller: Default::default(),
         method,
         rest: Vec::new(),
         query: query.to_owned(),

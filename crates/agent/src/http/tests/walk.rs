@@ -156,7 +156,7 @@ async fn walk(rest: &str, query: &str, body: &[u8]) {
     for route in ROUTES {
         let target = format!("{}?{query}", path(route, rest));
         for method in [Method::GET, Method::PUT, Method::POST, Method::DELETE] {
-            if route.handler(&method).is_none() && method != Method::POST {
+            if route.action(&method).is_none() && method != Method::POST {
                 continue;
             }
             let request = format!("{method} {target:?}");

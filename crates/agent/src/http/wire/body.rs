@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming};
@@ -73,6 +74,17 @@ struct State {
 }
 
 impl RequestBody {
+    /// True if it is known to need no memory of the shared budget.
+    pub fn is_short(&self) -> bool {
+        let RequestBody::Incoming(incoming) = self else { return true };
+        incoming
+            .lock()
+            .body
+            .size_hint()
+            .upper()
+            .is_some_and(|bytes| bytes <= BODY_BYTES_FREE as u64)
+    }
+
     /// A body of any length, part by part.
     pub fn into_parts(self) -> BoxStream<'static, io::Result<Bytes>> {
         let incoming = match self {
@@ -139,6 +151,18 @@ impl IncomingBody {
         frame
     }
 
+    async fn late_frame(
+        &self,
+        deadline: Instant,
+    ) -> Result<Option<Result<Frame<Bytes>, hyper::Error>>, HttpError> {
+        let deadline = deadline.min(Instant::now() + BODY_SILENCE_MAX);
+        tokio::select! {
+            biased;
+            next = timeout_at(deadline, self.frame()) => next.map_err(|_| too_slow()),
+            () = self.transfer.gives_way() => Err(too_slow()),
+        }
+    }
+
     async fn read(
         &self,
         bytes_max: usize,
@@ -151,13 +175,11 @@ impl IncomingBody {
         let mut reservation = None;
         let mut read = BytesMut::new();
         loop {
-            let next = timeout_at(deadline, timeout(BODY_SILENCE_MAX, self.frame()));
-            let next = tokio::select! {
-                biased;
-                next = next => next,
-                () = self.transfer.gives_way() => return Err(too_slow()),
+            // Most bodies have arrived with their head, and need no timers.
+            let next = match self.frame().now_or_never() {
+                Some(next) => next,
+                None => Box::pin(self.late_frame(deadline)).await?,
             };
-            let Ok(Ok(next)) = next else { return Err(too_slow()) };
             let Some(frame) = next else { break };
             let frame = frame.map_err(|_| HttpError::bad("request body ended early"))?;
             let Ok(chunk) = frame.into_data() else { continue };
@@ -168,7 +190,7 @@ impl IncomingBody {
             if bytes > BODY_BYTES_FREE && reservation.is_none() {
                 // Reserve all of it at once: a client that holds a part must not wait for more.
                 let mut new = self.budget.reservation(&self.transfer);
-                if !new.grow_to_within(whole, BODY_ROOM_TIME_MAX).await {
+                if !Box::pin(new.grow_to_within(whole, BODY_ROOM_TIME_MAX)).await {
                     return Err(HttpError::busy(BODIES_BUSY));
                 }
                 read.reserve(whole.saturating_sub(read.len()));

@@ -7,7 +7,7 @@ use tribune_replica::RequestId;
 use tribune_replica::requests::{Consistency, Wait};
 use tribune_state::codec::{decode_query, encode_query};
 use tribune_state::stamp::Origin;
-use tribune_state::{Index, Visible};
+use tribune_state::{Caller, Index};
 
 use super::requests::{self, ServerAnswer};
 use crate::server::client::{Action, PendingRequest, Response};
@@ -56,7 +56,9 @@ impl Work {
         };
         let kind = if *consistency == Consistency::Consistent { CONSISTENT } else { DEFAULT };
         let after = wait.filter(|_| waits).map_or(0, |wait| wait.index.0);
-        [&[kind][..], &after.to_be_bytes(), &encode_query(query, &Visible::All)].concat().into()
+        [&[kind][..], &after.to_be_bytes(), &encode_query(query, &Caller::Anonymous)]
+            .concat()
+            .into()
     }
 
     /// The work of a request; none if its client has gone.

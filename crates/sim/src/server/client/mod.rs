@@ -15,7 +15,7 @@ use tribune_state::backup::BackupCommand;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp};
-use tribune_state::{Answer, Body, Command, Index, Outcome, Query, SessionId, Visible};
+use tribune_state::{Answer, Body, Command, Index, Outcome, Query, Rights, SessionId};
 
 use self::memory::Memory;
 use crate::server::agents::requests::AgentEvent;
@@ -186,7 +186,7 @@ pub fn due_waits(world: &World) -> Vec<RequestId> {
     let Some(view) = leader.map(|process| process.access.view()) else { return Vec::new() };
     let is_due = |op: &PendingRequest| match &op.action {
         Action::Read { query, wait: Some(wait), .. } if op.call.is_none() => {
-            let body = view.answer(query, &Visible::All).body;
+            let body = view.answer(query, &Rights::All).body;
             let is_new = |row: &Arc<KvRow>| row.modify_index > wait.index;
             matches!(&body, Body::Kv(KvBody::Rows(rows)) if rows.iter().any(is_new))
         }

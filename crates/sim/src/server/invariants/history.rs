@@ -108,9 +108,9 @@ pub fn agrees(query: &Query, body: &Body, model: ModelAt<'_>) -> RuleResult {
 /// Compares a whole state with the model after the same entry.
 pub fn same_state(view: &View, model: ModelAt<'_>) -> RuleResult {
     let all = Query::Kv(KvQuery::List(Key::default()));
-    agrees(&all, &view.answer(&all, &tribune_state::Visible::All).body, model)?;
+    agrees(&all, &view.answer(&all, &tribune_state::Rights::All).body, model)?;
     let all = Query::Session(SessionQuery::List);
-    agrees(&all, &view.answer(&all, &tribune_state::Visible::All).body, model)
+    agrees(&all, &view.answer(&all, &tribune_state::Rights::All).body, model)
 }
 
 fn same_rows<'a>(

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use tribune_state::{Answer, Index, LogIndex, Query, View, Visible};
+use tribune_state::{Answer, Index, LogIndex, Query, Rights, View};
 
 use super::{RuleResult, hold};
 
@@ -54,7 +54,7 @@ impl Indexes {
     /// Checks a restored state against the last answers that are not newer than it.
     pub fn again(&self, view: &View) -> RuleResult {
         for (query, last) in self.0.iter().filter(|(_, last)| last.at <= view.at()) {
-            let index = view.answer(query, &Visible::All).index;
+            let index = view.answer(query, &Rights::All).index;
             hold(RULE, index >= last.index, || {
                 format!("{query:?} was answered at {} and is now at {}", last.index.0, index.0)
             })?;

@@ -4,6 +4,7 @@
 //! Rules see the requests and responses of clients, and some see the batches for the disks, the
 //! messages or the published states. No rule reads the state of a replica.
 
+pub mod access;
 pub mod acknowledged;
 pub mod answered;
 pub mod atomic;

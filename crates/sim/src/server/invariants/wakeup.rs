@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_state::kv::KvQuery;
-use tribune_state::{Index, Key, Query, View, Visible};
+use tribune_state::{Index, Key, Query, Rights, View};
 
 use super::{RuleResult, hold};
 use crate::server::client::PendingRequest;
@@ -91,7 +91,7 @@ pub fn reached(left: Option<&PendingRequest>) -> RuleResult {
 }
 
 fn awake(view: &View, query: &Query, index: Index) -> RuleResult {
-    let answer = view.answer(query, &Visible::All);
+    let answer = view.answer(query, &Rights::All);
     hold("no lost wake-up", answer.index <= index, || {
         format!("{query:?} waits past {}, and its answer is at {}", index.0, answer.index.0)
     })

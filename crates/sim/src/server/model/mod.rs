@@ -97,6 +97,7 @@ impl Model {
             }
             Command::System(_)
             | Command::Catalog(_)
+            | Command::Acl(_)
             | Command::Connect(_)
             | Command::Coordinate(_) => Expected::Any,
         }

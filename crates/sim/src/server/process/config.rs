@@ -11,6 +11,7 @@ use tribune_state::{Index, Secret};
 use uuid::Uuid;
 
 use crate::rng::Rng;
+use crate::server::invariants::access;
 use crate::server::setup::Setup;
 use crate::server::world::World;
 
@@ -77,6 +78,7 @@ pub fn of_replica(world: &mut World, server: usize) -> ReplicaConfig {
     ReplicaConfig {
         id: raft_id,
         joins,
+        acl: access::resolver(world.setup.seed).into(),
         voters: if bootstrap_expect == 1 && !joins { vec![raft_id] } else { Vec::new() },
         hello: Some(hello),
         snapshot_entries: world.setup.snapshot_entries,

@@ -12,7 +12,7 @@ use tribune_storage::{Disk as _, OpenError, RecoveredLog, Wal, WalOptions};
 use super::connections::Connections;
 use super::{DiskThread, Process, config, disk_thread, publish, replica_thread};
 use crate::server::agents::requests;
-use crate::server::invariants::{RuleResult, Violation, acknowledged};
+use crate::server::invariants::{RuleResult, Violation, access, acknowledged};
 use crate::server::world::{Event, ServerEvent, World};
 use crate::server::{client, gossip};
 
@@ -180,7 +180,7 @@ fn try_start(world: &mut World, server: usize) -> Result<(Process, Duration), Fa
         world.rules.chain.seen(view.at().0, view.chain())?;
     }
     let latency = world.rng.latency.around(RECOVERY);
-    Ok((process(replica, wal), latency))
+    Ok((process(replica, wal, world.setup.seed), latency))
 }
 
 /// The server with this Raft id.
@@ -200,8 +200,9 @@ fn note_recovery(world: &mut World, server: usize, recovered: &RecoveredLog, las
     }
 }
 
-fn process(replica: Replica, wal: Wal<CrashDisk>) -> Process {
-    let access = LocalServer::new(replica.view().clone());
+fn process(replica: Replica, wal: Wal<CrashDisk>, seed: u64) -> Process {
+    let mut access = LocalServer::new(replica.view().clone());
+    access.acl = access::resolver(seed);
     Process {
         replica,
         disk: DiskThread::new(wal),

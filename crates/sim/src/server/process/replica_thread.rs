@@ -7,7 +7,7 @@ use tribune_storage::LogJob;
 use tribune_storage::crash_disk::CrashDisk;
 
 use super::{answers, disk_thread, download, publish, requests, snapshot};
-use crate::server::invariants::RuleResult;
+use crate::server::invariants::{RuleResult, access};
 use crate::server::machine::Server;
 use crate::server::process::life::{self, End};
 use crate::server::world::{ServerEvent, World};
@@ -100,7 +100,10 @@ fn carry_out(world: &mut World, server: usize, effect: Effect) -> RuleResult {
             None => send(world, server, Input::SnapshotFetched(None)),
         },
         Effect::Publish(published) => publish::publish(world, server, published)?,
-        Effect::Reply { request, result } => answers::write(world, server, request, result)?,
+        Effect::Reply { request, result } => {
+            access::is_allowed(result.as_ref().err())?;
+            answers::write(world, server, request, result)?;
+        }
         Effect::ReadReady { request, result } => {
             requests::confirmed(world, server, request, result)?
         }

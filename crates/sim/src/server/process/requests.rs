@@ -10,13 +10,13 @@ use tribune_replica::requests::{
 use tribune_replica::{ConfirmedRead, Input, Proposal, RequestId, Role, Signal};
 use tribune_state::kv::KvCommand;
 use tribune_state::txn::{KvOp, TxnOp};
-use tribune_state::{Command, Key, SessionId, Source};
+use tribune_state::{Command, Key, SessionId};
 
 use super::{answers, replica_thread};
 use crate::server::client::{self, Action, Response};
 use crate::server::gossip;
 use crate::server::invariants::lock::LockContext;
-use crate::server::invariants::{RuleResult, lease};
+use crate::server::invariants::{RuleResult, access, lease};
 use crate::server::model::ModelAt;
 use crate::server::world::{ServerEvent, World};
 
@@ -30,7 +30,7 @@ pub fn arrive(world: &mut World, server: usize, request: RequestId) -> RuleResul
         return Ok(());
     };
     if let Action::Read { query, consistency, wait } = op.action.clone() {
-        let read = Read { consistency, wait, ..Read::default() };
+        let read = Read { consistency, wait, ..Read::of(&access::caller(world.setup.seed)) };
         process.reads.insert(request, ReadRequest::new(query, read));
         let idle = process.stepped_at.map(|at| process.access.now().saturating_sub(at));
         let term = process.access.role.get().term;
@@ -60,6 +60,7 @@ pub fn advance(
     let now = process.access.now();
     match next(read, &process.access) {
         ReadStep::Done(result) => {
+            access::is_allowed(result.as_ref().err())?;
             let at = read.seen_at().0;
             process.reads.remove(&request);
             world.servers[server].rules.wakeup.left(request.0);
@@ -187,8 +188,8 @@ fn send(world: &mut World, server: usize, request: RequestId) {
             let command = command.clone();
             // The client agent has counted its write when a client sent it.
             if let Some(call) = op.call {
-                let (source, origin) = (Source::Http, Some(call.origin));
-                let proposal = Proposal { request, command, source, origin };
+                let (write, origin) = (access::write(world.setup.seed), Some(call.origin));
+                let proposal = Proposal { request, command, write, origin };
                 return replica_thread::send(world, server, Input::Propose(proposal));
             }
             let known = world.oracle.model().past.at(world.servers[server].published_at());
@@ -196,7 +197,12 @@ fn send(world: &mut World, server: usize, request: RequestId) {
                 if world.servers[server].leads() { holders(known, &command) } else { vec![] };
             let context = LockContext { sent: op.running.clone(), held };
             world.oracle.writes.send(&command, context);
-            Input::Propose(Proposal { request, command, source: Source::Http, origin: None })
+            Input::Propose(Proposal {
+                request,
+                command,
+                write: access::write(world.setup.seed),
+                origin: None,
+            })
         }
         Action::Renew(id) => Input::Signal { request, signal: Signal::SessionRenew(*id) },
         Action::Read { .. } => return,

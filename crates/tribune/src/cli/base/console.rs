@@ -35,6 +35,8 @@ pub(crate) struct Console {
     err: Box<dyn Write>,
     input: Box<dyn Read>,
     variables: Box<Variables>,
+    /// The client of the command, which knows why a request was refused.
+    pub(crate) last_client: Option<Client>,
 }
 
 impl Console {
@@ -45,6 +47,7 @@ impl Console {
             out: Box::new(io::stdout()),
             out_is_terminal: io::stdout().is_terminal(),
             write_error: None,
+            last_client: None,
             err: Box::new(io::stderr()),
             input: Box::new(io::stdin()),
             variables: Box::new(|name| std::env::var(name).ok()),
@@ -131,7 +134,7 @@ impl Console {
     }
 
     pub(crate) fn client(&mut self, flags: &Parsed) -> Result<Client, Failure> {
-        http::client(self, flags)
+        http::client(self, flags).inspect(|client| self.last_client = Some(client.clone()))
     }
 
     /// Sends a request and waits for its answer. `failure` is what an error's text begins with.
@@ -157,6 +160,7 @@ impl Console {
             out: Box::new(out),
             out_is_terminal: false,
             write_error: None,
+            last_client: None,
             err: Box::new(err),
             input: Box::new(input),
             variables: Box::new(variables),

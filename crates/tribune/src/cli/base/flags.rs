@@ -73,6 +73,12 @@ pub(crate) struct Parsed {
 }
 
 impl Parsed {
+    pub(crate) fn without(&self, name: &str) -> Parsed {
+        let mut others = self.clone();
+        others.values.remove(name);
+        others
+    }
+
     pub(crate) fn bool(&self, name: &str) -> bool {
         self.text(name).and_then(parse_bool).unwrap_or(false)
     }

@@ -23,3 +23,15 @@ pub(crate) fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, String>
     let mut file = File::open(path).map_err(|error| failed("open", &error))?;
     read_limited(&mut file).map_err(|error| failed("read", &error))
 }
+
+/// The same as text, without a byte-order mark. `what` names it in an error.
+pub(crate) fn load_text(
+    console: &mut Console,
+    word: &str,
+    what: &str,
+) -> Result<String, super::Failure> {
+    let text = load(console, word).and_then(|bytes| {
+        tribune_api::text::read(&bytes).map(|text| text.to_string()).map_err(|why| why.to_string())
+    });
+    text.map_err(|why| super::Failure::text(format!("Error loading {what}: {why}")))
+}

@@ -65,7 +65,10 @@ fn name(row: &Row) -> Option<(&'static str, Vec<u8>)> {
         Row::Check(row) => ("check", format!("{} on {}", row.id, row.node).into()),
         Row::Autopilot(_) => ("setting", "autopilot".into()),
         Row::FeatureGates(row) if !row.gates.is_empty() => ("setting", "feature gates".into()),
-        Row::FeatureGates(_) | Row::Coordinate(_) => return None,
+        Row::Acl(row) if row.name.is_empty() => (row.kind().noun(), row.id.as_str().into()),
+        Row::Acl(row) => (row.kind().noun(), row.name.as_str().into()),
+        Row::CaRoot(_) => ("setting", "CA root".into()),
+        Row::AclBootstrap(_) | Row::FeatureGates(_) | Row::Coordinate(_) => return None,
     })
 }
 

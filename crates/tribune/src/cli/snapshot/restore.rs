@@ -29,6 +29,7 @@ Consul has saved. A damaged file changes nothing.
             "Restore only the keys that begin with this. Such keys that the file lacks are \
              deleted. Keys that a session holds stay as they are.",
         ),
+        Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
     ],
     api: Api::Servers,
     run: Run::Flags(run),
@@ -39,14 +40,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if prefix == Some("") {
         return Err(Failure::text("Error restoring snapshot: -prefix is empty"));
     }
+    let only_acl = match (flags.text("only"), prefix) {
+        (None, _) => false,
+        (Some("acl"), None) => true,
+        _ => {
+            return Err(Failure::text("Error restoring snapshot: -only takes acl, and no -prefix"));
+        }
+    };
     if flags.bool("dry-run") {
-        return dry_run(console, file, prefix);
+        return dry_run(console, file, prefix, only_acl);
     }
     let client = console.client(flags)?;
     let restore = async {
         let file = tokio::fs::File::from_std(file);
         match prefix {
             Some(prefix) => client.snapshot().restore_keys(prefix, file).await,
+            None if only_acl => client.snapshot().restore_acl(file).await,
             None => client.snapshot().restore(file).await,
         }
     };
@@ -64,6 +73,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let report = report.map_err(|why| Failure::text(format!("Error restoring snapshot: {why}")))?;
     match prefix {
         Some(prefix) => console.line(&format!("Restored the keys that begin with {prefix:?}")),
+        None if only_acl => console.line("Restored the tokens, policies, roles and auth methods"),
         None => console.line("Restored snapshot"),
     }
     if report.is_from_consul && prefix.is_none() {
@@ -72,18 +82,27 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-fn dry_run(console: &mut Console, file: File, prefix: Option<&str>) -> Result<(), Failure> {
+fn dry_run(
+    console: &mut Console,
+    file: File,
+    prefix: Option<&str>,
+    only_acl: bool,
+) -> Result<(), Failure> {
     let mut selected = 0;
     let mut report =
         super::read(file, |row| selected += u64::from(is_selected(&row, prefix)))?.report;
     if let Some(prefix) = prefix {
         report.keep_keys(prefix, selected).map_err(Failure::text)?;
     }
+    if only_acl {
+        report.keep_acl().map_err(Failure::text)?;
+    }
     let source = if report.is_from_consul { "Consul" } else { "Tribune" };
     console.line(&format!("A valid snapshot of {source}, at index {}", report.index));
     console.print(&text(&report));
     console.print(match prefix {
         Some(_) => "\nOther keys with the prefix are deleted. Those that a session holds stay.",
+        None if only_acl => "\nThis replaces all tokens, policies, roles and auth methods.",
         None => "\nThis replaces all data of the cluster.",
     });
     console.print(" `snapshot diff` lists the changes.");

@@ -1,0 +1,111 @@
+//! Access control for the agent's own services and checks. The agent decides who may change them.
+//! It then writes each to the catalog with the token that registered it, so that the servers decide
+//! again, and nobody borrows the agent's own token.
+//!
+//! Source: Consul 2.1 documentation, "Agent HTTP API", "Anti-entropy".
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_state::acl::{AgentTokens, Caller, Denial, Resource, Rights, may_write_service};
+use tribune_state::ids::{CheckId, ServiceId};
+
+use crate::anti_entropy::Item;
+use crate::check::plan::Run;
+use crate::input::{Request, TtlUpdate};
+use crate::register::{self, Origin, ReadyService};
+use crate::state::State;
+
+/// The tokens for writes to the catalog.
+#[derive(Debug, Default)]
+pub(crate) struct SyncTokens {
+    pub of_agent: AgentTokens,
+    /// Those of removed items, until the catalog has the removal.
+    pub of_removed: BTreeMap<Item, Caller>,
+    /// That of the write under way.
+    pub of_write: Caller,
+    /// How often a refusal has caused a comparison.
+    pub retries: u32,
+}
+
+impl SyncTokens {
+    pub fn of_node(&self) -> Caller {
+        self.of_agent.agent.or(&self.of_agent.default)
+    }
+}
+
+/// The token with which an item is written.
+pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
+    let tokens = &state.tokens.of_agent;
+    let or_files =
+        |token: Caller, is_declared| if is_declared { token.or(&tokens.files) } else { token };
+    let of_service = |id: &ServiceId| {
+        let persisted = &state.services.get(id)?.persisted;
+        Some(or_files(persisted.definition.token.as_str().into(), persisted.is_declared))
+    };
+    let registered = match item {
+        Item::Node => None,
+        Item::Service(id) => of_service(id),
+        Item::Check(id) => state.checks.get(id).map(|check| {
+            let token =
+                check.persisted.token.or(&of_service(&check.persisted.service).unwrap_or_default());
+            // The agent vouches for the checks of its node, but lends no token to read other nodes.
+            let is_own =
+                check.persisted.service.is_empty() && !matches!(check.plan.run, Run::Follow(..));
+            let of_node = if is_own { &tokens.agent } else { &Caller::Anonymous };
+            or_files(token, check.is_declared).or(of_node)
+        }),
+    };
+    let removed =
+        || tokens.agent.or(state.tokens.of_removed.get(item).unwrap_or(&Caller::Anonymous));
+    registered.unwrap_or_else(removed).or(&tokens.default)
+}
+
+/// To be called before an item is removed.
+pub(crate) fn keep_token(state: &mut State, item: Item) {
+    let caller = caller_of(state, &item);
+    if state.tokens.of_agent.agent.is_anonymous() && caller != state.tokens.of_agent.default {
+        state.tokens.of_removed.insert(item, caller);
+    }
+}
+
+/// Checks the rights for a request. One that is invalid, or names an unknown id, passes: it is
+/// refused when it is carried out.
+pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Result<(), Denial> {
+    let node = &state.settings.node.node;
+    let owner = |id: &ServiceId| match state.services.get(id) {
+        Some(service) => rights.require(Resource::Service.write(&service.row.service)),
+        None if id.is_empty() => rights.require(Resource::Node.write(node)),
+        None => Ok(()),
+    };
+    let check =
+        |id: &CheckId| state.checks.get(id).map_or(Ok(()), |old| owner(&old.persisted.service));
+    match request {
+        _ if *rights == Rights::All => Ok(()),
+        Request::RegisterService { definition, .. } => {
+            let ready = register::ready_service(
+                state,
+                (**definition).clone(),
+                Origin::Request,
+                &BTreeSet::new(),
+            );
+            for ReadyService { service, checks } in ready.unwrap_or_default() {
+                may_write_service(rights, &service.row)?;
+                owner(&service.row.id)?;
+                checks.iter().try_for_each(|new| check(&new.id))?;
+            }
+            Ok(())
+        }
+        Request::RegisterCheck(new) => {
+            owner(&new.service_id.as_str().into())?;
+            let of = state.services.get(new.service_id.as_str());
+            register::ready_check(state, (**new).clone(), of, Origin::Request)
+                .map_or(Ok(()), |new| check(&new.id))
+        }
+        Request::DeregisterService(id) => owner(id),
+        Request::DeregisterCheck(id) | Request::UpdateTtl(TtlUpdate { check: id, .. }) => check(id),
+        Request::Maintain { service, .. } => owner(&service.clone().unwrap_or_default()),
+        Request::Declare(_) | Request::SyncNow | Request::Reload(_) => {
+            rights.require(Resource::Agent.write(node))
+        }
+    }
+}

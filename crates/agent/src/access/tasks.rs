@@ -1,0 +1,95 @@
+//! What an agent does by itself while access control is on: it sends the leader its counts of used
+//! rights, and a server watches for the file that allows another bootstrap.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tribune_runtime::clock::wall_ms;
+use tribune_runtime::cluster::{ClusterError, Signal, Write};
+use tribune_state::acl::{AclCommand, UsageReport};
+use tribune_state::{Command, Index, Outcome};
+
+use super::{FILES, read_text};
+use crate::http::Api;
+use crate::listeners::ApiHandle;
+
+/// How soon the leader learns of a right that is used for the first time.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon it learns of higher counts.
+const COUNTS_INTERVAL: Duration = Duration::from_secs(60);
+/// Source: Consul 2.1 documentation, "Reset the ACL system".
+const RESET_FILE: &str = "acl-bootstrap-reset";
+
+pub async fn run(handle: Arc<ApiHandle>) {
+    let (mut since, mut reported, mut due) = ((0, wall_ms()), None, Instant::now());
+    loop {
+        let api = handle.api();
+        allow_bootstrap(&api).await;
+        let access = &api.operation.access;
+        let version = access.resolver.usage.version();
+        if version.0 != since.0 {
+            since = (version.0, wall_ms());
+        }
+        let state = Some((version, api.cluster.status().term, access.tokens.borrow().clone()));
+        if state != reported || Instant::now() >= due {
+            let report = UsageReport {
+                node: api.config.node.name.as_str().into(),
+                since_ms: since.1,
+                missing_tokens: missing_tokens(&api),
+                uses: access.resolver.usage.all(),
+            };
+            let sent = api
+                .cluster
+                .signal(Signal::ReportUsage(Box::new(report)), access.agent_token())
+                .await;
+            if matches!(sent, Ok(_) | Err(ClusterError::Denied(_))) {
+                (reported, due) = (state, Instant::now() + COUNTS_INTERVAL);
+            }
+        }
+        sleep(REPORT_INTERVAL).await;
+    }
+}
+
+fn missing_tokens(api: &Api) -> Vec<String> {
+    let (tokens, config) = (api.operation.access.tokens.borrow(), &api.config);
+    let has_files =
+        config.declared.expose().services.iter().any(|service| service.definition.token.is_empty());
+    let discovers = !config.network.dns.is_empty() || !config.load_balancers.is_empty();
+    let all = [
+        ("agent", &tokens.agent, true),
+        ("dns", &tokens.dns, discovers),
+        (FILES, &tokens.files, has_files),
+    ];
+    let missing = all
+        .into_iter()
+        .filter(|(_, token, is_needed)| *is_needed && token.or(&tokens.default).is_anonymous());
+    missing.map(|(kind, ..)| kind.to_owned()).collect()
+}
+
+/// Whoever can write the data directory of a server may bootstrap again.
+pub async fn allow_bootstrap(api: &Api) {
+    let Some(folder) = api.config.role.data_dir.as_ref().filter(|_| api.config.role.server) else {
+        return;
+    };
+    let file = folder.join(RESET_FILE);
+    let Ok((Ok(Some(text)), file)) = spawn_blocking(move || (read_text(&file), file)).await else {
+        return;
+    };
+    let Ok(index) = text.trim().parse() else { return };
+    match api
+        .cluster
+        .propose(Command::Acl(AclCommand::AllowBootstrap(Index(index))), Write::of_server())
+        .await
+    {
+        Ok(Outcome::Flag(true)) => {
+            tracing::warn!("anybody can now make a management token: run `tribune acl bootstrap`")
+        }
+        Ok(Outcome::Flag(false)) => {
+            tracing::warn!(index, "{RESET_FILE} does not have the reset index: it has no effect")
+        }
+        _ => return,
+    }
+    let _ = tokio::fs::remove_file(file).await;
+}

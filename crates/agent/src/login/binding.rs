@@ -1,0 +1,177 @@
+//! Binding rules: a selector chooses who gets a grant, and claims may fill in its name.
+//!
+//! Invariant: a claim is data. It is filled in once, and the result must be a plain name.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tribune_state::acl::templates::Template;
+use tribune_state::acl::{AclKind, BindingDetails, Grant, is_identity_name, is_name};
+use tribune_state::filter::{Budget, Filter, Model};
+
+use super::{Method, jwt};
+
+static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
+
+/// What selectors and names can use.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Claims {
+    pub value: BTreeMap<String, String>,
+    pub list: BTreeMap<String, Vec<String>>,
+    pub serviceaccount: ServiceAccount,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ServiceAccount {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+}
+
+impl Claims {
+    /// The claims of a JWT that the method names. Missing ones are empty.
+    pub fn mapped(method: &Method, all: &Value) -> Result<Claims, String> {
+        let find =
+            |name: &str| if name.starts_with('/') { all.pointer(name) } else { all.get(name) };
+        let text = |name: &str, value: &Value| match value {
+            Value::Null => Ok(String::new()),
+            Value::String(text) => Ok(text.clone()),
+            Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
+            _ => Err(format!("the claim {name:?} is neither a text, a number nor a boolean")),
+        };
+        let mut claims = Claims::default();
+        for (from, to) in &method.config.claim_mappings {
+            claims.value.insert(to.clone(), text(from, find(from).unwrap_or(&Value::Null))?);
+        }
+        for (from, to) in &method.config.list_claim_mappings {
+            let texts = jwt::list(find(from)).iter().map(|value| text(from, value));
+            claims.list.insert(to.clone(), texts.collect::<Result<_, _>>()?);
+        }
+        Ok(claims)
+    }
+
+    /// Has a valid name for each variable.
+    pub fn example(method: &Method) -> Claims {
+        let [namespace, name, uid] = ["a"; 3].map(str::to_owned);
+        let value =
+            method.config.claim_mappings.values().map(|to| (to.clone(), name.clone())).collect();
+        Claims {
+            value,
+            serviceaccount: ServiceAccount { namespace, name, uid },
+            ..Claims::default()
+        }
+    }
+
+    /// Replaces each `${variable}`.
+    pub fn fill_in(
+        &self,
+        method: &Method,
+        template: &str,
+        form: fn(&str) -> String,
+    ) -> Result<String, String> {
+        let (mut text, mut rest) = (String::new(), template);
+        while let Some((before, after)) = rest.split_once("${") {
+            let failed = |why: &str| {
+                format!(
+                    "error interpreting template: 1:{}: {why}",
+                    template.len() - after.len() + 1
+                )
+            };
+            let (name, after) =
+                after.split_once('}').ok_or_else(|| failed("the closing brace is missing"))?;
+            let account =
+                Some(&self.serviceaccount).filter(|_| method.details.kind == "kubernetes");
+            let value = match name.trim() {
+                "auth_method_name" => Some(&method.name),
+                "auth_method_type" => Some(&method.details.kind),
+                "serviceaccount.namespace" => account.map(|account| &account.namespace),
+                "serviceaccount.name" => account.map(|account| &account.name),
+                "serviceaccount.uid" => account.map(|account| &account.uid),
+                name => name.strip_prefix("value.").and_then(|name| self.value.get(name)),
+            };
+            let value =
+                value.ok_or_else(|| failed(&format!("unknown variable accessed: {name}")))?;
+            (text, rest) = (text + before + &form(value), after);
+        }
+        Ok(text + rest)
+    }
+}
+
+/// # Errors
+/// What is wrong with the rule. Source: recording acl/login.
+pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), String> {
+    selector(rule)?;
+    for (field, value) in [("BindType", &rule.bind_type), ("BindName", &rule.bind_name)] {
+        if value.is_empty() {
+            return Err(format!("Invalid Binding Rule: no {field} is set"));
+        }
+    }
+    let example = grant(method, rule, &Claims::example(method), "");
+    example
+        .map(drop)
+        .map_err(|why| format!("Invalid Binding Rule: invalid BindName or BindVars: {why}"))
+}
+
+/// What a rule gives to a login; none if it does not concern it.
+pub(super) fn bind(
+    method: &Method,
+    rule: &BindingDetails,
+    claims: &Claims,
+    datacenter: &str,
+) -> Result<Option<Grant>, String> {
+    let applies = rule.method.eq_ignore_ascii_case(&method.name)
+        && selector(rule)?.is_none_or(|filter| filter.matches(claims, &Budget::default()));
+    applies.then(|| grant(method, rule, claims, datacenter)).transpose()
+}
+
+fn selector(rule: &BindingDetails) -> Result<Option<Filter>, String> {
+    let filter = (!rule.selector.is_empty()).then(|| Filter::new(&rule.selector, &CLAIMS));
+    filter.transpose().map_err(|why| format!("invalid Binding Rule: Selector is invalid: {why}"))
+}
+
+fn grant(
+    method: &Method,
+    rule: &BindingDetails,
+    claims: &Claims,
+    datacenter: &str,
+) -> Result<Grant, String> {
+    let kind = rule.bind_type.as_str();
+    let name = |template: &str, is_valid: &dyn Fn(&str) -> bool| {
+        let name = claims.fill_in(method, template, str::to_ascii_lowercase);
+        let name = name.and_then(|name| {
+            Some(name)
+                .filter(|name| is_valid(name))
+                .ok_or(format!("{template:?} gives no valid name"))
+        });
+        name.map_err(|why| format!("failed to validate bindType {kind}:{why}"))
+    };
+    let link = |kind| {
+        name(&rule.bind_name, &|name| is_name(kind, name)).map(|name| Grant::Link {
+            kind,
+            id: String::new(),
+            name,
+        })
+    };
+    let (datacenter, datacenters) = (datacenter.to_owned(), Vec::new());
+    Ok(match kind {
+        "templated-policy" => {
+            let template = name(&rule.bind_name, &|name| Template::named(name).is_some())?;
+            let needs_name = Template::named(&template).is_some_and(|found| found.needs_name);
+            let name = needs_name
+                .then(|| name(rule.variable.as_deref().unwrap_or_default(), &is_identity_name))
+                .transpose()?;
+            Grant::Template { template, name, datacenters }
+        }
+        _ if rule.variable.is_some() => return Err("only a templated policy has BindVars".into()),
+        "service" => {
+            Grant::Service { name: name(&rule.bind_name, &is_identity_name)?, datacenters }
+        }
+        "node" => Grant::Node { name: name(&rule.bind_name, &is_identity_name)?, datacenter },
+        "role" => link(AclKind::Role)?,
+        "policy" => link(AclKind::Policy)?,
+        _ => return Err(format!("invalid Binding Rule: unknown BindType {kind:?}")),
+    })
+}

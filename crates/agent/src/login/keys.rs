@@ -1,0 +1,79 @@
+//! The public keys that sign a JWT. There is no algorithm with a shared secret, and none without a
+//! signature, so the sender of a JWT gains nothing by choosing one.
+//!
+//! Source: RFC 7517, RFC 7518, RFC 8037.
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::Value;
+
+use super::fetch::text;
+
+pub(super) const ALGORITHMS: [&str; 9] =
+    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
+const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
+    &signature::RSA_PKCS1_2048_8192_SHA256,
+    &signature::RSA_PKCS1_2048_8192_SHA384,
+    &signature::RSA_PKCS1_2048_8192_SHA512,
+    &signature::RSA_PSS_2048_8192_SHA256,
+    &signature::RSA_PSS_2048_8192_SHA384,
+    &signature::RSA_PSS_2048_8192_SHA512,
+    &signature::ECDSA_P256_SHA256_FIXED,
+    &signature::ECDSA_P384_SHA384_FIXED,
+    &signature::ED25519,
+];
+
+/// A key as `ring` reads it. Its form and length fit only one family of algorithms.
+#[derive(Debug)]
+pub(super) struct PublicKey(Vec<u8>);
+
+impl PublicKey {
+    pub fn from_pem(pem: &str) -> Option<PublicKey> {
+        let der = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let bits = yasna::parse_der(&der, |reader| {
+            reader.read_sequence(|fields| {
+                fields.next().read_der()?;
+                fields.next().read_bitvec_bytes()
+            })
+        });
+        bits.ok().map(|(bytes, _)| PublicKey(bytes))
+    }
+
+    /// None for a key of another kind or purpose.
+    pub fn from_jwk(key: &Value) -> Option<PublicKey> {
+        let number = |name| decode(text(key, name));
+        Some(PublicKey(match (text(key, "/kty"), text(key, "/crv")) {
+            _ if text(key, "/use") == "enc" => return None,
+            ("RSA", _) => {
+                let numbers = [number("/n")?, number("/e")?];
+                yasna::construct_der(|writer| {
+                    writer.write_sequence(|fields| {
+                        numbers
+                            .iter()
+                            .for_each(|bytes| fields.next().write_bigint_bytes(bytes, true));
+                    })
+                })
+            }
+            ("EC", "P-256" | "P-384") => [vec![4], number("/x")?, number("/y")?].concat(),
+            ("OKP", "Ed25519") => number("/x")?,
+            _ => return None,
+        }))
+    }
+
+    pub fn has_signed(&self, algorithm: &str, message: &str, signature: &[u8]) -> bool {
+        let found = ALGORITHMS.into_iter().zip(VERIFIERS).find(|(name, _)| *name == algorithm);
+        found.is_some_and(|(_, verifier)| {
+            UnparsedPublicKey::new(verifier, &self.0).verify(message.as_bytes(), signature).is_ok()
+        })
+    }
+}
+
+pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+}
+
+pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
+}

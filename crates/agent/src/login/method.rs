@@ -1,0 +1,133 @@
+//! The settings of an auth method. A misspelled one is refused: it might be the one that limits who
+//! can log in.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use tribune_api::decode::{Unknown, decode};
+use tribune_api::duration::GoDuration;
+use tribune_state::acl::{AclRow, Credential, Details, MethodDetails};
+
+use super::binding::Claims;
+use super::fetch::Endpoint;
+use super::keys::{ALGORITHMS, PublicKey};
+
+pub struct Method {
+    pub(super) name: String,
+    pub(super) details: MethodDetails,
+    pub(super) config: MethodConfig,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct MethodConfig {
+    #[serde(rename = "JWTValidationPubKeys")]
+    pub public_keys: Vec<String>,
+    #[serde(rename = "JWKSURL")]
+    pub keys_url: String,
+    #[serde(rename = "JWKSCACert")]
+    pub keys_ca: String,
+    #[serde(rename = "OIDCDiscoveryURL")]
+    pub discovery_url: String,
+    #[serde(rename = "OIDCDiscoveryCACert")]
+    pub discovery_ca: String,
+    #[serde(rename = "JWTSupportedAlgs")]
+    pub algorithms: Vec<String>,
+    pub bound_audiences: Vec<String>,
+    pub bound_issuer: String,
+    pub claim_mappings: BTreeMap<String, String>,
+    pub list_claim_mappings: BTreeMap<String, String>,
+    pub expiration_leeway: GoDuration,
+    pub not_before_leeway: GoDuration,
+    pub clock_skew_leeway: GoDuration,
+    #[serde(rename = "OIDCClientID")]
+    pub client_id: String,
+    #[serde(rename = "OIDCClientSecret")]
+    pub client_secret: Credential,
+    #[serde(rename = "OIDCScopes")]
+    pub scopes: Vec<String>,
+    #[serde(rename = "OIDCACRValues")]
+    pub acr_values: Vec<String>,
+    #[serde(rename = "OIDCClientUsePKCE")]
+    pub uses_pkce: Option<bool>,
+    #[serde(rename = "AllowedRedirectURIs")]
+    pub redirect_uris: Vec<String>,
+    #[serde(rename = "OIDCPostLogoutRedirectURIs")]
+    pub logout_redirect_uris: Vec<String>,
+    #[serde(rename = "OIDCLogoutURL")]
+    pub logout_url: String,
+    #[serde(rename = "VerboseOIDCLogging")]
+    pub logs_claims: bool,
+    pub host: String,
+    #[serde(rename = "CACert")]
+    pub host_ca: String,
+    #[serde(rename = "ServiceAccountJWT")]
+    pub reviewer: Credential,
+}
+
+impl Method {
+    /// # Errors
+    /// What is wrong with the row.
+    pub fn of(row: &AclRow) -> Result<Method, String> {
+        let invalid = |why: String| format!("Invalid Auth Method: {why}");
+        let Details::Method(details) = row.details.clone() else {
+            return Err(invalid("it is none".to_owned()));
+        };
+        let config = decode(details.config.expose().as_bytes(), Unknown::Refuse);
+        let config = config.map_err(|why| invalid(format!("Config: {why}")))?;
+        let method = Method { name: row.name.clone(), details, config };
+        method.check().map(|()| method).map_err(invalid)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let config = &self.config;
+        let sources = [config.public_keys.len(), config.keys_url.len(), config.discovery_url.len()];
+        let required: &[_] = match self.details.kind.as_str() {
+            "kubernetes" => &[
+                ("Host", config.host.is_empty()),
+                ("CACert", config.host_ca.is_empty()),
+                ("ServiceAccountJWT", config.reviewer.is_empty()),
+            ],
+            "jwt" | "oidc" if sources.iter().filter(|length| **length > 0).count() != 1 => {
+                return Err(
+                    "set exactly one of JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL".into(),
+                );
+            }
+            "jwt" => &[],
+            "oidc" => &[
+                ("OIDCDiscoveryURL", config.discovery_url.is_empty()),
+                ("OIDCClientID", config.client_id.is_empty()),
+                ("OIDCClientSecret", config.client_secret.is_empty()),
+                ("AllowedRedirectURIs", config.redirect_uris.is_empty()),
+            ],
+            _ => return Err("Type should be one of: [jwt kubernetes oidc]".to_owned()),
+        };
+        if let Some((name, _)) = required.iter().find(|(_, is_missing)| *is_missing) {
+            return Err(format!("Config.{name} is required"));
+        }
+        let places = [
+            (&config.keys_url, &config.keys_ca),
+            (&config.discovery_url, &config.discovery_ca),
+            (&config.host, &config.host_ca),
+        ];
+        for (url, ca) in places.into_iter().filter(|(url, _)| !url.is_empty()) {
+            Endpoint::new(url, ca)?;
+        }
+        if !config.logout_url.is_empty() && !config.logout_url.starts_with("https://") {
+            return Err("OIDCLogoutURL must begin with https://".to_owned());
+        }
+        if let Some(name) =
+            config.algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str()))
+        {
+            return Err(format!("the algorithm {name:?} is none of {}", ALGORITHMS.join(", ")));
+        }
+        Claims::example(self).fill_in(self, &self.details.token_name_format, str::to_owned)?;
+        self.static_keys().map(drop)
+    }
+
+    pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, String> {
+        let keys = self.config.public_keys.iter().map(|pem| PublicKey::from_pem(pem));
+        keys.collect::<Option<_>>()
+            .ok_or("JWTValidationPubKeys must be public keys in PEM form".to_owned())
+    }
+}

@@ -1,0 +1,45 @@
+//! The answers of Tribune's own routes about rights: who has them, and who uses them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::GoTime;
+
+/// Whether a token has a right, and by which rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Explanation {
+    #[serde(rename = "AccessorID")]
+    pub accessor_id: String,
+    pub description: String,
+    pub allow: bool,
+    pub reason: String,
+}
+
+/// What a token did, and the narrowest rules that allow it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Usage {
+    pub rules: String,
+    pub uses: Vec<Use>,
+    pub complete_since: GoTime,
+    pub silent_agents: Vec<String>,
+    pub missing_tokens: Vec<MissingTokens>,
+}
+
+/// A right that an agent has counted. Only requests without a token have a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Use {
+    pub node: String,
+    pub client: String,
+    pub rule: String,
+    pub count: u64,
+}
+
+/// The kinds of an agent's own tokens that are not set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MissingTokens {
+    pub node: String,
+    pub kinds: Vec<String>,
+}

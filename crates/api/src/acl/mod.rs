@@ -1,0 +1,258 @@
+//! The JSON types of access control.
+//!
+//! Source: recordings acl/basic, acl/login; Consul 2.1 documentation, "ACL HTTP API".
+
+pub mod insight;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::duration::GoDuration;
+use crate::duration::json::as_text;
+use crate::json::{Base64, is_default};
+use crate::time::GoTime;
+
+/// The header of a refusal that names the rule which decided, or the one that is missing.
+pub const REASON_HEADER: &str = "x-tribune-acl-reason";
+
+/// A credential. `Debug` hides it, and it has no `Display`.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Credential(std::sync::Arc<str>);
+
+impl Credential {
+    /// The text itself; the name makes each use easy to find.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl From<&str> for Credential {
+    fn from(text: &str) -> Credential {
+        Credential(text.into())
+    }
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("<hidden>")
+    }
+}
+
+/// A token. Its accessor is public, its secret is what requests carry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Token {
+    #[serde(rename = "AccessorID")]
+    pub accessor_id: String,
+    #[serde(rename = "SecretID")]
+    pub secret_id: Credential,
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    pub description: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub policies: Vec<Link>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub roles: Vec<Link>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub service_identities: Vec<ServiceIdentity>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub node_identities: Vec<NodeIdentity>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub templated_policies: Vec<TemplatedPolicy>,
+    pub local: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub auth_method: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub expiration_time: GoTime,
+    #[serde(
+        rename = "ExpirationTTL",
+        skip_serializing_if = "is_default",
+        serialize_with = "as_text"
+    )]
+    pub expiration_ttl: GoDuration,
+    pub create_time: GoTime,
+    pub hash: Base64,
+    pub create_index: u64,
+    pub modify_index: u64,
+    #[serde(rename = "IDPLogoutURL", skip_serializing_if = "is_default")]
+    pub idp_logout_url: String,
+}
+
+/// Rules under a name. Without datacenters it holds in all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Policy {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    pub description: String,
+    pub rules: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub datacenters: Vec<String>,
+    pub hash: Base64,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// Policies and identities under a name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Role {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    pub description: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub policies: Vec<Link>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub service_identities: Vec<ServiceIdentity>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub node_identities: Vec<NodeIdentity>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub templated_policies: Vec<TemplatedPolicy>,
+    pub hash: Base64,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// A policy or role, by its id or its name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Link {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+}
+
+/// The rights that a service needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceIdentity {
+    pub service_name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub datacenters: Vec<String>,
+}
+
+/// The rights that the agent of a node needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NodeIdentity {
+    pub node_name: String,
+    pub datacenter: String,
+}
+
+/// A built-in policy with a name filled in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TemplatedPolicy {
+    #[serde(rename = "TemplateID", skip_serializing_if = "is_default")]
+    pub template_id: String,
+    pub template_name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub template_variables: Option<Variables>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub datacenters: Vec<String>,
+}
+
+/// The variables of a templated policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Variables {
+    #[serde(rename = "name", skip_serializing_if = "is_default")]
+    pub name: String,
+}
+
+/// A way to log in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AuthMethod {
+    #[serde(
+        rename = "MaxTokenTTL",
+        skip_serializing_if = "is_default",
+        serialize_with = "as_text"
+    )]
+    pub max_token_ttl: GoDuration,
+    pub name: String,
+    #[serde(rename = "Type")]
+    pub kind: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub display_name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub description: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub token_locality: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub token_name_format: String,
+    pub config: Value,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// Gives rights to those who log in and match a selector.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BindingRule {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub description: String,
+    pub auth_method: String,
+    pub selector: String,
+    pub bind_type: String,
+    pub bind_name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub bind_vars: Option<Variables>,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// The body of `acl/bootstrap`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Bootstrap {
+    pub bootstrap_secret: Credential,
+}
+
+/// The body of `agent/token`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AgentToken {
+    pub token: Credential,
+}
+
+/// The body of `acl/login` and of both steps of `acl/oidc`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Login {
+    pub auth_method: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub bearer_token: Credential,
+    #[serde(skip_serializing_if = "is_default")]
+    pub meta: BTreeMap<String, String>,
+    #[serde(rename = "RedirectURI", skip_serializing_if = "is_default")]
+    pub redirect_uri: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub client_nonce: Credential,
+    #[serde(skip_serializing_if = "is_default")]
+    pub state: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub code: Credential,
+}
+
+/// A question to `internal/acl/authorize`, and its answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Authorization {
+    pub resource: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub segment: String,
+    pub access: String,
+    pub allow: bool,
+}

@@ -1,0 +1,35 @@
+//! Requests with any JSON, for the command line's routes that have no methods of their own.
+
+use serde_json::Value;
+
+use crate::call::{Call, Read, Write, json};
+use crate::{Client, Error};
+
+/// Reads `route`, followed by an encoded name.
+pub async fn get(
+    client: &Client,
+    route: &str,
+    name: &str,
+    params: &[(&'static str, &str)],
+) -> Result<Value, Error> {
+    let call = params
+        .iter()
+        .fold(Call::new("GET", route, name), |call, (name, value)| call.with(name, value));
+    Read::new(client, call, json).await
+}
+
+/// Null stands for no body, in the request and in the answer.
+pub async fn send(
+    client: &Client,
+    method: &'static str,
+    route: &str,
+    name: &str,
+    body: &Value,
+) -> Result<Value, Error> {
+    let call = Call::new(method, route, name);
+    let call = if body.is_null() { call } else { call.with_json(body) };
+    Write::new(client, call, |reply| {
+        if reply.body.is_empty() { reply.success().map(|_| Value::Null) } else { json(reply) }
+    })
+    .await
+}

@@ -1,0 +1,167 @@
+//! Reads the rules of an ACL policy, in HCL or JSON. As in Consul, an unknown block is no error, so
+//! that a policy of a later version can be stored; it is reported.
+//!
+//! Source: Consul 2.1 documentation, "ACL rule configuration reference"; recordings random/acl*.
+
+use tribune_state::acl::{Access, AclRow, Details, Resource, Rule};
+
+use crate::value::{Data, Member, Position, Value};
+use crate::{hcl, json};
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ParsedPolicy {
+    pub rules: Vec<Rule>,
+    /// The names of blocks that have no effect.
+    pub unknown: Vec<String>,
+}
+
+/// Parses the text of a row that is a policy.
+///
+/// # Errors
+/// Those of [`parse`].
+pub fn compile(row: &mut AclRow) -> Result<(), String> {
+    if let Details::Policy(policy) = &mut row.details {
+        policy.rules = parse(&policy.text)?.rules.into();
+    }
+    Ok(())
+}
+
+/// # Errors
+/// With the text for the client.
+pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
+    let text = text.trim_start_matches('\u{feff}');
+    let root =
+        if text.trim_start().starts_with('{') { json::parse(text) } else { hcl::parse(text) };
+    let root = root.map_err(|error| unreadable(error.position, &error.message))?;
+    let mut policy = ParsedPolicy::default();
+    for Member { key, value, .. } in members(&root)? {
+        let key = key.to_lowercase();
+        let kind = key.strip_suffix("_prefix");
+        let resource = Resource::parse(kind.unwrap_or(&key));
+        match resource.filter(|resource| *resource != Resource::Intention) {
+            Some(resource) if resource.has_names() => {
+                for block in members(value)? {
+                    for body in items(&block.value) {
+                        let place =
+                            Rule { is_prefix: kind.is_some(), ..resource.read(&block.key).rule() };
+                        policy.rules.extend(rules_of(&key, &place, body)?);
+                    }
+                }
+            }
+            Some(resource) if kind.is_none() => {
+                match (word(value)?, Access::parse(word(value)?, resource)) {
+                    (_, Some(access)) => policy.rules.push(resource.need(access, "").rule()),
+                    ("", None) => {}
+                    (word, None) => return Err(format!("Invalid {key} policy: {word:?}")),
+                }
+            }
+            _ => policy.unknown.push(key),
+        }
+    }
+    Ok(policy)
+}
+
+fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, String> {
+    let fields = members(body)?;
+    let field = |name| {
+        fields
+            .iter()
+            .rfind(|field| field.key.eq_ignore_ascii_case(name))
+            .map_or(Ok(""), |field| word(&field.value))
+    };
+    let (policy, intentions) = (field("policy")?, field("intentions")?);
+    let rule = |resource, word, what| match Access::parse(word, resource) {
+        Some(access) => Ok(Rule { resource, access, ..place.clone() }),
+        None => Err(format!("Invalid {key} {what}: {}", go_value(place, policy, intentions))),
+    };
+    let mut rules = vec![rule(place.resource, policy, "policy")?];
+    if place.resource == Resource::Service && !intentions.is_empty() {
+        rules.push(rule(Resource::Intention, intentions, "intentions policy")?);
+    }
+    Ok(rules)
+}
+
+/// A rule as Consul's errors print it. Those for keys, nodes and sessions are recorded.
+fn go_value(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) -> String {
+    let enterprise = ", EnterpriseRule:acl.EnterpriseRule{}";
+    let of_service = format!(", Intentions:{intentions:?}{enterprise}");
+    let (kind, field, rest) = match resource {
+        Resource::Key => ("Key", "Prefix", enterprise),
+        Resource::Node => ("Node", "Name", enterprise),
+        Resource::Service => ("Service", "Name", of_service.as_str()),
+        Resource::Session => ("Session", "Node", ""),
+        Resource::Agent => ("Agent", "Node", ""),
+        Resource::Event => ("Event", "Event", ""),
+        _ => ("PreparedQuery", "Prefix", ""),
+    };
+    format!("&acl.{kind}Rule{{{field}:{name:?}, Policy:{policy:?}{rest}}}")
+}
+
+/// JSON may have a list of objects wherever HCL repeats a block.
+fn items(value: &Value) -> &[Value] {
+    if let Data::List(items) = &value.data { items } else { std::slice::from_ref(value) }
+}
+
+fn members(value: &Value) -> Result<Vec<&Member>, String> {
+    let mut all = Vec::new();
+    for item in items(value) {
+        match &item.data {
+            Data::Object(members) => all.extend(members),
+            Data::Null => {}
+            _ => {
+                return Err(unreadable(
+                    item.position,
+                    "expected a name and a block, as in key \"a\" { policy = \"read\" }",
+                ));
+            }
+        }
+    }
+    Ok(all)
+}
+
+fn word(value: &Value) -> Result<&str, String> {
+    match &value.data {
+        Data::Text(text) => Ok(text),
+        Data::Null => Ok(""),
+        _ => Err(unreadable(value.position, "expected a text, such as \"read\"")),
+    }
+}
+
+fn unreadable(at: Position, why: &str) -> String {
+    format!("Failed to parse ACL rules: At {at}: {why}")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn every_form_of_a_policy_gives_the_same_rules() {
+        let rules =
+            [Resource::Key.write("a/").and_below().rule(), Resource::Operator.read("").rule()];
+        for text in [
+            "key_prefix \"a/\" { policy = \"write\" } operator = \"read\"",
+            "\u{feff}key_prefix \"a/\" {\r\n policy = \"write\"\r\n}\r\noperator = \"read\"\r\n",
+            r#"{"key_prefix": {"a/": {"policy": "write"}}, "operator": "read"}"#,
+            r#"{"key_prefix": [{"a/": [{"Policy": "write"}]}], "operator": "read"}"#,
+        ] {
+            assert_eq!(parse(text).unwrap().rules, rules, "{text}");
+        }
+        assert_eq!(parse("keys \"a\" {}").unwrap().unknown, ["keys"]);
+        for bad in ["node \"a\" { policy = \"list\" }", "key = \"read\"", "acl {}", "key \"a\" {}"]
+        {
+            assert!(parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_printed_rule_reads_back_whatever_its_name_is(name in "[a\"\\\\{}$#\n\u{1}é ]{0,12}") {
+            let rule = Resource::Key.read(&name).rule();
+            prop_assert_eq!(parse(&rule.to_string()).unwrap().rules, [rule]);
+            let _ = parse(&name);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Access control for what is neither a command nor a query: signals, backups, and the rows that a
+//! transaction returns.
+
+use tribune_replica::requests::ServerAccess as _;
+use tribune_state::acl::RowFilter;
+use tribune_state::session::SessionQuery;
+use tribune_state::txn::TxnOutcome;
+use tribune_state::{Caller, NodeName, Outcome, Rights, Source, level, query};
+
+use super::Server;
+use crate::cluster::{Cluster, ClusterError, Consistency, Read, Signal};
+
+/// The rights of a caller by the state of this server.
+pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
+    let shared = &server.shared;
+    shared.acl().rights(&shared.view(), caller, || shared.wall_ms()).ok()
+}
+
+/// The same, with the help of the leader if this server may be behind.
+pub(super) async fn rights(
+    server: &Server,
+    caller: Caller,
+    consistency: Consistency,
+) -> Result<Rights, ClusterError> {
+    let role = server.shared.role();
+    let is_current = consistency == Consistency::Stale
+        && (role.leader == 0 || role.caught_up && !role.is_stuck());
+    match known_rights(server, &caller) {
+        Some(rights) if is_current || rights == Rights::All => return Ok(rights),
+        _ => {}
+    }
+    let read = Read { consistency, source: Source::Agent, ..Read::of(&caller) };
+    let rules = <dyn Cluster>::read(server, query::own_rules(), read).await?;
+    Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
+}
+
+/// False if the signal is for a session that does not exist.
+pub(super) async fn check_signal(
+    server: &Server,
+    signal: &Signal,
+    caller: Caller,
+) -> Result<bool, ClusterError> {
+    // A leader of an earlier version could not read these.
+    let is_new = matches!(signal, Signal::ReportUsage(_) | Signal::Usage(_));
+    if is_new && server.shared.view().system().level < level::LEVEL_ACL {
+        return Err(ClusterError::UnknownRequest);
+    }
+    let rights = rights(server, caller, Consistency::Stale).await?;
+    let mut node = Some(NodeName::default());
+    if let (Signal::SessionRenew(id), Rights::Of(_)) = (signal, &rights) {
+        node = server.shared.view().sessions().get(*id).map(|row| row.node.clone());
+        if node.is_none() {
+            let read = Read { source: Source::Agent, ..Read::of(&Caller::Server) };
+            let found =
+                <dyn Cluster>::read(server, query::sessions(SessionQuery::Info(*id)), read).await?;
+            node = found.first().map(|row| row.node.clone());
+        }
+    }
+    let Some(node) = node else { return Ok(false) };
+    Ok(rights.require(signal.need(&node)).map(|()| true)?)
+}
+
+/// Leaves out the results of a transaction that its caller may not read.
+pub(super) async fn filtered(
+    server: &Server,
+    caller: Caller,
+    mut outcome: Box<TxnOutcome>,
+) -> Outcome {
+    match server.rights(caller, Consistency::Stale).await {
+        Ok(rights) => RowFilter::new(&rights).filter_results(&mut outcome),
+        // The write is done, so it must not fail.
+        Err(_) => outcome.results.clear(),
+    }
+    Outcome::Txn(outcome)
+}

@@ -1,0 +1,43 @@
+//! Access control. A request carries a secret and nothing else. The server that answers finds the
+//! token, collects the rules of its policies, and compiles them into an authorizer, which all
+//! tokens with the same rules share. Two places then decide: `admit` for writes, and `row_filter`
+//! for reads.
+//!
+//! Invariant: the secret of a request reaches no entry, event or snapshot.
+
+mod admit;
+mod api;
+mod authorizer;
+mod caller;
+mod read;
+mod resolver;
+mod rights;
+mod row_filter;
+mod rows;
+mod rules;
+mod tables;
+pub mod templates;
+#[cfg(test)]
+mod tests;
+mod usage;
+mod validate;
+mod write;
+
+pub use tribune_api::acl::Credential;
+
+pub(crate) use self::admit::refused_ops;
+pub use self::admit::{admit, may_write_service};
+pub use self::authorizer::{Authorizer, NamedRules};
+pub use self::caller::{AgentTokens, Caller};
+pub use self::read::AclQuery;
+pub(crate) use self::read::answer;
+pub use self::resolver::{AclSettings, Resolver};
+pub use self::rights::{Denial, MissingRight, Rights, TokenRules};
+pub use self::row_filter::{RowFilter, may_ask};
+pub use self::rows::*;
+pub use self::rules::{Access, Need, Resource, Rule, to_hcl};
+pub use self::tables::{AclIndexes, AclTables};
+pub use self::usage::{UsageCounts, UsageReport, UsedRight};
+pub use self::validate::{is_identity_name, is_name, is_uuid};
+pub use self::write::AclCommand;
+pub(crate) use self::write::apply;

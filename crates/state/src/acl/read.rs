@@ -1,0 +1,54 @@
+//! Reads of tokens, policies, roles, auth methods and binding rules.
+//!
+//! Invariant: only the holder of a token, and whoever may make tokens, gets its secret.
+
+use serde::{Deserialize, Serialize};
+
+use super::{AclKind, AclRow, AclTables, Details, Grant, Resource, Rights};
+use crate::{Body, Index};
+
+/// One read. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum AclQuery {
+    Get(AclKind, String),
+    Named(AclKind, String),
+    List(AclKind),
+    /// The token of the caller.
+    OwnToken,
+    /// All its rules.
+    OwnRules,
+}
+
+pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (Index, Body) {
+    let (kind, rows) = match query {
+        AclQuery::OwnRules => {
+            return (tables.index(), Body::Rules(rights.token().map(|token| token.rules.clone())));
+        }
+        AclQuery::OwnToken => {
+            (&AclKind::Token, Vec::from_iter(tables.get(AclKind::Token, rights.accessor())))
+        }
+        AclQuery::Get(kind, id) => (kind, Vec::from_iter(tables.get(*kind, id))),
+        AclQuery::Named(kind, name) => (kind, Vec::from_iter(tables.named(*kind, name))),
+        AclQuery::List(kind) => (kind, tables.list(*kind).collect()),
+    };
+    let shows_secrets = *query == AclQuery::OwnToken || rights.allows(Resource::Acl.write(""));
+    let mut rows: Vec<AclRow> = rows.into_iter().map(|row| with_names(tables, row)).collect();
+    for row in &mut rows {
+        if let (Details::Token(token), false) = (&mut row.details, shows_secrets) {
+            token.secret = "<hidden>".into();
+        }
+    }
+    (tables.indexes.changed.get(kind).copied().unwrap_or_default(), Body::Acl(rows))
+}
+
+/// A row with the current names of its policies and roles, and without deleted ones.
+pub(super) fn with_names(tables: &AclTables, row: &AclRow) -> AclRow {
+    let mut row = row.clone();
+    if let Some(grants) = row.grants_mut() {
+        grants.retain_mut(|grant| {
+            let Grant::Link { kind, id, name } = grant else { return true };
+            tables.get(*kind, id).map(|linked| name.clone_from(&linked.name)).is_some()
+        });
+    }
+    row
+}

@@ -1,0 +1,189 @@
+//! What the sender of a request may do, and the refusal if it may not.
+//!
+//! Invariant: rights cannot be encoded, so that no agent can send a server a verdict.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ANONYMOUS_ID, Access, Authorizer, Caller, NamedRules, Need, Resource, Rule, UsageCounts,
+};
+
+/// The rights of a caller. Equal ones see the same rows, and may share an answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Rights {
+    /// Access control is off, or a server works for itself.
+    #[default]
+    All,
+    Of(Arc<TokenRights>),
+}
+
+impl Rights {
+    /// Decides for one row of many.
+    pub fn allows(&self, need: Need<'_>) -> bool {
+        self.token().is_none_or(|token| token.authorizer.allows(need))
+    }
+
+    /// True if it allows this for at least one name.
+    pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
+        self.token().is_none_or(|token| token.authorizer.allows_any(resource, access))
+    }
+
+    /// Decides for a request, and counts the right as used.
+    ///
+    /// # Errors
+    /// If the right is missing.
+    pub fn require(&self, need: Need<'_>) -> Result<(), Denial> {
+        if !self.allows(need) {
+            return Err(self.denial(need));
+        }
+        self.count(need);
+        Ok(())
+    }
+
+    /// Counts a right as used.
+    pub fn count(&self, need: Need<'_>) {
+        if let Some(token) = self.token() {
+            token.usage.count(&token.rules.accessor, None, need);
+        }
+    }
+
+    /// The rule that decides, or the one that is missing.
+    pub fn reason(&self, need: Need<'_>) -> String {
+        self.token().map(|token| token.authorizer.reason(need)).unwrap_or_default()
+    }
+
+    /// The refusal for a right that is missing.
+    pub fn denial(&self, need: Need<'_>) -> Denial {
+        let (accessor, reason) = (self.accessor().to_owned(), self.reason(need));
+        Denial::Missing(Box::new(MissingRight { accessor, need: need.rule(), reason }))
+    }
+
+    /// The accessor of the token; empty without one.
+    pub fn accessor(&self) -> &str {
+        self.token().map_or("", |token| &token.rules.accessor)
+    }
+
+    /// When the token expires, in milliseconds since 1970.
+    pub fn expires_ms(&self) -> Option<u64> {
+        self.token()?.rules.expires_ms
+    }
+
+    pub(super) fn token(&self) -> Option<&TokenRights> {
+        if let Rights::Of(token) = self { Some(token) } else { None }
+    }
+}
+
+/// All rules of a token. An agent gets them from a server, to decide on its own data.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TokenRules {
+    pub accessor: String,
+    pub expires_ms: Option<u64>,
+    pub policies: Vec<NamedRules>,
+    pub allows_by_default: bool,
+}
+
+impl TokenRules {
+    /// Those of an anonymous token without policies.
+    pub fn none(allows_by_default: bool) -> TokenRules {
+        let accessor = ANONYMOUS_ID.to_owned();
+        TokenRules { accessor, expires_ms: None, policies: Vec::new(), allows_by_default }
+    }
+}
+
+/// The rights of one token.
+#[derive(Debug)]
+pub struct TokenRights {
+    pub(super) caller: Caller,
+    pub(super) rules: TokenRules,
+    /// The SHA-256 of the policies and the default.
+    pub(super) digest: [u8; 32],
+    pub(super) authorizer: Arc<Authorizer>,
+    pub(super) usage: Arc<UsageCounts>,
+}
+
+impl TokenRights {
+    /// Only a caller with a token learns that rows were left out.
+    fn key(&self) -> (&[u8; 32], bool) {
+        (&self.digest, self.caller.is_anonymous())
+    }
+}
+
+impl PartialEq for TokenRights {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for TokenRights {}
+
+impl PartialOrd for TokenRights {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for TokenRights {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key().cmp(&other.key())
+    }
+}
+
+impl Hash for TokenRights {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
+    }
+}
+
+/// Why access control refuses a request. Variants are appended, never reordered.
+///
+/// Source: recording acl/denied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Denial {
+    /// The token does not exist, or has expired.
+    #[error("ACL not found")]
+    UnknownToken,
+    #[error("Permission denied: {0}")]
+    Missing(Box<MissingRight>),
+    /// No token allows this.
+    #[error("Permission denied")]
+    ServersOnly,
+    /// The request concerns access control, and this server has it off.
+    #[error("ACL support disabled")]
+    Disabled,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingRight {
+    pub accessor: String,
+    pub need: Rule,
+    /// The rule that decided, or is missing.
+    pub reason: String,
+}
+
+impl MissingRight {
+    /// `'key:read' on "a"`
+    pub fn permission(&self) -> String {
+        let Rule { resource, access, name, .. } = &self.need;
+        let on = if name.is_empty() { String::new() } else { format!(" on {name:?}") };
+        format!("'{resource}:{access}'{on}")
+    }
+}
+
+impl fmt::Display for MissingRight {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let permission = self.permission();
+        match self.accessor.as_str() {
+            ANONYMOUS_ID => write!(
+                out,
+                "anonymous token lacks permission {permission}. The anonymous token is used \
+                 implicitly when a request does not specify a token."
+            ),
+            id => write!(out, "token with AccessorID '{id}' lacks permission {permission}"),
+        }
+    }
+}

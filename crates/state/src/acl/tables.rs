@@ -1,0 +1,154 @@
+//! The rows of access control, by id, name and secret. Ids and names are the same in any case.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::templates::Template;
+use super::{ANONYMOUS_ID, AclKind, AclRow, Credential, Details, Grant, NamedRules, TokenRules};
+use crate::Index;
+use crate::codec::Record;
+use crate::ids::is_same_datacenter;
+use crate::table::{Set, Table, rows_of};
+
+#[derive(Clone, Debug, Default)]
+pub struct AclTables {
+    rows: Table<(AclKind, String), Arc<AclRow>>,
+    /// Policies and roles.
+    by_name: Table<(AclKind, String), Arc<AclRow>>,
+    by_secret: Table<Credential, Arc<AclRow>>,
+    /// Tokens by the time at which they expire.
+    expiring: Set<(u64, String)>,
+    pub(crate) indexes: AclIndexes,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclIndexes {
+    /// The last change of each kind.
+    pub changed: BTreeMap<AclKind, Index>,
+    /// When the first management token was made; 0 if anybody may still make it.
+    pub bootstrap: Index,
+}
+
+impl AclTables {
+    /// The index of the last change.
+    pub fn index(&self) -> Index {
+        self.indexes.changed.values().max().copied().unwrap_or_default()
+    }
+
+    /// True once a leader with access control has written the built-in rows.
+    pub fn is_initialized(&self) -> bool {
+        self.get(AclKind::Token, ANONYMOUS_ID).is_some()
+    }
+
+    /// True if the first leader wrote the row, and nobody has changed it.
+    pub fn is_built_in(&self, row: &AclRow) -> bool {
+        self.get(AclKind::Token, ANONYMOUS_ID)
+            .is_none_or(|last| row.modify_index <= last.create_index)
+    }
+
+    pub fn get(&self, kind: AclKind, id: &str) -> Option<&Arc<AclRow>> {
+        self.rows.get(&(kind, id.to_lowercase()))
+    }
+
+    pub fn named(&self, kind: AclKind, name: &str) -> Option<&Arc<AclRow>> {
+        self.by_name.get(&(kind, name.to_lowercase()))
+    }
+
+    pub fn token(&self, secret: &Credential) -> Option<&Arc<AclRow>> {
+        self.by_secret.get(secret)
+    }
+
+    /// Policies and roles by name, the others by id.
+    pub fn list(&self, kind: AclKind) -> impl Iterator<Item = &Arc<AclRow>> {
+        rows_of(if kind <= AclKind::Role { &self.by_name } else { &self.rows }, kind)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<AclRow>> {
+        self.rows.values()
+    }
+
+    /// The accessors of the tokens that have expired.
+    pub fn expired(&self, wall_ms: u64) -> impl Iterator<Item = &String> {
+        self.expiring.iter().take_while(move |(at_ms, _)| *at_ms <= wall_ms).map(|(_, id)| id)
+    }
+
+    /// The policy or role that a link names, unless it was deleted.
+    pub fn linked(&self, grant: &Grant) -> Option<&Arc<AclRow>> {
+        if let Grant::Link { kind, id, .. } = grant { self.get(*kind, id) } else { None }
+    }
+
+    /// The grants of a token, and those of its roles.
+    pub fn all_grants<'a>(&'a self, token: &'a AclRow) -> impl Iterator<Item = &'a Grant> {
+        let linked = token.grants().iter().filter_map(|grant| self.linked(grant));
+        token.grants().iter().chain(linked.flat_map(|row| row.grants()))
+    }
+
+    /// The rules of a token that hold in a datacenter.
+    pub fn rules_of(
+        &self,
+        token: &AclRow,
+        datacenter: &str,
+        allows_by_default: bool,
+    ) -> TokenRules {
+        let holds = |all: &[String]| {
+            all.is_empty() || all.iter().any(|one| is_same_datacenter(one, datacenter))
+        };
+        let rules = |grant: &Grant| {
+            if let Some((template, name, datacenters)) = grant.template() {
+                let rules = (Template::named(template)?.rules)(name).into();
+                let name = format!("the templated policy {template}").into();
+                return holds(datacenters).then_some(NamedRules { name, rules });
+            }
+            let row = self.linked(grant)?;
+            let Details::Policy(policy) = &row.details else { return None };
+            let name = format!("the policy {:?}", row.name).into();
+            holds(&policy.datacenters).then(|| NamedRules { name, rules: policy.rules.clone() })
+        };
+        let policies: BTreeSet<_> = self.all_grants(token).filter_map(rules).collect();
+        TokenRules {
+            accessor: token.id.clone(),
+            expires_ms: token.token().and_then(|token| token.expires_ms),
+            policies: policies.into_iter().collect(),
+            allows_by_default,
+        }
+    }
+
+    /// Another row with the name or the secret of this one.
+    pub(crate) fn rival(&self, row: &AclRow) -> Option<&Arc<AclRow>> {
+        let holder = match row.token() {
+            Some(token) => self.token(&token.secret),
+            None => self.named(row.kind(), &row.name),
+        };
+        holder.filter(|holder| !holder.id.eq_ignore_ascii_case(&row.id))
+    }
+
+    /// Puts a row in place of the one with its id.
+    pub fn put(&mut self, row: Arc<AclRow>) {
+        let kind = row.kind();
+        self.remove(kind, &row.id);
+        if let Some(token) = row.token() {
+            self.by_secret.insert(token.secret.clone(), row.clone());
+            self.expiring.extend(token.expires_ms.map(|at_ms| (at_ms, row.id.clone())));
+        } else if kind <= AclKind::Role {
+            self.by_name.insert((kind, row.name.to_lowercase()), row.clone());
+        }
+        self.rows.insert((kind, row.id.to_lowercase()), row);
+    }
+
+    pub(super) fn remove(&mut self, kind: AclKind, id: &str) {
+        let Some(row) = self.rows.remove(&(kind, id.to_lowercase())) else { return };
+        self.by_name.remove(&(kind, row.name.to_lowercase()));
+        if let Some(token) = row.token() {
+            self.by_secret.remove(&token.secret);
+            self.expiring.remove(&(token.expires_ms.unwrap_or_default(), row.id.clone()));
+        }
+    }
+
+    /// None until access control was used: earlier versions do not know these records.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
+        let indexes = (self.index().0 > 0).then(|| Record::AclIndexes(self.indexes.clone()));
+        indexes.into_iter().chain(self.all().cloned().map(Record::Acl))
+    }
+}

@@ -1,0 +1,194 @@
+//! Checks a row against the others before it is stored, and fills in what an update leaves out.
+//!
+//! Source: recordings acl/basic, acl/login; Consul 2.1 documentation, "ACL HTTP API".
+
+use std::collections::BTreeSet;
+
+use tribune_api::duration::GoDuration;
+
+use super::templates::{MANAGEMENT_ID, READ_ONLY_ID, Template};
+use super::{AclKind, AclRow, AclTables, Details, Grant, TokenDetails};
+
+/// Ids that begin with this are for built-in rows.
+const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
+const TOKEN_TTL_MIN: GoDuration = GoDuration::from_secs(60);
+const NS_PER_MS: i64 = 1_000_000;
+
+/// A UUID with hyphens.
+pub fn is_uuid(text: &str) -> bool {
+    text.len() == uuid::fmt::Hyphenated::LENGTH && text.parse::<uuid::Uuid>().is_ok()
+}
+
+/// True for a valid name of a policy, role or auth method.
+pub fn is_name(kind: AclKind, name: &str) -> bool {
+    let is_part =
+        |part: &str| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    let (first, second) =
+        name.split_once('/').filter(|_| kind == AclKind::Policy).unwrap_or((name, ""));
+    let bytes_max = if kind == AclKind::Role { 256 } else { 128 };
+    !first.is_empty() && name.len() <= bytes_max && is_part(first) && is_part(second)
+}
+
+/// True for a valid name in a service identity, a node identity or a templated policy.
+pub fn is_identity_name(name: &str) -> bool {
+    is_name(AclKind::Role, name) && name == name.trim_matches(['-', '_']).to_lowercase()
+}
+
+fn check(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
+
+/// The row to store.
+pub(super) fn completed(
+    tables: &AclTables,
+    mut row: AclRow,
+    is_new: bool,
+    now_ms: u64,
+) -> Result<AclRow, String> {
+    let kind = row.kind();
+    let old = tables.get(kind, &row.id);
+    if kind != AclKind::Method {
+        let field = if kind == AclKind::Token { "AccessorID" } else { "ID" };
+        check_id(&row.id, field, is_new)?;
+        let is_taken = old.is_some() || tables.token(&row.id.as_str().into()).is_some();
+        check(!is_new || !is_taken, format!("Invalid Token: {field} is already in use"))?;
+        let exists = old.is_some_and(|old| !old.has_expired(now_ms));
+        check(is_new || exists, format!("Cannot find {} {:?}", kind.noun(), row.id))?;
+    }
+    check_name(tables, &row)?;
+    if let Some(old) = old {
+        row.id.clone_from(&old.id);
+    }
+    match (&mut row.details, old.map(|old| &old.details)) {
+        (Details::Token(token), Some(Details::Token(old))) => keep_token(token, old)?,
+        (Details::Token(token), _) => new_token(tables, &row.id, token, now_ms)?,
+        (Details::Policy(policy), Some(Details::Policy(old)))
+            if [MANAGEMENT_ID, READ_ONLY_ID].contains(&row.id.as_str()) =>
+        {
+            let is_same = policy.text == old.text && policy.datacenters.is_empty();
+            check(
+                is_same,
+                "Changing the Rules or Datacenters of a builtin policy is not permitted",
+            )?;
+            *policy = old.clone();
+        }
+        (Details::Method(method), _) => {
+            let is_known = ["", "local", "global"].contains(&method.token_locality.as_str());
+            check(is_known, "Invalid Auth Method: TokenLocality should be 'local' or 'global'")?;
+            let ttl = GoDuration(method.token_ttl_ns);
+            check(
+                ttl.0 == 0 || ttl >= TOKEN_TTL_MIN,
+                format!("MaxTokenTTL {ttl} cannot be less than {TOKEN_TTL_MIN}"),
+            )?;
+        }
+        _ => {}
+    }
+    let method = row.method();
+    let has_method = method.is_empty() || tables.get(AclKind::Method, method).is_some();
+    check(has_method, format!("cannot find auth method with name {method:?}"))?;
+    if let Some(grants) = row.grants_mut() {
+        grants.iter_mut().try_for_each(|grant| complete_grant(tables, grant))?;
+        let mut seen = BTreeSet::new();
+        grants.retain(|grant| seen.insert(grant.clone()));
+    }
+    Ok(row)
+}
+
+fn check_id(id: &str, field: &str, is_new: bool) -> Result<(), String> {
+    check(is_uuid(id), format!("{field} is not a valid UUID"))?;
+    check(
+        !is_new || !id.starts_with(RESERVED),
+        format!("UUIDs with the prefix {RESERVED:?} are reserved"),
+    )
+}
+
+fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), String> {
+    let (noun, slash) = match row.kind() {
+        AclKind::Policy => ("Policy", " a single '/',"),
+        AclKind::Role => ("Role", ""),
+        AclKind::Method => ("Auth Method", ""),
+        AclKind::BindingRule | AclKind::Token => return Ok(()),
+    };
+    let name = &row.name;
+    let why = if name.is_empty() {
+        "no Name is set".to_owned()
+    } else if !is_name(row.kind(), name) {
+        format!("invalid Name. Only alphanumeric characters,{slash} '-' and '_' are allowed")
+    } else if name.starts_with("builtin/") && !row.id.starts_with(RESERVED) {
+        "names that begin with 'builtin/' are reserved".to_owned()
+    } else if tables.rival(row).is_some() {
+        format!("A {noun} with Name {name:?} already exists")
+    } else {
+        return Ok(());
+    };
+    Err(format!("Invalid {noun}: {why}"))
+}
+
+fn new_token(
+    tables: &AclTables,
+    accessor: &str,
+    token: &mut TokenDetails,
+    now_ms: u64,
+) -> Result<(), String> {
+    let secret = token.secret.expose();
+    check_id(secret, "SecretID", true).map_err(|why| format!("Invalid Token: {why}"))?;
+    // Accessors are public.
+    let holder = tables.token(&token.secret).or(tables.get(AclKind::Token, secret));
+    let is_free = holder.is_none() && !secret.eq_ignore_ascii_case(accessor);
+    check(is_free, "Invalid Token: SecretID is already in use")?;
+    let ttl = GoDuration(match (std::mem::take(&mut token.ttl_ns), token.expires_ms) {
+        (0, None) => return Ok(()),
+        (0, Some(at_ms)) => at_ms.wrapping_sub(now_ms).cast_signed().saturating_mul(NS_PER_MS),
+        (ttl_ns, None) => ttl_ns,
+        _ => return Err("ExpirationTTL and ExpirationTime cannot both be set".to_owned()),
+    });
+    check(
+        ttl >= TOKEN_TTL_MIN,
+        format!("ExpirationTime cannot be less than {TOKEN_TTL_MIN} in the future (was {ttl})"),
+    )?;
+    token.expires_ms.get_or_insert(now_ms.saturating_add((ttl.0 / NS_PER_MS).cast_unsigned()));
+    Ok(())
+}
+
+/// An update changes only what a token may do.
+fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), String> {
+    let fields = [
+        ("SecretID", token.secret.is_empty() || token.secret == old.secret),
+        ("Local field", token.is_local == old.is_local),
+        ("AuthMethod", token.method.is_empty() || token.method == old.method),
+        (
+            "expiration time",
+            token.ttl_ns == 0 && token.expires_ms.or(old.expires_ms) == old.expires_ms,
+        ),
+    ];
+    for (field, is_same) in fields {
+        check(is_same, format!("Cannot change the {field} of a token"))?;
+    }
+    *token = TokenDetails { grants: std::mem::take(&mut token.grants), ..old.clone() };
+    Ok(())
+}
+
+fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), String> {
+    if let Grant::Link { kind, id, name } = grant {
+        let (noun, name) = (kind.noun(), std::mem::take(name));
+        let row = match id.is_empty() {
+            true => {
+                tables.named(*kind, &name).ok_or(format!("No such ACL {noun} with name {name:?}"))
+            }
+            false => tables.get(*kind, id).ok_or(format!("No such ACL {noun} with ID {id:?}")),
+        };
+        id.clone_from(&row?.id);
+    }
+    let Some((template, name, datacenters)) = grant.template() else { return Ok(()) };
+    let found =
+        Template::named(template).ok_or(format!("No such templated policy {template:?}"))?;
+    let rule = "Only lowercase alphanumeric characters, '-' and '_' are allowed";
+    check(
+        !found.needs_name || is_identity_name(name),
+        format!("The identity {name:?} has an invalid name. {rule}"),
+    )?;
+    check(
+        !datacenters.contains(&String::new()),
+        format!("The identity {name:?} lacks its datacenter"),
+    )
+}

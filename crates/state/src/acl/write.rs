@@ -1,0 +1,162 @@
+//! Writes of tokens, policies, roles, auth methods and binding rules. Ids and secrets come with the
+//! command, from the random numbers of the operating system: those of a replica follow from a seed.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::templates::{self, MANAGEMENT_ID, READ_ONLY_ID};
+use super::{
+    ANONYMOUS_ID, AclKind, AclRow, AclTables, Caller, Credential, Details, Grant, TokenDetails,
+    validate,
+};
+use crate::store::Writer;
+use crate::{Event, Index, Outcome, Refusal};
+
+/// The most expired tokens that one entry removes.
+const EXPIRED_PER_ENTRY_MAX: usize = 4096;
+
+/// One write. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclCommand {
+    Create(Box<AclRow>),
+    Update(Box<AclRow>),
+    /// The outcome says whether it existed. An auth method takes its rules and tokens along.
+    Delete(AclKind, String),
+    /// Makes the first management token.
+    Bootstrap {
+        accessor: String,
+        secret: Credential,
+    },
+    /// Allows one more bootstrap, if the last one had this index.
+    AllowBootstrap(Index),
+    /// Writes a row that every cluster has, unless it exists.
+    BuiltIn(Box<AclRow>),
+    RemoveExpired,
+}
+
+impl AclCommand {
+    /// The commands for the built-in rows that are missing. The anonymous token comes last: it
+    /// marks the tables as complete.
+    pub fn missing(tables: &AclTables, initial_management: &Caller, accessor: &str) -> Vec<Self> {
+        let mut rows = Vec::from(templates::built_in());
+        if let Caller::Token(secret) = initial_management {
+            rows.push(management_token(accessor, secret, "Initial Management Token"));
+        }
+        let anonymous =
+            Details::Token(TokenDetails { secret: "anonymous".into(), ..TokenDetails::default() });
+        rows.push(AclRow {
+            description: "Anonymous Token".to_owned(),
+            ..AclRow::new(ANONYMOUS_ID, anonymous)
+        });
+        rows.retain(|row| is_missing(tables, row));
+        rows.into_iter().map(|row| AclCommand::BuiltIn(Box::new(row))).collect()
+    }
+}
+
+fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
+    tables.get(row.kind(), &row.id).or(tables.rival(row)).is_none()
+}
+
+pub(crate) fn apply(writer: &mut Writer<'_>, command: &AclCommand) -> Outcome {
+    try_apply(writer, command).unwrap_or_else(|why| Outcome::Refused(Refusal::Acl(why)))
+}
+
+fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, String> {
+    let (tables, now_ms) = (&mut writer.tables.acl, writer.tables.system.stamp_ms);
+    Ok(match command {
+        AclCommand::Create(row) | AclCommand::Update(row) => {
+            let is_new = matches!(command, AclCommand::Create(_));
+            let row = validate::completed(tables, AclRow::clone(row), is_new, now_ms)?;
+            put(writer, row)
+        }
+        AclCommand::Delete(kind, id) => Outcome::Flag(delete(writer, *kind, id)?),
+        AclCommand::Bootstrap { .. } if tables.indexes.bootstrap.0 > 0 => {
+            Outcome::Refused(Refusal::Bootstrapped(tables.indexes.bootstrap.0))
+        }
+        AclCommand::Bootstrap { accessor, secret } => {
+            let row = management_token(accessor, secret, "Bootstrap Token (Global Management)");
+            let row = validate::completed(tables, row, true, now_ms)?;
+            tables.indexes.bootstrap = writer.index;
+            put(writer, row)
+        }
+        AclCommand::AllowBootstrap(index) => {
+            if tables.indexes.bootstrap == *index {
+                tables.indexes.bootstrap = Index(0);
+            }
+            Outcome::Flag(tables.indexes.bootstrap.0 == 0)
+        }
+        AclCommand::BuiltIn(row) if is_missing(tables, row) => {
+            if !row.grants().is_empty() && tables.indexes.bootstrap.0 == 0 {
+                tables.indexes.bootstrap = writer.index;
+            }
+            put(writer, AclRow::clone(row))
+        }
+        AclCommand::BuiltIn(_) => Outcome::Done,
+        AclCommand::RemoveExpired => {
+            let expired: Vec<_> =
+                tables.expired(now_ms).take(EXPIRED_PER_ENTRY_MAX).cloned().collect();
+            expired.iter().for_each(|id| remove(writer, AclKind::Token, id));
+            Outcome::Done
+        }
+    })
+}
+
+fn management_token(accessor: &str, secret: &Credential, description: &str) -> AclRow {
+    let link =
+        Grant::Link { kind: AclKind::Policy, id: MANAGEMENT_ID.to_owned(), name: String::new() };
+    let token =
+        TokenDetails { secret: secret.clone(), grants: vec![link], ..TokenDetails::default() };
+    AclRow { description: description.to_owned(), ..AclRow::new(accessor, Details::Token(token)) }
+}
+
+fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
+    let tables = &mut writer.tables.acl;
+    let old = tables.get(row.kind(), &row.id);
+    row.create_index = old.map_or(writer.index, |old| old.create_index);
+    row.modify_index = writer.index;
+    if let Details::Token(token) = &mut row.details {
+        let old = old.and_then(|old| old.token());
+        token.created_ms = old.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
+    }
+    let changes_rights = old.is_some() || !tables.is_initialized();
+    let shown = super::read::with_names(tables, &row);
+    tables.put(Arc::new(row));
+    touch(writer, shown.kind(), changes_rights);
+    Outcome::Acl(Box::new(shown))
+}
+
+fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, String> {
+    let Some(row) = writer.tables.acl.get(kind, id) else { return Ok(false) };
+    match (kind, id) {
+        (AclKind::Policy, MANAGEMENT_ID | READ_ONLY_ID) => {
+            return Err(format!(
+                "Delete operation not permitted on the builtin {} policy",
+                row.name
+            ));
+        }
+        (AclKind::Token, ANONYMOUS_ID) => {
+            return Err("Delete operation not permitted on the anonymous token".to_owned());
+        }
+        (AclKind::Method, _) => {
+            let before = writer.tables.acl.clone();
+            for row in before.all().filter(|row| row.method().eq_ignore_ascii_case(id)) {
+                remove(writer, row.kind(), &row.id);
+            }
+        }
+        _ => {}
+    }
+    remove(writer, kind, id);
+    Ok(true)
+}
+
+fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
+    writer.tables.acl.remove(kind, id);
+    touch(writer, kind, true);
+}
+
+fn touch(writer: &mut Writer<'_>, kind: AclKind, changes_rights: bool) {
+    if writer.tables.acl.indexes.changed.insert(kind, writer.index) != Some(writer.index) {
+        writer.events.push(Event::Acl { changes_rights });
+    }
+}

@@ -1,0 +1,121 @@
+//! `acl binding-rule`: which login gets which rights.
+
+use serde_json::{Value, json};
+
+use super::requests::{Noun, Requests, required};
+use super::show::META;
+use super::{DESCRIPTION, ID, NO_MERGE};
+use crate::cli::base::output::FORMAT_FLAG;
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+const METHOD: Flag = Flag::text("method", "The name of the auth method.");
+const SELECTOR: Flag = Flag::text("selector", "A filter on the claims. Without one, all match.");
+const TYPE: Flag =
+    Flag::text("bind-type", "service (the default), node, role, policy or templated-policy.");
+const BIND_NAME: Flag = Flag::text("bind-name", "The name of that, with variables for claims.");
+const VARIABLES: Flag = Flag::list("bind-vars", "For a templated policy: name=VALUE.");
+
+pub(crate) const COMMAND: Command = Command {
+    name: "acl binding-rule",
+    synopsis: "Manages binding rules",
+    help: "
+A binding rule gives rights to those who log in by an auth method and
+match its selector.
+",
+    ..Command::PARENT
+};
+
+pub(crate) const CREATE: Command = Command {
+    name: "acl binding-rule create",
+    synopsis: "Creates a binding rule",
+    arguments: "[options]",
+    help: "
+Creates a binding rule, and prints it.
+
+    $ {program} acl binding-rule create -method=ci -bind-name=web
+",
+    flags: &[METHOD, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(create),
+};
+
+pub(crate) const DELETE: Command = Command {
+    name: "acl binding-rule delete",
+    synopsis: "Deletes a binding rule",
+    arguments: "[options]",
+    help: "
+Deletes a binding rule.
+",
+    flags: &[ID],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::BindingRule.delete(console, flags)),
+};
+
+pub(crate) const LIST: Command = Command {
+    name: "acl binding-rule list",
+    synopsis: "Lists the binding rules",
+    arguments: "[options]",
+    help: "
+Lists the binding rules.
+",
+    flags: &[METHOD, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::BindingRule.list(console, flags)),
+};
+
+pub(crate) const READ: Command = Command {
+    name: "acl binding-rule read",
+    synopsis: "Shows a binding rule",
+    arguments: "[options]",
+    help: "
+Shows a binding rule.
+",
+    flags: &[ID, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::BindingRule.read(console, flags)),
+};
+
+pub(crate) const UPDATE: Command = Command {
+    name: "acl binding-rule update",
+    synopsis: "Changes a binding rule",
+    arguments: "[options]",
+    help: "
+Changes a binding rule. What no flag names stays as it is.
+",
+    flags: &[ID, NO_MERGE, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(update),
+};
+
+const FIELDS: &[(&str, &str)] = &[
+    ("method", "AuthMethod"),
+    ("description", "Description"),
+    ("selector", "Selector"),
+    ("bind-type", "BindType"),
+    ("bind-name", "BindName"),
+];
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    required(flags, "method").and(required(flags, "bind-name"))?;
+    let requests = Requests::new(console, flags)?;
+    let rule = filled(&requests, json!({}))?;
+    requests.create(Noun::BindingRule, &rule)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = Requests::new(console, flags)?;
+    let rule = requests.chosen(Noun::BindingRule).and_then(|old| filled(&requests, old))?;
+    requests.update(Noun::BindingRule, &rule)
+}
+
+fn filled(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failure> {
+    requests.fill(&mut rule, FIELDS);
+    if rule["BindType"].is_null() {
+        rule["BindType"] = "service".into();
+    }
+    let variables = super::grants::variables(requests.flags.list("bind-vars"), '=')?;
+    if !variables.is_null() || rule["BindType"] != "templated-policy" {
+        rule["BindVars"] = variables;
+    }
+    Ok(rule)
+}

@@ -1,0 +1,110 @@
+//! `acl`: who may do what.
+//!
+//! Source: recording cli/acl; Consul 2.1 documentation, "Consul ACLs" of the command line.
+
+pub(crate) mod binding_rule;
+mod browser;
+mod grants;
+pub(crate) mod insight;
+pub(crate) mod login;
+pub(crate) mod method;
+pub(crate) mod policy;
+mod requests;
+pub(crate) mod role;
+mod show;
+pub(crate) mod template;
+pub(crate) mod token;
+
+use serde_json::json;
+
+use self::requests::{Noun, Requests};
+use crate::cli::base::input::load_text;
+use crate::cli::base::output::FORMAT_FLAG;
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+const ID: Flag = Flag::text("id", "Its id, or the beginning of it.");
+const NAME: Flag = Flag::text("name", "Its name.");
+const DESCRIPTION: Flag = Flag::text("description", "A text for people.");
+const NO_MERGE: Flag = Flag::bool("no-merge", "Drop what no flag names.");
+
+pub(crate) const COMMAND: Command = Command {
+    name: "acl",
+    synopsis: "Manages who may do what",
+    help: "
+Manages tokens, their policies and the ways to log in. The agent needs
+acl.enabled = true.
+
+    $ {program} acl bootstrap
+    $ {program} acl policy create -name=app -rules=@app.hcl
+    $ {program} acl token create -policy-name=app
+",
+    ..Command::PARENT
+};
+
+pub(crate) const BOOTSTRAP: Command = Command {
+    name: "acl bootstrap",
+    synopsis: "Creates the first management token",
+    arguments: "[options] [FILE]",
+    help: "
+Creates the first token with all rights. This works once. FILE, or - for
+stdin, may have its secret: a UUID.
+",
+    flags: &[FORMAT_FLAG],
+    api: Api::Servers,
+    run: Run::Flags(bootstrap),
+};
+
+pub(crate) const SET_AGENT_TOKEN: Command = Command {
+    name: "acl set-agent-token",
+    synopsis: "Gives an agent one of its own tokens",
+    arguments: "[options] TYPE TOKEN",
+    help: "
+Gives an agent one of its own tokens. TYPE is default, agent, dns,
+config_file_service_registration, recovery or replication. TOKEN is the
+secret, @FILE, or - for stdin. It outlasts a restart only with
+acl.enable_token_persistence.
+",
+    flags: &[],
+    api: Api::Servers,
+    run: Run::Flags(set_agent_token),
+};
+
+fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let secret = match flags.words.as_slice() {
+        [] => String::new(),
+        [file] => load_text(
+            console,
+            &if file == "-" { file.clone() } else { format!("@{file}") },
+            "the secret",
+        )?,
+        _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
+    };
+    let body = json!({ "BootstrapSecret": secret.trim() });
+    let token = Requests::with_words(console, flags)?.send(
+        "PUT",
+        "bootstrap",
+        &body,
+        "Failed ACL bootstrapping",
+    )?;
+    show::one(console, flags, Noun::Token, &token)
+}
+
+fn set_agent_token(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (kind, word) = match flags.words.as_slice() {
+        [] => return Err(Failure::text("Error! Missing TYPE and TOKEN arguments")),
+        [_] => return Err(Failure::text("Error! Missing TOKEN argument")),
+        [kind, word] => (kind.as_str(), word),
+        _ => return Err(Failure::text("Error! Too many arguments (expected 2)")),
+    };
+    let name = match kind {
+        "recovery" | "master" => "agent_recovery",
+        "default" | "agent" | "dns" | "replication" | "config_file_service_registration" => kind,
+        _ => return Err(Failure::text("Unknown token type")),
+    };
+    let body = json!({ "Token": load_text(console, word, "the token")?.trim() });
+    let client = console.client(flags)?;
+    let request = tribune_client::raw::send(&client, "PUT", "/v1/agent/token/", name, &body);
+    console.wait(request, &format!("Failed to set ACL token {kind:?}"))?;
+    console.line(&format!("ACL token {kind:?} set successfully"));
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! `acl policy`: rules under a name.
+
+use serde_json::{Value, json};
+
+use super::requests::{Noun, Requests, required};
+use super::show::META;
+use super::{DESCRIPTION, ID, NAME, NO_MERGE};
+use crate::cli::base::input::load_text;
+use crate::cli::base::output::FORMAT_FLAG;
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+const RULES: Flag = Flag::text("rules", "The rules in HCL or JSON: a text, @FILE, or - for stdin.");
+const DATACENTER: Flag =
+    Flag::list("valid-datacenter", "A datacenter in which it holds. Without one, it holds in all.");
+
+pub(crate) const COMMAND: Command = Command {
+    name: "acl policy",
+    synopsis: "Manages policies",
+    help: "
+A policy is a set of rules under a name. Tokens and roles link to it.
+",
+    ..Command::PARENT
+};
+
+pub(crate) const CREATE: Command = Command {
+    name: "acl policy create",
+    synopsis: "Creates a policy",
+    arguments: "[options]",
+    help: "
+Creates a policy, and prints it.
+
+    $ {program} acl policy create -name=app -rules=@app.hcl
+",
+    flags: &[NAME, DESCRIPTION, RULES, DATACENTER, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(create),
+};
+
+pub(crate) const DELETE: Command = Command {
+    name: "acl policy delete",
+    synopsis: "Deletes a policy",
+    arguments: "[options]",
+    help: "
+Deletes a policy.
+",
+    flags: &[ID, NAME],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::Policy.delete(console, flags)),
+};
+
+pub(crate) const LIST: Command = Command {
+    name: "acl policy list",
+    synopsis: "Lists the policies",
+    arguments: "[options]",
+    help: "
+Lists the policies.
+",
+    flags: &[FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::Policy.list(console, flags)),
+};
+
+pub(crate) const READ: Command = Command {
+    name: "acl policy read",
+    synopsis: "Shows a policy",
+    arguments: "[options]",
+    help: "
+Shows a policy.
+",
+    flags: &[ID, NAME, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::Policy.read(console, flags)),
+};
+
+pub(crate) const UPDATE: Command = Command {
+    name: "acl policy update",
+    synopsis: "Changes a policy",
+    arguments: "[options]",
+    help: "
+Changes a policy. What no flag names stays as it is.
+",
+    flags: &[ID, NAME, DESCRIPTION, RULES, DATACENTER, NO_MERGE, FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(update),
+};
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    required(flags, "name")?;
+    let mut requests = Requests::new(console, flags)?;
+    let policy = filled(&mut requests, json!({}))?;
+    requests.create(Noun::Policy, &policy)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = Requests::new(console, flags)?;
+    let policy = requests.chosen(Noun::Policy).and_then(|old| filled(&mut requests, old))?;
+    requests.update(Noun::Policy, &policy)
+}
+
+fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failure> {
+    requests.fill(&mut policy, &[("name", "Name"), ("description", "Description")]);
+    if let Some(word) = requests.flags.text("rules") {
+        let rules = load_text(requests.console, word, "rules")?;
+        for name in tribune_config::policy::parse(&rules).unwrap_or_default().unknown {
+            requests
+                .console
+                .error(&format!("Warning: {name:?} is no kind of rule, and has no effect"));
+        }
+        policy["Rules"] = rules.into();
+    }
+    if let datacenters @ [_, ..] = requests.flags.list("valid-datacenter") {
+        policy["Datacenters"] = datacenters.into();
+    }
+    Ok(policy)
+}

@@ -1,0 +1,197 @@
+//! `acl token`: the secrets that requests carry.
+
+use serde_json::json;
+
+use super::grants::{self, with_grants};
+use super::requests::{Noun, Requests, given};
+use super::show::{self, META};
+use super::{DESCRIPTION, NAME};
+use crate::cli::base::output::FORMAT_FLAG;
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+const ACCESSOR: Flag =
+    Flag::text("accessor-id", "The accessor of the token, its beginning, or \"anonymous\".");
+const OLD_ID: Flag = Flag::text("id", "The old name of -accessor-id.");
+const ROLE_ID: Flag = Flag::list("role-id", "A role, by its id.");
+const ROLE_NAME: Flag = Flag::list("role-name", "A role, by its name.");
+
+pub(crate) const COMMAND: Command = Command {
+    name: "acl token",
+    synopsis: "Manages tokens",
+    help: "
+A token has a secret, which requests carry, and an accessor, which names
+it in public.
+",
+    ..Command::PARENT
+};
+
+pub(crate) const CREATE: Command = Command {
+    name: "acl token create",
+    synopsis: "Creates a token",
+    arguments: "[options]",
+    help: "
+Creates a token, and prints it.
+
+    $ {program} acl token create -description=web -service-identity=web
+",
+    flags: with_grants![
+        Flag::text("accessor", "Its accessor, a UUID. Random by default."),
+        Flag::text("secret", "Its secret, a UUID. Random by default."),
+        Flag::text("expires-ttl", "How long it lasts, such as 8h. Forever by default."),
+        Flag::bool("local", "It holds only in this datacenter."),
+        NAME,
+        ROLE_ID,
+        ROLE_NAME,
+        grants::TEMPLATE,
+        grants::TEMPLATE_FILE
+    ],
+    api: Api::Servers,
+    run: Run::Flags(create),
+};
+
+pub(crate) const DELETE: Command = Command {
+    name: "acl token delete",
+    synopsis: "Deletes a token",
+    arguments: "[options]",
+    help: "
+Deletes a token.
+",
+    flags: &[ACCESSOR, OLD_ID],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::Token.delete(console, flags)),
+};
+
+pub(crate) const LIST: Command = Command {
+    name: "acl token list",
+    synopsis: "Lists the tokens",
+    arguments: "[options]",
+    help: "
+Lists the tokens.
+",
+    flags: &[FORMAT_FLAG, META],
+    api: Api::Servers,
+    run: Run::Flags(|console, flags| Noun::Token.list(console, flags)),
+};
+
+pub(crate) const READ: Command = Command {
+    name: "acl token read",
+    synopsis: "Shows a token",
+    arguments: "[options]",
+    help: "
+Shows a token.
+",
+    flags: &[
+        ACCESSOR,
+        OLD_ID,
+        Flag::bool("self", "Show the token of this request."),
+        Flag::bool("expanded", "Also show the rules of its policies, roles and identities."),
+        FORMAT_FLAG,
+        META,
+    ],
+    api: Api::Servers,
+    run: Run::Flags(read),
+};
+
+pub(crate) const UPDATE: Command = Command {
+    name: "acl token update",
+    synopsis: "Changes a token",
+    arguments: "[options]",
+    help: "
+Changes a token. What no flag names stays as it is. -policy-name and the
+like replace all of their kind.
+",
+    flags: with_grants![
+        ACCESSOR,
+        OLD_ID,
+        NAME,
+        ROLE_ID,
+        ROLE_NAME,
+        Flag::list("append-policy-id", "As -policy-id, but adds."),
+        Flag::list("append-policy-name", "As -policy-name, but adds."),
+        Flag::list("append-role-id", "As -role-id, but adds."),
+        Flag::list("append-role-name", "As -role-name, but adds."),
+        Flag::list("append-service-identity", "As -service-identity, but adds."),
+        Flag::list("append-node-identity", "As -node-identity, but adds."),
+        Flag::bool("merge-policies", "Keep the policies that it has."),
+        Flag::bool("merge-roles", "Keep the roles that it has."),
+        Flag::bool("merge-service-identities", "Keep the service identities that it has."),
+        Flag::bool("merge-node-identities", "Keep the node identities that it has."),
+        grants::APPEND_TEMPLATE,
+        grants::APPEND_TEMPLATE_FILE,
+        grants::REPLACE_TEMPLATE,
+        grants::REPLACE_TEMPLATE_FILE
+    ],
+    api: Api::Servers,
+    run: Run::Flags(update),
+};
+
+pub(crate) const CLONE: Command = Command {
+    name: "acl token clone",
+    synopsis: "Copies a token",
+    arguments: "[options]",
+    help: "
+Creates a token with the rights of another one, and a new secret.
+",
+    flags: &[ACCESSOR, OLD_ID, DESCRIPTION, FORMAT_FLAG],
+    api: Api::Servers,
+    run: Run::Flags(clone),
+};
+
+const FIELDS: &[(&str, &str)] = &[
+    ("accessor", "AccessorID"),
+    ("secret", "SecretID"),
+    ("name", "Name"),
+    ("description", "Description"),
+    ("expires-ttl", "ExpirationTTL"),
+];
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (mut requests, mut token) =
+        (Requests::new(console, flags)?, json!({ "Local": flags.bool("local") }));
+    if !grants::fill(&mut requests, &mut token, false)? {
+        return Err(Failure::text(
+            "Cannot create a token without specifying -policy-name, -policy-id, -role-name, \
+             -role-id, -service-identity, -node-identity, -templated-policy, or \
+             -templated-policy-file at least once",
+        ));
+    }
+    requests.fill(&mut token, FIELDS);
+    requests.create(Noun::Token, &token)
+}
+
+fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if !flags.bool("self") {
+        return Noun::Token.read(console, flags);
+    }
+    if flags.bool("expanded") {
+        return Err(Failure::text("Cannot use both -expanded and -self: use -accessor-id"));
+    }
+    let token = Requests::new(console, flags)?.get("token/self", &[], "Error reading token")?;
+    show::one(console, flags, Noun::Token, &token)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = for_one(console, flags)?;
+    let mut token = requests.chosen(Noun::Token)?;
+    grants::fill(&mut requests, &mut token, false)?;
+    requests.fill(&mut token, FIELDS);
+    requests.update(Noun::Token, &token)
+}
+
+fn clone(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = for_one(console, flags)?;
+    let path = format!("token/{}/clone", requests.chosen_id(Noun::Token)?);
+    let token = requests.send(
+        "PUT",
+        &path,
+        &json!({ "Description": flags.text("description") }),
+        "Error cloning token",
+    )?;
+    show::one(console, flags, Noun::Token, &token)
+}
+
+fn for_one<'a>(console: &'a mut Console, flags: &'a Parsed) -> Result<Requests<'a>, Failure> {
+    let missing = "Cannot update a token without specifying the -accessor-id parameter";
+    given(flags, "accessor-id").or(given(flags, "id")).ok_or(Failure::text(missing))?;
+    Requests::new(console, flags)
+}
