@@ -5,10 +5,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tribune_testkit::{Agent, AgentCommand, command, wait_until};
+use tribune_testkit::{Agent, AgentCommand, command, http, wait_until};
 
-use super::Absent;
 use super::stage::Stage;
+use super::{Absent, acl};
 use crate::workspace;
 
 const PACKAGE: &str = "pool/main/c/consul/consul_1.8.7+dfsg1-2+b3_amd64.deb";
@@ -36,24 +36,33 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     let snapshot = |program: &Path, agent: &Agent, words: &str| {
         let mut command = command(program);
         command.arg("snapshot").args(words.split(' ')).current_dir(&stage.folder);
+        command.env("CONSUL_HTTP_TOKEN", acl::MANAGEMENT);
         workspace::output(command.env("CONSUL_HTTP_ADDR", agent.http.to_string()))
     };
     workspace::empty_folder(&stage.folder.join("data"))?;
     let mut start = command(theirs);
     start.args(["agent", "-server", "-bootstrap", "-bind=127.0.0.1", "-data-dir=data"]);
     start.arg("-hcl=disable_update_check = true performance { raft_multiplier = 1 }");
+    // This version knows the management token by an older name.
+    start.arg(format!("-hcl={}", acl::config().replace("initial_management", "master")));
     start.current_dir(&stage.folder);
     let consul =
         Agent::spawn("consul", &mut start, "127.0.0.1:8500".parse()?, Some(&stage.folder))?;
-    wait_until("Consul", || consul.put("/v1/kv/replaced", "1").map(drop))?;
+    wait_until("Consul", || acl::put(&consul, "/v1/kv/replaced", "1").map(drop))?;
 
-    let (first, second) = (AgentCommand::dev(ours).start()?, AgentCommand::dev(ours).start()?);
-    first.put("/v1/catalog/register", NODE)?;
-    let session = first.put("/v1/session/create", r#"{"Node": "printer", "Checks": []}"#)?;
+    let tribune = || acl::start(AgentCommand::dev(ours));
+    let (first, second, third) = (tribune()?, tribune()?, tribune()?);
+    let token = acl::create_token(&first, "consul-template")?;
+    acl::put(&first, "/v1/catalog/register", NODE)?;
+    let session = acl::put(&first, "/v1/session/create", r#"{"Node": "printer", "Checks": []}"#)?;
     let session: Value = serde_json::from_str(&session)?;
-    first.put(&format!("/v1/kv/lock?acquire={}", session["ID"].as_str().context("no id")?), "1")?;
+    acl::put(
+        &first,
+        &format!("/v1/kv/lock?acquire={}", session["ID"].as_str().context("no id")?),
+        "1",
+    )?;
     for length in [0, 31, 32, 255, 256, 70_000] {
-        first.put(&format!("/v1/kv/long/{length}?flags={}", u64::MAX), &"x".repeat(length))?;
+        acl::put(&first, &format!("/v1/kv/long/{length}?flags={}", u64::MAX), &"x".repeat(length))?;
     }
     snapshot(theirs, &first, "save ours.snap")?;
     ensure!(snapshot(theirs, &consul, "restore ours.snap").is_err(), "Consul takes our format");
@@ -70,12 +79,31 @@ pub fn attempt(stage: &Stage) -> Result<String> {
             wanted.to_string()
         );
     }
-    Ok("keys, locks, nodes, services and checks are equal there and back".to_owned())
+
+    acl::put(&third, "/v1/kv/kept", "1")?;
+    snapshot(ours, &third, "restore -only=acl back.snap")?;
+    ensure!(acl::get(&third, "/v1/kv/?keys")? == json!(["kept"]), "-only=acl changed the keys");
+    let wanted = rights(&first, &token)?;
+    for (name, agent) in [("Consul", &consul), ("restore", &second), ("-only=acl", &third)] {
+        let found = rights(agent, &token).context(name)?;
+        ensure!(found == wanted, "{name}: {found} instead of {wanted}");
+    }
+    Ok("keys, locks, the catalog, tokens and policies are equal there and back".to_owned())
+}
+
+/// A token and its policy. The token must read only what the policy allows.
+fn rights(agent: &Agent, secret: &str) -> Result<Value> {
+    let get = |path| http::request(agent.http, "GET", path, &[acl::header(secret)], None);
+    let token: Value = serde_json::from_str(&get("/v1/acl/token/self")?.good()?)?;
+    let statuses = [get("/v1/kv/web/missing")?.status, get("/v1/kv/lock")?.status];
+    ensure!(statuses == [404, 403], "an allowed and a denied read get {statuses:?}");
+    let policy = acl::get(agent, "/v1/acl/policy/name/consul-template")?;
+    Ok(json!([token["AccessorID"], token["Policies"], policy["ID"], policy["Rules"]]))
 }
 
 /// The fields that both versions show.
 fn content(agent: &Agent) -> Result<Value> {
-    let get = |path| anyhow::Ok(serde_json::from_str::<Value>(&agent.get(path)?)?);
+    let get = |path| acl::get(agent, path);
     let (health, sessions) = (get("/v1/health/service/print")?, get("/v1/session/list")?);
     let pick = |row: &Value, names: &str| names.split(' ').map(|name| row[name].clone()).collect();
     let rows: [Value; 4] = [

@@ -2,12 +2,15 @@
 //! if necessary, and runs against a new agent in separate namespaces. The run skips a program that
 //! is not available, with a message, and fails if a program does not work as documented.
 
+mod acl;
+mod ansible;
 mod consul;
 mod golang;
 mod haproxy;
 mod java;
 mod known;
 mod page;
+mod patroni;
 mod python;
 mod rust;
 mod sample;
@@ -17,6 +20,7 @@ mod spring;
 mod stage;
 mod template;
 mod third_party;
+mod traefik;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

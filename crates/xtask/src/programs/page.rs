@@ -1,15 +1,26 @@
-//! The configurations of the users' page about other programs. The tests use them as they are
-//! printed.
+//! The configurations and policies of the users' pages about other programs. The tests use
+//! them as they are printed.
+
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
 use crate::workspace;
 
-/// The code block of the page whose first line has this name.
+/// The configuration whose code block has this name in its first line.
 pub fn block(name: &str) -> Result<String> {
-    let path = workspace::root().join(PAGE);
+    read(Path::new(CONFIGURATIONS), name)
+}
+
+/// The rules that a program's token needs.
+pub fn policy(program: &str) -> Result<String> {
+    read(Path::new(POLICIES), &format!("{program}.hcl"))
+}
+
+fn read(page: &Path, name: &str) -> Result<String> {
+    let path = workspace::root().join(page);
     let page = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    find(&page, name).with_context(|| format!("{PAGE} has no one block {name}"))
+    find(&page, name).with_context(|| format!("{} has no one block {name}", path.display()))
 }
 
 fn find(page: &str, name: &str) -> Result<String> {
@@ -29,7 +40,8 @@ fn find(page: &str, name: &str) -> Result<String> {
     }
 }
 
-const PAGE: &str = "docs/user/other-programs.md";
+const CONFIGURATIONS: &str = "docs/user/other-programs.md";
+const POLICIES: &str = "docs/user/policies.md";
 
 #[cfg(test)]
 mod tests {
@@ -45,9 +57,12 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_every_block_that_is_tried() {
+    fn the_pages_have_every_block_that_is_tried() {
         for name in BLOCKS {
             assert!(!block(name).unwrap().is_empty(), "{name}");
+        }
+        for name in ["ansible", "consul-template", "patroni", "prometheus", "spring", "traefik"] {
+            assert!(!policy(name).unwrap().is_empty(), "{name}");
         }
     }
 

@@ -57,7 +57,7 @@ fn cargo(inside: &Path, folder: &Path) -> Command {
 
 pub fn attempt(stage: &Stage) -> Result<String> {
     let known = known::parse(include_str!("../../programs/rs-consul.txt"))?;
-    let config = stage.write("services.hcl", SERVICES)?;
+    let config = stage.folder.join("source/testdata/config.hcl");
     let _agent = stage.agent_command().arg(format!("-config-file={}", config.display())).start()?;
     let mut tests = cargo(&stage.folder.join("source"), &stage.folder);
     tests.args(["test", "--offline", "--locked", "--test", "test_runner"]);
@@ -88,16 +88,6 @@ fn results(printed: &str) -> BTreeMap<String, TestResult> {
 }
 
 const VERSION: &str = "0.15.0";
-/// The services of the configuration that the package's tests expect. It has no access lists, which
-/// the agent does not support yet.
-const SERVICES: &str = r#"
-services { id = "test-service-1", name = "test-service", address = "1.1.1.1", port = 20001
-  tags = ["first"] }
-services { id = "test-service-2", name = "test-service", address = "2.2.2.2", port = 20002
-  tags = ["second"] }
-services { id = "test-service-3", name = "test-service", address = "3.3.3.3", port = 20003
-  tags = ["third"] }
-"#;
 
 #[cfg(test)]
 mod tests {

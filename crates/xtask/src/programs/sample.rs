@@ -12,6 +12,8 @@ use anyhow::{Context, Result};
 use serde_json::json;
 use tribune_testkit::Agent;
 
+use super::acl;
+
 /// One instance, which serves until the process ends.
 pub struct Sample {
     id: &'static str,
@@ -50,11 +52,11 @@ impl Sample {
                 "Interval": "1s", "Timeout": "1s", "Status": "passing",
             },
         });
-        agent.put(REGISTER, &body.to_string()).map(drop)
+        acl::put(agent, REGISTER, &body.to_string()).map(drop)
     }
 
     pub fn deregister(&self, agent: &Agent) -> Result<()> {
-        agent.put(&format!("/v1/agent/service/deregister/{}", self.id), "").map(drop)
+        acl::put(agent, &format!("/v1/agent/service/deregister/{}", self.id), "").map(drop)
     }
 }
 

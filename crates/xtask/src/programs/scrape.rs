@@ -12,7 +12,7 @@ use tribune_testkit::{http, wait_until_equal};
 use super::golang::{self, GoProgram};
 use super::sample::Sample;
 use super::stage::Stage;
-use super::{page, seconds};
+use super::{acl, page, seconds};
 
 /// The newest version that the toolchain can build.
 const VMAGENT: GoProgram = GoProgram {
@@ -61,13 +61,15 @@ fn attempt(
     program: &GoProgram,
     arguments: impl Fn(&mut Command, &str),
 ) -> Result<String> {
-    let agent = stage.agent_command().arg("-node-meta=rack:r1").start()?;
+    let agent = acl::start(stage.agent_command().arg("-node-meta=rack:r1"))?;
+    let token = acl::create_token(&agent, "prometheus")?;
     let web1 = Sample::start("web1", ([127, 0, 0, 1], 9001))?;
     let web2 = Sample::start("web2", ([127, 0, 0, 2], 9002))?;
     let other = Sample::start("other", ([127, 0, 0, 3], 9003))?;
     web1.register(&agent, "web", &["metrics", "v1"])?;
     other.register(&agent, "other", &[])?;
-    let config = stage.write("scrape.yml", &configuration(name)?)?;
+    let config = configuration(name)?.replace(SERVER, &format!("{SERVER}\n        token: {token}"));
+    let config = stage.write("scrape.yml", &config)?;
     let mut command = Command::new(golang::program(&stage.folder));
     arguments(&mut command, &config.display().to_string());
     let mut running = stage.start(name, &mut command)?;
@@ -131,6 +133,8 @@ fn targets() -> Result<Targets> {
 }
 
 const PROGRAM: ([u8; 4], u16) = ([127, 0, 0, 1], 9090);
+/// The first line of each entry of `consul_sd_configs`.
+const SERVER: &str = "- server: 127.0.0.1:8500";
 /// A job that the users' page does not have: every service on nodes with certain metadata, healthy
 /// or not.
 const MORE: &str = "

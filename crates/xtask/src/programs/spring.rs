@@ -10,8 +10,8 @@ use anyhow::{Result, ensure};
 use tribune_testkit::{wait_until, wait_until_equal};
 
 use super::java::JavaProgram;
-use super::seconds;
 use super::stage::{Stage, last_value};
+use super::{acl, seconds};
 
 const SPRING: JavaProgram = JavaProgram {
     project: include_str!("../../programs/spring.xml"),
@@ -24,10 +24,12 @@ pub fn prepare(folder: &Path) -> Result<()> {
 }
 
 pub fn attempt(stage: &Stage) -> Result<String> {
-    let agent = stage.agent()?;
-    agent.put(KEY, "0")?;
+    let agent = acl::start(stage.agent_command())?;
+    acl::put(&agent, KEY, "0")?;
     let mut command = SPRING.command(&stage.folder);
     command.args(["--spring.application.name=app", "--spring.config.import=consul:"]);
+    let token = acl::create_token(&agent, "spring")?;
+    command.arg(format!("--spring.cloud.consul.config.acl-token={token}"));
     let mut running = stage.start("spring", &mut command)?;
     let mut shown = || -> Result<String> {
         running.check_running()?;
@@ -39,7 +41,7 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     wait_until("the application waits for changes", || {
         if tried.elapsed() > ROUND {
             (tries, tried) = (tries + 1, Instant::now());
-            agent.put(KEY, &format!("try {tries}"))?;
+            acl::put(&agent, KEY, &format!("try {tries}"))?;
         }
         let value = shown()?;
         ensure!(value.starts_with("try"), "it shows {value}");
@@ -48,7 +50,7 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     let mut slowest = Duration::ZERO;
     for change in 1..=CHANGES {
         let value = change.to_string();
-        agent.put(KEY, &value)?;
+        acl::put(&agent, KEY, &value)?;
         slowest = slowest.max(wait_until_equal("a change is shown", &value, &mut shown)?);
     }
     ensure!(slowest <= SHOWN_WITHIN, "a change was shown after {}", seconds(slowest));

@@ -10,7 +10,7 @@ use tribune_testkit::wait_until_equal;
 use super::golang::{self, GoProgram};
 use super::sample::Sample;
 use super::stage::Stage;
-use super::{page, seconds};
+use super::{acl, page, seconds};
 
 const CONSUL_TEMPLATE: GoProgram = GoProgram {
     package: "github.com/hashicorp/consul-template",
@@ -24,13 +24,13 @@ pub fn prepare(folder: &Path) -> Result<()> {
 }
 
 pub fn attempt(stage: &Stage) -> Result<String> {
-    let agent = stage.agent()?;
+    let agent = acl::start(stage.agent_command())?;
     let a = Sample::start("a", ([127, 0, 0, 1], 9001))?;
     let b = Sample::start("b", ([127, 0, 0, 1], 9002))?;
     a.register(&agent, "web", &["blue"])?;
-    agent.put("/v1/kv/web/title", "first")?;
-    agent.put("/v1/kv/web/flags/x", "1")?;
-    agent.put("/v1/kv/web/flags/deep/y", "2")?;
+    acl::put(&agent, "/v1/kv/web/title", "first")?;
+    acl::put(&agent, "/v1/kv/web/flags/x", "1")?;
+    acl::put(&agent, "/v1/kv/web/flags/deep/y", "2")?;
     let template = stage.write("web.tpl", &page::block("web.tpl")?)?;
     let out = stage.folder.join("web.conf");
     if out.exists() {
@@ -39,6 +39,7 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     let mut command = Command::new(golang::program(&stage.folder));
     command.arg("-consul-addr=127.0.0.1:8500").arg("-log-level=info");
     command.arg(format!("-template={}:{}", template.display(), out.display()));
+    command.env("CONSUL_TOKEN", acl::create_token(&agent, "consul-template")?);
     let mut running = stage.start("consul-template", &mut command)?;
     let mut rendered = |what: &str, wanted: &str| {
         wait_until_equal(what, &wanted.to_owned(), || {
@@ -49,34 +50,34 @@ pub fn attempt(stage: &Stage) -> Result<String> {
 
     rendered(
         "the template is rendered",
-        "services consul web title first server 127.0.0.1:9001 blue \
+        "services web title first server 127.0.0.1:9001 blue \
          ls x=1 tree deep/y=2 tree x=1",
     )?;
     b.register(&agent, "web", &[])?;
     let came = rendered(
         "an instance comes",
-        "services consul web title first server 127.0.0.1:9001 blue server 127.0.0.1:9002 \
+        "services web title first server 127.0.0.1:9001 blue server 127.0.0.1:9002 \
          ls x=1 tree deep/y=2 tree x=1",
     )?;
     a.set_healthy(false);
     let failed = rendered(
         "an instance fails",
-        "services consul web title first server 127.0.0.1:9002 ls x=1 tree deep/y=2 tree x=1",
+        "services web title first server 127.0.0.1:9002 ls x=1 tree deep/y=2 tree x=1",
     )?;
-    agent.put("/v1/kv/web/title", "second")?;
+    acl::put(&agent, "/v1/kv/web/title", "second")?;
     let key = rendered(
         "a key changes",
-        "services consul web title second server 127.0.0.1:9002 ls x=1 tree deep/y=2 tree x=1",
+        "services web title second server 127.0.0.1:9002 ls x=1 tree deep/y=2 tree x=1",
     )?;
-    agent.put("/v1/kv/web/flags/z", "3")?;
-    agent.connect()?.send("DELETE", "/v1/kv/web/flags/deep/y", b"")?.good()?;
+    acl::put(&agent, "/v1/kv/web/flags/z", "3")?;
+    acl::delete(&agent, "/v1/kv/web/flags/deep/y")?;
     rendered(
         "keys come and go",
-        "services consul web title second server 127.0.0.1:9002 ls x=1 ls z=3 tree x=1 tree z=3",
+        "services web title second server 127.0.0.1:9002 ls x=1 ls z=3 tree x=1 tree z=3",
     )?;
     a.deregister(&agent)?;
     b.deregister(&agent)?;
-    rendered("the service goes", "services consul title second ls x=1 ls z=3 tree x=1 tree z=3")?;
+    rendered("the service goes", "services title second ls x=1 ls z=3 tree x=1 tree z=3")?;
     Ok(format!(
         "consul-template {}: rendered again {} after an instance came, {} after it failed, {} \
          after a key changed; services, service, key, ls and tree",

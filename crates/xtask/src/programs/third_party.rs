@@ -5,7 +5,9 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::stage::Stage;
-use super::{consul, haproxy, python, rust, scrape, scripts, spring, template};
+use super::{
+    ansible, consul, haproxy, patroni, python, rust, scrape, scripts, spring, template, traefik,
+};
 
 /// One program.
 pub struct ThirdParty {
@@ -105,5 +107,26 @@ pub const ALL: &[ThirdParty] = &[
         is_heavy: true,
         prepare: scripts::prepare_go_kit,
         attempt: scripts::attempt_go_kit,
+    },
+    ThirdParty {
+        name: "ansible",
+        what: "its six ACL modules: bootstrap, create, change and delete, each twice",
+        is_heavy: true,
+        prepare: ansible::prepare,
+        attempt: ansible::attempt,
+    },
+    ThirdParty {
+        name: "patroni",
+        what: "two members with PostgreSQL: one leads, the other replicates and takes over",
+        is_heavy: true,
+        prepare: patroni::prepare,
+        attempt: patroni::attempt,
+    },
+    ThirdParty {
+        name: "traefik",
+        what: "consulCatalog: instances come, fail and go",
+        is_heavy: true,
+        prepare: traefik::prepare,
+        attempt: traefik::attempt,
     },
 ];
