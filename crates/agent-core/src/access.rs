@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_state::acl::{AgentTokens, Caller, Denial, Resource, Rights, may_write_service};
+use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::anti_entropy::Item;
@@ -75,10 +77,19 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
     let owner = |id: &ServiceId| match state.services.get(id) {
         Some(service) => rights.require(Resource::Service.write(&service.row.service)),
         None if id.is_empty() => rights.require(Resource::Node.write(node)),
+        None if state.settings.server && id.as_str() == SERVER_SERVICE => {
+            rights.require(Resource::Service.write(id))
+        }
         None => Ok(()),
     };
-    let check =
-        |id: &CheckId| state.checks.get(id).map_or(Ok(()), |old| owner(&old.persisted.service));
+    // Some ids have an owner before such a check exists.
+    let check = |id: &CheckId| match (state.checks.get(id), id.as_str()) {
+        (Some(old), _) => owner(&old.persisted.service),
+        (None, SERF_HEALTH | NODE_MAINTENANCE_CHECK) => owner(&ServiceId::default()),
+        (None, id) => {
+            id.strip_prefix(SERVICE_MAINTENANCE_CHECK).map_or(Ok(()), |id| owner(&id.into()))
+        }
+    };
     match request {
         _ if *rights == Rights::All => Ok(()),
         Request::RegisterService { definition, .. } => {

@@ -14,7 +14,14 @@ use crate::workload::{Workload, WorldName};
 /// Names the bug that is switched on, in a simulator that was built with the edits.
 pub const VARIABLE: &str = "TRIBUNE_PLANTED_BUG";
 
-const LIST: &str = include_str!("../planted-bugs.txt");
+pub const BUGS: &str = include_str!("../planted-bugs.txt");
+/// Edits of the same form that switch off the guards of access control.
+pub const GUARDS: &str = include_str!("../guards.txt");
+
+/// The name and the text of each entry of a list.
+pub fn entries(list: &'static str) -> impl Iterator<Item = (&'static str, &'static str)> {
+    list.split("\n=== ").skip(1).map(|text| (text.split_whitespace().next().unwrap_or(""), text))
+}
 
 /// A planted bug.
 #[derive(Debug)]
@@ -24,7 +31,6 @@ pub struct Bug {
     /// The kind of world that shows it.
     pub world: WorldName,
     search: Search,
-    edits: Vec<Edit>,
 }
 
 /// The worlds that show a bug.
@@ -50,8 +56,8 @@ impl Bug {
     /// # Errors
     /// If their list has a mistake.
     pub fn all() -> Result<Vec<Bug>> {
-        let bugs = LIST.split("\n=== ").skip(1);
-        bugs.map(|text| Bug::parse(text).with_context(|| format!("no planted bug: {text}")))
+        entries(BUGS)
+            .map(|(_, text)| Bug::parse(text).with_context(|| format!("no planted bug: {text}")))
             .collect()
     }
 
@@ -64,16 +70,7 @@ impl Bug {
             Some("quiet") => Search::Quiet,
             Some(_) => return None,
         };
-        let (mut file, mut edits) = ("", Vec::new());
-        for line in text.lines() {
-            match line.split_at_checked(2) {
-                Some(("@ ", path)) => file = path,
-                Some(("- ", old)) => edits.push(Edit { file, old, new: String::new() }),
-                Some(("+ ", new)) => edits.last_mut()?.new.extend([new, "\n"]),
-                _ => {}
-            }
-        }
-        (!edits.is_empty()).then_some(Bug { name, world, search, edits })
+        Some(Bug { name, world, search })
     }
 
     /// The bug with this name.
@@ -102,25 +99,35 @@ impl Bug {
     }
 }
 
+fn edits(text: &'static str) -> Option<Vec<Edit>> {
+    let (mut file, mut edits) = ("", Vec::new());
+    for line in text.lines() {
+        match line.split_at_checked(2) {
+            Some(("@ ", path)) => file = path,
+            Some(("- ", old)) => edits.push(Edit { file, old, new: String::new() }),
+            Some(("+ ", new)) => edits.last_mut()?.new.extend([new, "\n"]),
+            _ => {}
+        }
+    }
+    (!edits.is_empty()).then_some(edits)
+}
+
 /// The files of this folder of crates that the bugs change, with their new texts.
 ///
 /// # Errors
 /// If the text to replace is not exactly once in its file.
-pub fn edited_files(crates: &Path) -> Result<BTreeMap<&'static str, String>> {
+pub fn edited_files(crates: &Path, list: &'static str) -> Result<BTreeMap<&'static str, String>> {
     let mut files = BTreeMap::new();
-    for Bug { name, edits, .. } in Bug::all()? {
+    for (name, text) in entries(list) {
         let is_on = format!(
             "bool::from({{ static IS_ON: std::sync::OnceLock<bool> = std::sync::OnceLock::new(); \
              *IS_ON.get_or_init(|| std::env::var({VARIABLE:?}).as_deref() == Ok({name:?})) }})"
         );
-        for Edit { file, old, new } in edits {
+        for Edit { file, old, new } in edits(text).context(name)? {
             let read = || std::fs::read_to_string(crates.join(file)).context(file);
             let text: String = files.remove(file).map_or_else(read, Ok)?;
             let count = text.matches(old).count();
-            ensure!(
-                count == 1,
-                "{file} has `{old}` {count} times: adapt {name} in planted-bugs.txt"
-            );
+            ensure!(count == 1, "{file} has `{old}` {count} times: adapt the edit of {name}");
             files.insert(file, text.replace(old, &new.replace("$ON", &is_on).replace("$OLD", old)));
         }
     }
@@ -133,9 +140,15 @@ mod tests {
 
     #[test]
     fn each_edit_has_one_place_in_the_sources() {
-        let files = edited_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap();
-        for Bug { name, .. } in Bug::all().unwrap() {
-            assert!(files.values().any(|text| text.contains(name)), "nothing switches {name} on");
+        for list in [BUGS, GUARDS] {
+            let files =
+                edited_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), list).unwrap();
+            for (name, _) in entries(list) {
+                assert!(
+                    files.values().any(|text| text.contains(name)),
+                    "nothing switches {name} on"
+                );
+            }
         }
     }
 }

@@ -176,7 +176,7 @@ fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
 
 /// The text of a file in the data directory; none if it does not exist.
 fn read_text(file: &Path) -> io::Result<Option<String>> {
-    match fs::metadata(file) {
+    match fs::symlink_metadata(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Ok(found) if !found.is_file() => Err(io::Error::other("it is not a plain file")),
         _ => Ok(Some(

@@ -146,7 +146,7 @@ fn grant(
                 .filter(|name| is_valid(name))
                 .ok_or(format!("{template:?} gives no valid name"))
         });
-        name.map_err(|why| format!("failed to validate bindType {kind}:{why}"))
+        name.map_err(|why| format!("failed to validate bindType {kind:?}: {why}"))
     };
     let link = |kind| {
         name(&rule.bind_name, &|name| is_name(kind, name)).map(|name| Grant::Link {

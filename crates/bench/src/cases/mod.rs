@@ -1,6 +1,7 @@
 //! The benchmarks: a table with a row for each case, and a file for each noun. A case starts its
 //! own servers, so that none inherits the memory of another.
 
+mod acl;
 mod backup;
 mod balancer;
 mod catalog;
@@ -56,6 +57,7 @@ cases! { CASES:
 
 // They take long, or need nginx, HAProxy and a second core. They run only if they are named.
 cases! { NAMED_CASES:
+    "acl" => acl::cost,
     "backup" => backup::usual,
     "tenfold" => backup::tenfold,
     "mixed" => mixed::memory,

@@ -81,10 +81,15 @@ impl Parser<'_> {
             return self.cursor.error(format!("expected: IDENT | STRING got: {}", self.found()));
         }
         let words: Vec<&str> = keys.iter().map(|(key, _)| key.as_str()).collect();
-        self.cursor.error(format!(
+        let mut error = self.cursor.error(format!(
             "key '{}' expected start of object ('{{') or assignment ('=')",
             words.join(" ")
-        ))
+        ));
+        // Consul counts the end of a last line that has no newline as a column of its own.
+        if self.cursor.peek().is_none() && error.position.column > 1 {
+            error.position.column += 1;
+        }
+        error
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, SyntaxError> {

@@ -111,7 +111,8 @@ impl Admission {
         view: &View,
         write: &PendingWrite,
     ) -> Result<(Rights, Option<Outcome>), Denial> {
-        let needs_acl = matches!(&write.command, Command::Acl(command) if *command != AclCommand::RemoveExpired);
+        let needs_acl =
+            matches!(&write.command, Command::Acl(acl) if *acl != AclCommand::RemoveExpired);
         if needs_acl && !self.acl.settings.is_enabled {
             return Err(Denial::Disabled);
         }

@@ -73,6 +73,7 @@ pub(crate) struct Writes {
 }
 
 /// A write of a client that was in the log when this server lost its leadership.
+#[expect(clippy::large_enum_variant, reason = "nearly all are of the large variant")]
 pub(crate) enum LostWrite {
     /// It can be sent to the next leader.
     Repeatable(RequestId, Origin, Command, Write),

@@ -35,8 +35,8 @@ pub(super) fn request(
         return;
     }
     // A leader of an earlier version cannot read these, so it would not even refuse them.
-    if let LeaderWork::Write(command @ (Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_)), _) =
-        &work
+    if let LeaderWork::Write(command, _) = &work
+        && matches!(command, Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_))
         && let Err(why) = level::may_write(replica.log.apply.view().system().level, command)
     {
         return effects

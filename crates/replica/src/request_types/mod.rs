@@ -20,6 +20,7 @@ pub struct RequestId(pub u64);
 
 /// The work of a request to the leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are of the large variant")]
 pub enum LeaderWork {
     /// Write this command.
     Write(Command, Write),

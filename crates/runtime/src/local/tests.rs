@@ -32,11 +32,7 @@ impl Cluster for OneServer {
         Box::pin(async move { Ok(applied.outcome) })
     }
 
-    fn ask(
-        &self,
-        query: Query,
-        _: Read,
-    ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
+    fn ask(&self, query: Query, _: Read) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
         let answer = self.view().answer(&query, &Rights::All);
         Box::pin(async move { Ok(Arc::new(CountedAnswer::from(answer).into())) })
     }

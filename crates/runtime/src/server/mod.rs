@@ -25,4 +25,4 @@ pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};
 pub use self::handle::Server;
 pub use self::identity::{Identity, IdentityError};
 pub use self::new_log::leave_log;
-pub use self::start::{ServerConfig, ServerControl, ServerError, ServerFailure, start};
+pub use self::start::{NewCluster, ServerConfig, ServerControl, ServerError, ServerFailure, start};

@@ -49,16 +49,11 @@ pub struct ServerConfig {
     pub remembered_cluster: Option<ClusterId>,
     /// The factor of Raft's time-outs, from 1 to 10.
     pub raft_multiplier: u32,
-    /// The settings of autopilot for a new cluster.
-    pub autopilot: AutopilotSettings,
-    /// The feature gates that a new cluster has set, by name.
-    pub feature_gates: BTreeMap<String, bool>,
     /// Finds the rights of callers.
     pub acl: Arc<tribune_state::acl::Resolver>,
     /// The registration of this server in the catalog.
     pub own: Register,
-    /// The cluster's id and its first CA root, for a new cluster.
-    pub first: Option<(uuid::Uuid, CaRoot)>,
+    pub new_cluster: NewCluster,
     /// The number of entries after which a snapshot may be due.
     pub snapshot_entries: u64,
     /// The maximum time that a request waits for a leader.
@@ -67,6 +62,16 @@ pub struct ServerConfig {
     pub metrics: Registry,
     /// The runtime of its clients.
     pub runtime: tokio::runtime::Handle,
+}
+
+/// What a cluster begins with if this server is its first leader.
+#[derive(Default)]
+pub struct NewCluster {
+    pub autopilot: AutopilotSettings,
+    /// The feature gates that are set, by name.
+    pub feature_gates: BTreeMap<String, bool>,
+    /// The cluster's id and its first CA root.
+    pub first: Option<(uuid::Uuid, CaRoot)>,
 }
 
 /// Why a server could not start.
@@ -315,13 +320,13 @@ fn own_replica_config(config: &ServerConfig, is_temporary: bool) -> ReplicaConfi
     ReplicaConfig {
         snapshot_entries: config.snapshot_entries,
         own: Some(config.own.clone()),
-        first: config.first.clone(),
+        first: config.new_cluster.first.clone(),
         leader_wait: config.leader_wait,
         hello: Some(hello(config)),
         raft_multiplier: config.raft_multiplier,
-        autopilot: config.autopilot.clone(),
+        autopilot: config.new_cluster.autopilot.clone(),
         acl: config.acl.clone(),
-        feature_gates: config.feature_gates.clone(),
+        feature_gates: config.new_cluster.feature_gates.clone(),
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary,

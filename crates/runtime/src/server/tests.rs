@@ -5,7 +5,6 @@ use std::time::Duration;
 use tribune_state::catalog::{Catalog, CatalogQuery, CheckStatus, NodeRow, Register, SERF_HEALTH};
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvSet};
-use tribune_state::system::AutopilotSettings;
 use tribune_state::{Body, Command, Index, Key, Outcome, Query};
 use tribune_storage::snapshot_file;
 
@@ -39,11 +38,9 @@ pub(crate) fn config() -> ServerConfig {
         joins: false,
         remembered_cluster: None,
         raft_multiplier: 1,
-        autopilot: AutopilotSettings::default(),
         acl: Default::default(),
-        feature_gates: std::collections::BTreeMap::new(),
         own: Register { node, skip_node_update: false, service: None, checks: Vec::new() },
-        first: None,
+        new_cluster: Default::default(),
         snapshot_entries: 100,
         metrics: crate::metrics::Registry::new(),
         leader_wait: Duration::from_secs(7),

@@ -1,5 +1,6 @@
 //! The command line. The module `simulate` runs worlds, and `plants` looks for planted bugs.
 
+mod guards;
 mod parallel;
 mod planted_build;
 mod plants;
@@ -48,6 +49,9 @@ pub struct Options {
     /// Tell how often each planted bug is found, from so many base seeds
     #[arg(long, value_name = "BASE_SEEDS", num_args = 0..=1, default_missing_value = "20")]
     plant_rate: Option<u64>,
+    /// Switch off each guard of access control, and expect its test to fail.
+    #[arg(long)]
+    guards: bool,
     /// Go on where the last part in this file ended, and append this part
     #[arg(long, value_name = "FILE")]
     resume: Option<PathBuf>,
@@ -106,6 +110,9 @@ pub fn run_program(options: &Options) -> Result<bool> {
             Some(second) => trace(options, Some(&bug), seconds(second)?),
             None => plants::find_one(options, &bug),
         };
+    }
+    if options.guards {
+        return guards::run();
     }
     println!("SEED={}", options.seed);
     let bug = options.bug.as_deref().map(Bug::named).transpose()?;

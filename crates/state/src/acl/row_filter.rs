@@ -33,7 +33,6 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         Query::Session(SessionQuery::List) => &[all(Session)],
         Query::Catalog(query) => match &query.what {
             Catalog::Nodes => &[all(Node)],
-            Catalog::Services => &[all(Service)],
             Catalog::Node(node) | Catalog::NodeChecks(node) | Catalog::NodeInfo(node) => {
                 &[Node.read(node), all(Service)]
             }
@@ -46,9 +45,11 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             Catalog::ServiceChecks(name) | Catalog::VirtualAddress(name) => {
                 &[Service.read(name), all(Node)]
             }
-            Catalog::State(_) | Catalog::NodeInfos | Catalog::Dump | Catalog::Address(_) => {
-                &[all(Service), all(Node)]
-            }
+            Catalog::Services
+            | Catalog::State(_)
+            | Catalog::NodeInfos
+            | Catalog::Dump
+            | Catalog::Address(_) => &[all(Service), all(Node)],
             Catalog::Census => return rights.require(Operator.read("")),
             Catalog::Nothing => &[],
         },

@@ -198,10 +198,7 @@ impl Reading<'_> {
     fn names(&self) -> BTreeMap<ServiceName, Vec<String>> {
         let mut names: BTreeMap<ServiceName, Vec<&String>> = BTreeMap::new();
         let mut seen: BTreeSet<(&ServiceName, &String)> = BTreeSet::new();
-        let rows = self
-            .tables
-            .all_services()
-            .filter(|row| self.rights.shows(Resource::Service, &row.service));
+        let rows = self.tables.all_services().filter(|row| self.rights.shows_instance(row));
         for row in rows.filter(|row| self.wants_node(&row.node) && self.wants_instance(row)) {
             let tags = names.entry(row.service.clone()).or_default();
             let row_tags = row.tags.as_deref().unwrap_or_default().iter();

@@ -8,6 +8,7 @@
 )]
 
 mod abuse;
+mod access;
 mod attacks;
 mod backup;
 mod balancer;

@@ -41,7 +41,7 @@ fn find(page: &str, name: &str) -> Result<String> {
 }
 
 const CONFIGURATIONS: &str = "docs/user/other-programs.md";
-const POLICIES: &str = "docs/user/policies.md";
+const POLICIES: &str = "docs/user/access/policies.md";
 
 #[cfg(test)]
 mod tests {

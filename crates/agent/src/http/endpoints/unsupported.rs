@@ -11,6 +11,7 @@ use tribune_api::messages;
 use tribune_state::acl::{Need, Resource};
 use tribune_state::{Caller, Query, query};
 
+use crate::http::meta::Meta;
 use crate::http::options::Options;
 use crate::http::wire::body::{RequestBody, too_large};
 use crate::http::{Api, Call, HttpError, Reply, access};
@@ -54,6 +55,11 @@ async fn nothing(
     let options = Options::parse(call, &api.config)?;
     let query = if feature == QUERIES { query::nothing().query.into() } else { Query::System };
     let meta = api.meta(&*api.ask(query, &options).await?, &options);
+    let meta = match (feature, &not_found) {
+        (QUERIES, Some(_)) => Meta::unread(),
+        (QUERIES, None) => Meta { effective: Some(options.read.consistency), ..meta },
+        _ => meta,
+    };
     Ok(meta.put(match not_found {
         Some(text) => Reply::text(StatusCode::NOT_FOUND, text),
         None => Reply::json(&[(); 0], api.layout(&call.params)),

@@ -117,7 +117,8 @@ pub(super) fn templates(
     file_flag: &str,
 ) -> Result<Vec<Value>, Failure> {
     let (flags, mut all) = (requests.flags, Vec::new());
-    let template = |name: &str, variables: Value| json!({ "TemplateName": name, "TemplateVariables": variables });
+    let template =
+        |name: &str, vars: Value| json!({ "TemplateName": name, "TemplateVariables": vars });
     if let Some(name) = given(flags, name_flag) {
         all.push(template(name, variables(flags.list("var"), ':')?));
     }

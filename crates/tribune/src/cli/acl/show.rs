@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tribune_api::json::decode_base64;
 
 use super::requests::{Noun, items, text};
-use crate::cli::base::output::{indented, wants_json};
+use crate::cli::base::output::{self, wants_json};
 use crate::cli::base::{Console, Failure, Flag, Parsed};
 
 pub(super) const META: Flag = Flag::bool("meta", "Also show the hash and the indexes.");
@@ -53,9 +53,9 @@ pub(super) fn print(
     text: &str,
 ) -> Result<(), Failure> {
     if wants_json(flags)? {
-        console.line(indented(json, "    ")?.trim_end())
+        output::json(console, json);
     } else {
-        console.print(text)
+        console.print(text);
     }
     Ok(())
 }

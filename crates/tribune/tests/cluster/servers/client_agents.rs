@@ -67,7 +67,7 @@ impl Clients {
 }
 
 /// The addresses in the answer of a DNS server to a question for the addresses of a name.
-fn resolve(server: SocketAddr, name: &str) -> anyhow::Result<Vec<Ipv4Addr>> {
+pub fn resolve(server: SocketAddr, name: &str) -> anyhow::Result<Vec<Ipv4Addr>> {
     let mut question = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
         question.push(u8::try_from(label.len())?);

@@ -1,7 +1,7 @@
 //! Clusters of several servers, each a process.
 
 mod behind;
-mod client_agents;
+pub mod client_agents;
 mod copies;
 mod failover;
 mod faults;
@@ -25,7 +25,7 @@ use tribune_testkit::{Agent, AgentCommand, wait_until};
 use crate::{server_program, temp_dir};
 
 /// Three servers that form a cluster. Dropping it ends them.
-struct Cluster {
+pub struct Cluster {
     commands: Vec<AgentCommand>,
     agents: Vec<Agent>,
     data: TempDir,

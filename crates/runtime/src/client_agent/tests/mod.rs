@@ -1,5 +1,7 @@
 //! Tests of a client agent with real servers over the loopback.
 
+mod access;
+
 use std::net::TcpListener;
 use std::time::Instant;
 
@@ -8,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery};
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
-use tribune_state::{Body, Command, Index, Outcome, Query,  Source};
+use tribune_state::{Body, Command, Index, Outcome, Query, Source};
 use uuid::Uuid;
 
 use super::*;
@@ -324,7 +326,8 @@ async fn a_server_that_lost_its_data_gets_no_request() {
     let (listener, [lost, new]) = (listener(), [1, 2].map(Uuid::from_u128));
     let address = listener.local_addr().expect("an address");
     let first = Some((new, ca::first_root(new).expect("a certificate")));
-    let server = TestServer::start_with(ServerConfig { first, ..config() }, listener);
+    let new_cluster = crate::server::NewCluster { first, ..Default::default() };
+    let server = TestServer::start_with(ServerConfig { new_cluster, ..config() }, listener);
     server.server.await_writable().await.expect("a leader");
     let test = start_with("dc1", &[], Duration::from_secs(1));
     let use_cluster = |id: Uuid| {

@@ -1,0 +1,113 @@
+//! The tokens of agents, their caches, and what outlasts a restart or a restore.
+
+use super::login::Issuer;
+use super::*;
+use crate::servers::client_agents::resolve;
+use crate::{program, stop, temp_dir};
+
+#[test]
+fn a_client_agent_keeps_only_what_each_token_may_see() {
+    let dir = temp_dir();
+    let servers =
+        [AgentCommand::server(server_program(), &dir.path().join("server")).config(CLOSED)];
+    let client = |name: &str, config| {
+        AgentCommand::client(server_program(), name, &dir.path().join(name), &servers)
+            .config(CLOSED)
+            .config(config)
+    };
+    let (server, command) = (servers[0].start().unwrap(), client("usual", ""));
+    let strict = client("strict", r#"acl { down_policy = "deny" }"#).start().unwrap();
+    let usual = command.start().unwrap();
+    let (root, issuer) = (User::of(&usual, ROOT), Issuer::new());
+    issuer.trust(&root);
+    let web = root.with(text(&parsed(&issuer.login(&root, &json!({})))["SecretID"]));
+
+    // The token of the service suffices, without one for the agent.
+    let register = || {
+        web.write("/v1/agent/service/register", &json!({ "Name": "web", "Port": 80 }));
+        root.await_text("/v1/catalog/services", "web", true);
+    };
+    register();
+    web.write("/v1/agent/service/deregister/web", &Value::Null);
+    root.await_text("/v1/catalog/services", "web", false);
+    register();
+
+    let addresses = || Ok(resolve(command.dns(), "web.service.consul").unwrap_or_default().len());
+    assert_eq!(addresses().unwrap(), 0);
+    let dns = root.token(&json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] }));
+    root.write("/v1/agent/token/dns", &json!({ "Token": dns.secret }));
+    assert!((0..20).all(|_| addresses().unwrap() == 1));
+    let (path, at_strict) = ("/v1/catalog/services?stale", User::of(&strict, &web.secret));
+    [&web, &dns, &at_strict].iter().for_each(|user| user.await_text(path, "web", true));
+    root.narrow(&dns);
+    wait_until_equal("DNS without the right", &0, addresses).unwrap();
+    dns.await_text("/v1/agent/services", "web", false);
+
+    drop(server);
+    at_strict.await_text(path, "web", false);
+    assert!(web.get(path).text().contains("web"));
+    for other in [&dns, &root.with(""), &root.with("unknown")] {
+        assert_eq!(other.get(path).status, 500);
+    }
+    assert_eq!(User::of(&strict, RECOVERY).get("/v1/agent/metrics").status, 200);
+}
+
+#[test]
+fn tokens_outlast_a_restart_and_a_lost_one_is_replaced() {
+    let dir = temp_dir();
+    let config =
+        r#"acl { enabled = true default_policy = "deny" enable_token_persistence = true }"#;
+    let command = crate::server(dir.path()).config(config);
+    let agent = command.start().unwrap();
+    let nobody = User::of(&agent, "");
+    let root = nobody.with(text(&nobody.write("/v1/acl/bootstrap", &json!({}))["SecretID"]));
+    let reader = root.grant(r#"key "a" { policy = "read" }"#);
+    root.write("/v1/agent/token/default", &json!({ "Token": reader.secret }));
+    stop(agent);
+    let _agent = command.start().unwrap();
+    assert_eq!(["/v1/kv/a", "/v1/kv/b"].map(|path| nobody.get(path).status), [404, 403]);
+    let reason = |user: &User| {
+        user.send("PUT", "/v1/kv/a", "").header("X-Tribune-ACL-Reason").map(str::to_owned)
+    };
+    assert!(reason(&reader).unwrap().ends_with(r#"has the rule key "a" { policy = "read" }"#));
+    assert_eq!(reason(&nobody), None);
+
+    let refusal = nobody.send("PUT", "/v1/acl/bootstrap", "").text();
+    let index: String = refusal.chars().filter(char::is_ascii_digit).collect();
+    for (content, status) in [("1", 403), (&format!("\u{feff}{index}\r\n"), 200), (&index, 403)] {
+        std::fs::write(dir.path().join("acl-bootstrap-reset"), content).unwrap();
+        assert_eq!(nobody.put("/v1/acl/bootstrap", &json!({})), status);
+    }
+}
+
+#[test]
+fn archives_have_the_tokens_in_both_formats() {
+    let ((_agent, root), dir, issuer) = (closed(""), temp_dir(), Issuer::new());
+    issuer.trust(&root);
+    let user = root.grant(r#"key "a" { policy = "write" }"#);
+    user.write("/v1/kv/a", &json!(1));
+    let template = json!({ "TemplateName": "builtin/node", "TemplateVariables": { "Name": "a" } });
+    root.token(&json!({ "ExpirationTTL": "1h", "TemplatedPolicies": [template] }));
+    let snapshot = |at: &User, words: &[&str]| {
+        let mut command = program(&[&["snapshot"], words, &["file"]].concat());
+        command.env("CONSUL_HTTP_ADDR", at.http.to_string()).env("CONSUL_HTTP_TOKEN", ROOT);
+        assert!(command.current_dir(&dir).output().unwrap().status.success(), "{words:?}");
+    };
+    for (save, restore, is_whole) in [
+        (&["save"][..], &["restore"][..], true),
+        (&["save", "-format=consul"], &["restore", "-only=acl"], false),
+    ] {
+        let (_agent, other) = closed("");
+        snapshot(&root, save);
+        snapshot(&other, restore);
+        let is_same = |path: &str| parsed(&root.get(path)) == parsed(&other.get(path));
+        assert!(is_same("/v1/acl/tokens") && is_same("/v1/acl/policies"));
+        assert_eq!(is_same("/v1/connect/ca/roots"), is_whole);
+        assert_eq!(
+            other.with(&user.secret).get("/v1/kv/a").status,
+            if is_whole { 200 } else { 404 }
+        );
+        assert_eq!(issuer.login(&other, &json!({})).status, 200);
+        assert_eq!(other.put("/v1/acl/bootstrap", &json!({})), 403);
+    }
+}
