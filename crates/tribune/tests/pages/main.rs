@@ -29,6 +29,9 @@ macro_rules! pages {
 }
 
 pages! {
+    access "access/README"
+    access_login "access/login"
+    access_policies "access/policies"
     addresses "addresses"
     backup "backup"
     chinese_getting_started "../zh/getting-started"
@@ -59,8 +62,14 @@ fn every_page_is_played_and_in_the_index() {
     let folder = play::folder();
     let index = std::fs::read_to_string(folder.join("README.md")).expect("the index");
     let mut found = BTreeSet::new();
-    for entry in std::fs::read_dir(&folder).expect("the pages") {
-        let name = entry.expect("a page").file_name().to_string_lossy().into_owned();
+    let list = |folder| {
+        std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+    };
+    for path in list(folder.clone())
+        .chain(list(folder.clone()).flat_map(list))
+        .filter(|path| path.is_file())
+    {
+        let name = path.strip_prefix(&folder).expect("a page").to_string_lossy();
         let page = name.strip_suffix(".md").expect("only pages").to_owned();
         assert!(page == "README" || index.contains(&format!("({name})")), "{name} is not in it");
         found.insert(page);
