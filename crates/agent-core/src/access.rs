@@ -5,10 +5,11 @@
 //! Source: Consul 2.1 documentation, "Agent HTTP API", "Anti-entropy".
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_state::acl::{AgentTokens, Caller, Denial, Resource, Rights, may_write_service};
-use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
+use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE, ServiceRow};
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::anti_entropy::Item;
@@ -50,16 +51,42 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
         Item::Check(id) => state.checks.get(id).map(|check| {
             let token =
                 check.persisted.token.or(&of_service(&check.persisted.service).unwrap_or_default());
-            // The agent vouches for the checks of its node, but lends no token to read other nodes.
-            let is_own =
-                check.persisted.service.is_empty() && !matches!(check.plan.run, Run::Follow(..));
+            // The agent vouches for the node checks in its files, unless they read other nodes.
+            let is_own = check.is_declared
+                && check.persisted.service.is_empty()
+                && !matches!(check.plan.run, Run::Follow(..));
             let of_node = if is_own { &tokens.agent } else { &Caller::Anonymous };
-            or_files(token, check.is_declared).or(of_node)
+            or_files(token.or(of_node), check.is_declared)
         }),
     };
     let removed =
         || tokens.agent.or(state.tokens.of_removed.get(item).unwrap_or(&Caller::Anonymous));
     registered.unwrap_or_else(removed).or(&tokens.default)
+}
+
+/// A service or check, with what its writes to the catalog need.
+#[derive(Debug)]
+pub struct Registration {
+    pub label: String,
+    pub caller: Caller,
+    /// None for a check of the node.
+    pub service: Option<Arc<ServiceRow>>,
+}
+
+/// All services, and the checks that do not have the token of a service.
+pub(crate) fn registrations(state: &State) -> Vec<Registration> {
+    let of = |item: Item, id: &ServiceId| Registration {
+        label: item.to_string(),
+        caller: caller_of(state, &item),
+        service: state.services.get(id).map(|service| service.row.clone()),
+    };
+    let checks = state.checks.by_id().iter().filter_map(|(id, check)| {
+        let service = &check.persisted.service;
+        Some(of(Item::Check(id.clone()), service)).filter(|check| {
+            service.is_empty() || check.caller != caller_of(state, &Item::Service(service.clone()))
+        })
+    });
+    state.services.keys().map(|id| of(Item::Service(id.clone()), id)).chain(checks).collect()
 }
 
 /// To be called before an item is removed.

@@ -34,6 +34,16 @@ pub(crate) enum Item {
     Check(CheckId),
 }
 
+impl std::fmt::Display for Item {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Item::Node => f.write_str("node"),
+            Item::Service(id) => write!(f, "service {id}"),
+            Item::Check(id) => write!(f, "check {id}"),
+        }
+    }
+}
+
 /// A position in the queue. A later change has a higher one.
 pub(crate) type QueuePosition = u64;
 
@@ -238,6 +248,7 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
     if let [(_, item)] = written.as_slice() {
         state.tokens.of_removed.remove(item);
+        state.effects.push(Effect::Note(Note::Denied(item.to_string())));
         let due = state.now + RETRY_FIRST * 2_u32.saturating_pow(state.tokens.retries.min(16));
         if state.schedule.timers.get(&Timer::FullSync).is_none_or(|at| due < at) {
             state.tokens.retries += 1;

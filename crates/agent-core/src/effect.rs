@@ -143,6 +143,8 @@ pub enum Note {
         /// The address of its node.
         address: String,
     },
+    /// The token of this node, service or check may not write it to the catalog.
+    Denied(String),
     /// The last write to the catalog failed. The agent tries again.
     SyncFailed {
         /// The number of services and checks to write.

@@ -40,6 +40,7 @@ pub use tribune_api::why::WhyRuns;
 use tribune_state::acl::{AgentTokens, Caller, Denial, Rights};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 
+pub use self::access::Registration;
 pub use self::changes::{ChangedField, changed_fields};
 pub use self::check::flap::FlapSettings;
 pub use self::check::probe::{
@@ -119,6 +120,11 @@ impl AgentCore {
     /// The token for an [`Effect::Follow`].
     pub fn caller_of_check(&self, id: &CheckId) -> Caller {
         access::caller_of(&self.state, &anti_entropy::Item::Check(id.clone()))
+    }
+
+    /// The tokens of services and checks.
+    pub fn registrations(&self) -> Vec<Registration> {
+        access::registrations(&self.state)
     }
 
     /// To be called right before the step with a client's request.

@@ -29,9 +29,10 @@ fn sample() -> Vec<u8> {
         (0, json!({ "Node": "n", "PeerName": "east" })),
         (6, json!([{ "Node": "n", "Coord": { "Vec": vec![0.5; 8], "Error": 1 } }])),
         (3, json!({ "ID": id, "Node": "n", "TTL": "10s", "Behavior": "delete" })),
-        (17, json!({ "SecretID": "secret" })),
         (2, json!({ "Key": "k", "Value": "v", "Flags": u64::MAX, "Session": id })),
         (9, json!({ "MinQuorum": 3, "LastContactThreshold": 1000 })),
+        (17, json!({ "AccessorID": id, "SecretID": "secret" })),
+        (31, json!({ "Key": "server-management-token", "Value": "of the servers" })),
     ])
 }
 
@@ -63,10 +64,12 @@ fn rows_are_the_same_from_consul_to_tribune_and_back() {
     assert_eq!(shown[2]["Check"]["Definition"]["Interval"], "5s");
     assert_eq!((&shown[5]["Flags"], &shown[5]["Session"]), (&json!(u64::MAX), &shown[4]["ID"]));
     let left_out: Vec<&String> = contents.report.left_out.keys().collect();
-    assert_eq!(left_out, ["ACL tokens", "nodes, services and checks of peers"]);
+    assert!(left_out.contains(&&"nodes, services and checks of peers".to_owned()));
+    assert_eq!(contents.report.taken["ACL tokens"], 1);
 
     let mut bytes = Vec::new();
     rows.iter().for_each(|row| row.put(&mut bytes));
+    assert!(!String::from_utf8_lossy(&bytes).contains("of the servers"));
     let mut ours = begin(Vec::new(), Meta { size: bytes.len() as u64, ..contents.meta }).unwrap();
     ours.write_all(&bytes).unwrap();
     let (ours, mut back) = (ours.finish().unwrap(), Vec::new());

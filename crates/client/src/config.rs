@@ -209,6 +209,9 @@ pub fn token_file(path: &str) -> Result<Token, Error> {
     let text = tribune_api::text::read(&bytes).map_err(|error| failed(error.to_string()))?;
     match text.trim() {
         "" => Err(Error::Invalid(format!("token file {path:?} is empty"))),
+        lines if lines.contains(['\n', '\r']) => {
+            Err(failed(format!("{path} has more than one line")))
+        }
         secret => Ok(Token::new(secret)),
     }
 }

@@ -36,15 +36,20 @@ pub struct ExportHead {
 }
 
 impl Export {
-    pub(crate) async fn of(view: View, term: u64) -> Result<Export, ClusterError> {
+    pub(crate) async fn of(
+        view: View,
+        term: u64,
+        has_secrets: bool,
+    ) -> Result<Export, ClusterError> {
         static RUNNING: Semaphore = Semaphore::const_new(EXPORTS_MAX);
         let permit = RUNNING.try_acquire().map_err(|_| ClusterError::Overloaded)?;
         let ((encoder, mut encoded), (counted, bytes)) = (mpsc::channel(1), oneshot::channel());
         let index = view.index().0;
         let started = background::spawn("export", move || {
             let _permit = permit;
-            let _ = counted.send(view.backup_rows().map(|row| row.bytes() as u64).sum());
-            let mut rows = view.backup_rows().peekable();
+            let rows = || view.backup_rows().filter(|row| has_secrets || !row.is_secret());
+            let _ = counted.send(rows().map(|row| row.bytes() as u64).sum());
+            let mut rows = rows().peekable();
             while rows.peek().is_some() {
                 let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
                 while let Some(row) = rows.next_if(|_| part.len() < PART_BYTES) {

@@ -114,7 +114,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 5 is above 4, the highest that this program knows"
+            "the level cannot rise: level 6 is above 5, the highest that this program knows"
         );
     }
 }

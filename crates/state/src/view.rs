@@ -131,7 +131,7 @@ impl View {
 
     /// The content of a backup.
     pub fn backup_rows(&self) -> impl Iterator<Item = backup::Row> {
-        // Without access control, anybody can save a backup.
+        // Servers that do not know access control cannot restore the CA.
         let has_acl = self.acl().is_initialized();
         backup::rows(&self.tables)
             .filter(move |row| has_acl || !matches!(row, backup::Row::CaRoot(_)))

@@ -3,6 +3,7 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL parameters", "Agent HTTP API".
 
+pub mod missing;
 pub mod tasks;
 
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use tribune_runtime::cluster::{ClusterError, Signal, Write};
 use tribune_state::acl::{AclCommand, UsageReport};
 use tribune_state::{Command, Index, Outcome};
 
-use super::{FILES, read_text};
+use super::{missing, read_text};
 use crate::http::Api;
 use crate::listeners::ApiHandle;
 
@@ -19,11 +19,14 @@ use crate::listeners::ApiHandle;
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How soon it learns of higher counts.
 const COUNTS_INTERVAL: Duration = Duration::from_secs(60);
+/// How soon it learns of a service without a valid token.
+const MISSING_INTERVAL: Duration = Duration::from_secs(5);
 /// Source: Consul 2.1 documentation, "Reset the ACL system".
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
 pub async fn run(handle: Arc<ApiHandle>) {
     let (mut since, mut reported, mut due) = ((0, wall_ms()), None, Instant::now());
+    let (mut missing_tokens, mut checked) = (Vec::new(), None::<(Instant, _)>);
     loop {
         let api = handle.api();
         allow_bootstrap(&api).await;
@@ -32,12 +35,20 @@ pub async fn run(handle: Arc<ApiHandle>) {
         if version.0 != since.0 {
             since = (version.0, wall_ms());
         }
-        let state = Some((version, api.cluster.status().term, access.tokens.borrow().clone()));
+        let tokens = access.tokens.borrow().clone();
+        if checked
+            .as_ref()
+            .is_none_or(|(at, old)| at.elapsed() >= MISSING_INTERVAL || *old != tokens)
+        {
+            (missing_tokens, checked) =
+                (missing::all(&api).await, Some((Instant::now(), tokens.clone())));
+        }
+        let state = Some((version, api.cluster.status().term, tokens, missing_tokens.clone()));
         if state != reported || Instant::now() >= due {
             let report = UsageReport {
                 node: api.config.node.name.as_str().into(),
                 since_ms: since.1,
-                missing_tokens: missing_tokens(&api),
+                missing_tokens: missing_tokens.clone(),
                 uses: access.resolver.usage.all(),
             };
             let sent = api
@@ -50,22 +61,6 @@ pub async fn run(handle: Arc<ApiHandle>) {
         }
         sleep(REPORT_INTERVAL).await;
     }
-}
-
-fn missing_tokens(api: &Api) -> Vec<String> {
-    let (tokens, config) = (api.operation.access.tokens.borrow(), &api.config);
-    let has_files =
-        config.declared.expose().services.iter().any(|service| service.definition.token.is_empty());
-    let discovers = !config.network.dns.is_empty() || !config.load_balancers.is_empty();
-    let all = [
-        ("agent", &tokens.agent, true),
-        ("dns", &tokens.dns, discovers),
-        (FILES, &tokens.files, has_files),
-    ];
-    let missing = all
-        .into_iter()
-        .filter(|(_, token, is_needed)| *is_needed && token.or(&tokens.default).is_anonymous());
-    missing.map(|(kind, ..)| kind.to_owned()).collect()
 }
 
 /// Whoever can write the data directory of a server may bootstrap again.

@@ -14,7 +14,7 @@ use tribune_api::operator::backup::RestoreReport;
 use tribune_runtime::Cluster;
 use tribune_runtime::cluster::{ClusterError, Write};
 use tribune_runtime::entropy::random_u64;
-use tribune_state::acl::AclCommand;
+use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
 use tribune_state::{Caller, Command, Index, Outcome, Refusal, Source};
 
@@ -58,7 +58,7 @@ impl CheckedArchive {
         };
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
-        let mut has_acl = false;
+        let (mut has_acl, mut unusable) = (false, 0);
         let contents = tribune_archive::read(input, &mut |mut row| {
             match (&scope, &row) {
                 (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
@@ -67,8 +67,14 @@ impl CheckedArchive {
                 (RestoreScope::All(_), _) => {}
                 _ => return Ok(()),
             }
-            has_acl |= row.is_acl() || matches!(row, Row::CaRoot(_));
+            has_acl |= row.is_secret();
             if let Row::Acl(row) = &mut row {
+                if row.kind() == AclKind::Method
+                    && let Err(why) = crate::login::Method::of(row)
+                {
+                    tracing::warn!(method = row.name, why, "nobody can log in by this auth method");
+                    unusable += 1;
+                }
                 let compiled = tribune_config::policy::compile(std::sync::Arc::make_mut(row));
                 compiled
                     .map_err(|why| io::Error::other(format!("policy {:?}: {why}", row.name)))?;
@@ -85,6 +91,10 @@ impl CheckedArchive {
             rows = Box::new(rows.chain(file));
         }
         let mut report = contents.report;
+        if unusable > 0 {
+            let what = "ACL auth methods of these allow no login: see the agent's log";
+            report.taken.insert(what.to_owned(), unusable);
+        }
         match &scope {
             RestoreScope::All(_) => {}
             RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,

@@ -10,15 +10,15 @@ use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, StatusCode};
 use tribune_api::acl::REASON_HEADER;
 use tribune_runtime::cluster::Consistency;
-use tribune_state::acl::{ANONYMOUS_ID, Access, Caller, Denial, Need, Resource, Rights};
+use tribune_state::acl::{
+    ANONYMOUS_ID, Access, Caller, Denial, Need, Resource, Rights, SECRET_BYTES_MAX,
+};
 
 use super::routes::{Action, EVENT_PATTERN, Permission, Route};
 use super::wire::mux::clean;
 use super::wire::params::Params;
 use super::{Api, Call, HttpError, Reply};
 
-/// The rest of a longer secret is ignored. A UUID has 36 bytes.
-const SECRET_BYTES_MAX: usize = 1024;
 /// A longer reason is cut: clients limit the size of headers.
 const REASON_CHARS_MAX: usize = 512;
 /// How often a stream, or a query that waits for the agent's own data, checks its rights.
@@ -171,6 +171,10 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
+        // The path has the id of a session, and the rule needs the name of its node.
+        Permission::Named([Resource::Session], access) => {
+            Resource::Session.need(access, &api.config.node.name)
+        }
         Permission::Rows(resource) => resource.need(Access::Read, &call.rest),
         Permission::OfPath(resource, access) | Permission::Named(&[resource, ..], access) => {
             resource.need(access, &call.rest)

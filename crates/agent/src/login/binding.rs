@@ -12,6 +12,8 @@ use tribune_state::filter::{Budget, Filter, Model};
 
 use super::{Method, jwt};
 
+const BAD_SELECTOR: &str = "invalid Binding Rule: Selector is invalid";
+
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
 
 /// What selectors and names can use.
@@ -103,7 +105,9 @@ impl Claims {
 /// # Errors
 /// What is wrong with the rule. Source: recording acl/login.
 pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), String> {
-    selector(rule)?;
+    if let Some(name) = selector(rule)?.and_then(|filter| unmapped(method, &filter)) {
+        return Err(format!("{BAD_SELECTOR}: the auth method has no {name}"));
+    }
     for (field, value) in [("BindType", &rule.bind_type), ("BindName", &rule.bind_name)] {
         if value.is_empty() {
             return Err(format!("Invalid Binding Rule: no {field} is set"));
@@ -123,13 +127,28 @@ pub(super) fn bind(
     datacenter: &str,
 ) -> Result<Option<Grant>, String> {
     let applies = rule.method.eq_ignore_ascii_case(&method.name)
-        && selector(rule)?.is_none_or(|filter| filter.matches(claims, &Budget::default()));
+        && selector(rule)?.is_none_or(|filter| {
+            unmapped(method, &filter).is_none() && filter.matches(claims, &Budget::default())
+        });
     applies.then(|| grant(method, rule, claims, datacenter)).transpose()
 }
 
 fn selector(rule: &BindingDetails) -> Result<Option<Filter>, String> {
     let filter = (!rule.selector.is_empty()).then(|| Filter::new(&rule.selector, &CLAIMS));
-    filter.transpose().map_err(|why| format!("invalid Binding Rule: Selector is invalid: {why}"))
+    filter.transpose().map_err(|why| format!("{BAD_SELECTOR}: {why}"))
+}
+
+/// A field that the method never fills. With `!=` or `not in`, everybody would match.
+fn unmapped(method: &Method, filter: &Filter) -> Option<String> {
+    let is_mapped = |path: &Vec<String>| {
+        let mappings = match path.first().map(String::as_str) {
+            Some("value") => &method.config.claim_mappings,
+            Some("list") => &method.config.list_claim_mappings,
+            _ => return method.details.kind == "kubernetes",
+        };
+        path.get(1).is_none_or(|name| mappings.values().any(|to| to == name))
+    };
+    filter.selectors().into_iter().find(|path| !is_mapped(path)).map(|path| path.join("."))
 }
 
 fn grant(

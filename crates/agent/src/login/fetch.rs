@@ -112,7 +112,9 @@ async fn exchange(
     let body = Limited::new(answer.into_body(), FETCH_BYTES_MAX).collect().await;
     let body = body
         .map_err(|_| format!("its answer is incomplete, or longer than {FETCH_BYTES_MAX} bytes"))?;
-    Ok(serde_json::from_slice(&body.to_bytes()).map_err(|_| "its answer is not JSON")?)
+    let bytes = body.to_bytes();
+    let text = tribune_api::text::read(&bytes).unwrap_or_default();
+    Ok(serde_json::from_str(&text).map_err(|_| "its answer is not JSON")?)
 }
 
 /// The text at a JSON pointer; empty if there is none.

@@ -64,23 +64,25 @@ fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), Stri
     let time = |name| {
         claims.get(name).map(|at| at.as_f64().ok_or(format!("{name} is no number"))).transpose()
     };
-    let seconds = |span: GoDuration| span.to_std().as_secs_f64();
-    let skew =
-        if config.clock_skew_leeway.0 == 0 { SKEW_S } else { seconds(config.clock_skew_leeway) };
-    let (now, begins) = (unix_time().as_secs_f64(), time("nbf")?.or(time("iat")?));
+    let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
+    let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);
+    let now = unix_time().as_secs_f64();
+    // The other two leeways only stand in for missing claims. Source: Consul 1.8.7, observed.
+    let begins = time("nbf")?.into_iter().chain(time("iat")?).reduce(f64::max);
     let ends = time("exp")?
-        .or(begins.map(|at| at + LIFE_S))
+        .or(begins.map(|at| at + seconds(config.expiration_leeway).unwrap_or(LIFE_S)))
         .ok_or("the token has none of exp, nbf and iat")?;
+    let begins = begins.or(seconds(config.not_before_leeway).map(|leeway| ends - leeway));
     if [issuer, &config.bound_issuer]
         .iter()
         .any(|wanted| !wanted.is_empty() && *wanted != text(claims, "/iss"))
     {
         return failed("invalid issuer claim (iss)");
     }
-    if begins.is_some_and(|at| now + skew + seconds(config.not_before_leeway) < at) {
+    if begins.is_some_and(|at| now + skew < at) {
         return failed("token not valid yet (nbf)");
     }
-    if now - skew - seconds(config.expiration_leeway) > ends {
+    if now - skew > ends {
         return failed("token is expired (exp)");
     }
     let audiences = list(claims.get("aud"));

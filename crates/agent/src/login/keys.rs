@@ -5,8 +5,9 @@
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
-use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
+use rustls::server::ParsedCertificate;
 use serde_json::Value;
 
 use super::fetch::text;
@@ -30,15 +31,23 @@ const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
 pub(super) struct PublicKey(Vec<u8>);
 
 impl PublicKey {
+    /// None unless the text has one key, or one certificate, that can be used.
     pub fn from_pem(pem: &str) -> Option<PublicKey> {
-        let der = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let der = match CertificateDer::from_pem_slice(pem.as_bytes()) {
+            _ if pem.matches("-----BEGIN").count() != 1 => return None,
+            Ok(whole) => ParsedCertificate::try_from(&whole).ok()?.subject_public_key_info(),
+            Err(_) => SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?,
+        };
         let bits = yasna::parse_der(&der, |reader| {
             reader.read_sequence(|fields| {
                 fields.next().read_der()?;
                 fields.next().read_bitvec_bytes()
             })
         });
-        bits.ok().map(|(bytes, _)| PublicKey(bytes))
+        // Ed25519, P-256, P-384, and RSA from 2048 bits.
+        bits.ok()
+            .map(|(bytes, _)| PublicKey(bytes))
+            .filter(|key| matches!(key.0.len(), 32 | 65 | 97 | 268..))
     }
 
     /// None for a key of another kind or purpose.

@@ -127,7 +127,8 @@ impl Method {
 
     pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, String> {
         let keys = self.config.public_keys.iter().map(|pem| PublicKey::from_pem(pem));
-        keys.collect::<Option<_>>()
-            .ok_or("JWTValidationPubKeys must be public keys in PEM form".to_owned())
+        let why = "each of JWTValidationPubKeys must be one public key in PEM form: RSA with at \
+                   least 2048 bits, P-256, P-384 or Ed25519";
+        keys.collect::<Option<_>>().ok_or(why.to_owned())
     }
 }

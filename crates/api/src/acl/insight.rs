@@ -36,7 +36,7 @@ pub struct Use {
     pub count: u64,
 }
 
-/// The kinds of an agent's own tokens that are not set.
+/// What lacks a valid token: kinds of an agent's own tokens, services and checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MissingTokens {

@@ -22,7 +22,7 @@ impl Refusal {
     /// No instance can take a request for this service.
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical = selection.out_count();
-        let text = if selection.targets().next().is_some() {
+        let text = if selection.targets().next().is_some() && !selection.is_away() {
             format!("all instances of {name} have as many requests as max_requests allows")
         } else if !selection.is_known {
             format!(

@@ -150,6 +150,11 @@ impl Selection {
         Selection { away_until: earlier.away_until, ..known.update(instances, now) }
     }
 
+    /// True if its instances have left the catalog.
+    pub fn is_away(&self) -> bool {
+        self.away_until.is_some()
+    }
+
     /// How many instances get no requests because of their checks.
     pub fn out_count(&self) -> usize {
         self.out.len()

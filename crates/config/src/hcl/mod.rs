@@ -5,6 +5,10 @@
 
 use super::json;
 use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value};
+use crate::error::shortened;
+
+/// An error shows only so much of a value without quotes: it may be a secret.
+const SHOWN_CHARS_MAX: usize = 20;
 
 /// Parses one document to an object.
 ///
@@ -114,7 +118,10 @@ impl Parser<'_> {
                     "IDENT true" => Data::Bool(true),
                     "IDENT false" => Data::Bool(false),
                     _ => {
-                        let message = format!("Unknown token: {position} {found}");
+                        let message = format!(
+                            "Unknown token: {position} {}",
+                            shortened(found, SHOWN_CHARS_MAX)
+                        );
                         return Err(SyntaxError { position, message });
                     }
                 }
@@ -269,14 +276,17 @@ impl Parser<'_> {
             }
             None => None,
         };
-        number.ok_or_else(|| SyntaxError { position, message: format!("illegal number {text:?}") })
+        number.ok_or_else(|| SyntaxError {
+            position,
+            message: format!("illegal number {:?}", shortened(text.to_string(), SHOWN_CHARS_MAX)),
+        })
     }
 
     fn skip_blanks(&mut self) -> Result<(), SyntaxError> {
         loop {
             self.cursor.take_while(char::is_whitespace);
             if self.cursor.rest().starts_with('#') || self.cursor.rest().starts_with("//") {
-                self.cursor.take_while(|c| c != '\n');
+                self.cursor.take_while(|c| c != '\n' && c != '\r');
             } else if self.cursor.rest().starts_with("/*") {
                 let start = self.cursor.position();
                 self.cursor.skip(2);

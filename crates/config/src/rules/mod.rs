@@ -18,6 +18,7 @@ use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
 use tribune_balancer::LoadBalancer;
 use tribune_client::plan::Watching;
+use tribune_state::acl::SECRET_BYTES_MAX;
 use tribune_state::filter::{Filter, INSTANCE};
 
 use super::error::Findings;
@@ -298,6 +299,16 @@ fn rates(limits: &LimitsConfig, settings: &Settings, findings: &mut Findings) {
 }
 
 fn acls(settings: &Settings, findings: &mut Findings) {
+    for key in ["acl.tokens.initial_management", "acl.tokens.agent_recovery"] {
+        let secret: String = settings.get(key);
+        let is_unusable =
+            secret.trim() != secret || secret.len() > SECRET_BYTES_MAX || secret == "anonymous";
+        if is_unusable && settings.get::<bool>("acl.enabled") {
+            findings.rule(format!(
+                "{key} has white space around it, is too long, or is \"anonymous\": use a UUID"
+            ));
+        }
+    }
     let is_unset = !settings.get::<bool>("acl.enabled") && !settings.is_set("acl.enabled");
     if is_unset && settings.get::<String>("acl.default_policy") == "deny" {
         let policy = settings.origin("acl.default_policy");

@@ -143,21 +143,23 @@ fn a_single_server_that_asks_for_tls_has_no_connections_without_it() {
 }
 
 #[test]
-fn acls_that_deny_are_refused_in_every_spelling() {
-    for (spelling, named) in [
-        ("acl { enabled = true default_policy = \"deny\" }", "acl.enabled at c.hcl:2:7"),
-        ("acl_datacenter = \"dc1\" acl_default_policy = \"deny\"", "acl_datacenter at c.hcl:2:1"),
-        ("acl_datacenter = \"dc1\" acl { default_policy = \"deny\" }", "acl_datacenter at"),
-        (
-            "acl { enabled = true } acl_default_policy = \"deny\"",
-            "acl_default_policy at c.hcl:2:24",
-        ),
+fn acls_deny_in_every_spelling() {
+    for spelling in [
+        "acl { enabled = true default_policy = \"deny\" }",
+        "acl_datacenter = \"dc1\" acl_default_policy = \"deny\"",
+        "acl_datacenter = \"dc1\" acl { default_policy = \"deny\" }",
+        "# a comment\racl { enabled = true }\racl_default_policy = \"deny\"",
     ] {
-        for role in ["server = true bootstrap_expect = 1", "server = false"] {
-            let refusal = refusal(role, spelling);
-            assert!(refusal.contains(named), "{spelling}: {refusal}");
-            assert!(refusal.contains("this release has no ACLs"), "{refusal}");
-        }
+        let found = agent(&["-dev", "-hcl", spelling], &[]).unwrap().config.security;
+        assert!(found.acl_enabled && found.acl_default_policy == "deny", "{spelling}");
+    }
+}
+
+#[test]
+fn an_unusable_secret_is_refused_and_not_shown() {
+    for secret in ["\"anonymous\"", "\"5ec2\\n\"", "aaaaaaaa-aaaa-5ec2-aaaa-aaaaaaaaaaaa"] {
+        let hcl = format!("acl {{ enabled = true tokens {{ initial_management = {secret} }} }}");
+        assert!(!refusal("", &hcl).contains("5ec2"));
     }
 }
 
@@ -178,8 +180,8 @@ fn acls_that_allow_or_are_off_are_accepted() {
             "primary_datacenter = \"dc1\" acl { default_policy = \"deny\" }",
             "acl.enabled is not set",
         ),
-        ("acl { enabled = true }", "allows every request"),
-        ("acl_datacenter = \"dc1\"", "allows every request"),
+        ("acl { enabled = true }", ""),
+        ("acl_datacenter = \"dc1\"", "deprecated"),
         ("acl { default_policy = \"allow\" }", ""),
     ] {
         let found = warnings(hcl);

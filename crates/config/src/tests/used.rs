@@ -13,6 +13,8 @@ use super::{agent, to_hcl};
 const VALUES: &[(&str, &str)] = &[
     ("ports.load_balancer", "server = false bootstrap_expect = 0 ports { load_balancer = 9 }"),
     ("load_balancer", "load_balancer { service = \"web\" listen = \":1\" allow_on_server = true }"),
+    ("acl.down_policy", "acl { down_policy = \"deny\" }"),
+    ("acl.default_policy", "acl { default_policy = \"deny\" }"),
     ("node_id", "node_id = \"4ab4b2a7-99a0-4a4c-8d3c-3a4b4b2a799a\""),
     ("tagged_addresses", "tagged_addresses { lan = \"10.0.0.1\" }"),
     ("bind_addr", "bind_addr = \"127.0.0.9\""),
@@ -83,16 +85,13 @@ const CHECK_TLS: &str = "enable_agent_tls_for_checks = true";
 const WITHOUT_READER: &[&str] = &[
     // This agent never checks for new versions.
     "disable_update_check",
-    // The rules use them: they accept only a single server without ACLs.
+    // The rules use them.
     "server",
     "bootstrap_expect",
-    "acl.enabled",
-    "acl.default_policy",
 ];
 
 /// Keys without an effect whose values the agent only shows.
 const SHOWN: &[&str] = &[
-    "acl.enabled",
     "autopilot.disable_upgrade_migration",
     "autopilot.redundancy_zone_tag",
     "autopilot.upgrade_version_tag",
@@ -120,7 +119,8 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
     }
     let mut unread = BTreeMap::new();
     for row in rows().filter(|row| row.used && row.alias_of.is_none()) {
-        if WITHOUT_READER.contains(&row.key) {
+        // The agent reads its tokens by their keys.
+        if WITHOUT_READER.contains(&row.key) || row.key.starts_with("acl.tokens.") {
             continue;
         }
         let changed = match HIDDEN.iter().find(|(key, _)| *key == row.key) {

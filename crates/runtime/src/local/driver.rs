@@ -96,6 +96,7 @@ impl Driver {
                 self.step(Input::Request(id, Box::new(request)));
             }
             Message::NameHolder(holder) => self.step(Input::NameHolder(holder)),
+            Message::Registrations(answer) => drop(answer.send(self.core.registrations())),
             Message::Runs(service, answer) => {
                 // The caller may be gone.
                 let _ = answer.send(self.core.runs(self.began.elapsed(), &service));
@@ -175,8 +176,7 @@ impl Driver {
                 Err(ClusterError::Denied(why)) => {
                     warn!(
                         %why,
-                        "the catalog does not accept a node, service or check of this agent: check \
-                         the token of its definition, and acl.tokens"
+                        "the servers refuse a token of this agent"
                     );
                     WriteResult::Denied
                 }

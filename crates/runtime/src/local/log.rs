@@ -150,6 +150,11 @@ pub(super) fn note(note: Note) {
                  catalog: change node_name"
             );
         }
+        Note::Denied(what) => warn!(
+            what,
+            "the catalog keeps an old state, even of a failed check: register again with a valid \
+             token, or check acl.tokens"
+        ),
         Note::SyncFailed { waiting } => {
             debug!(waiting, "services and checks that the catalog does not have yet");
         }

@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::{
-    AgentCore, Change, ProbeOutcome, ProbeRequest, Request, RequestError, RestoreError, Settings,
-    WhyRuns, read_registrations,
+    AgentCore, Change, ProbeOutcome, ProbeRequest, Registration, Request, RequestError,
+    RestoreError, Settings, WhyRuns, read_registrations,
 };
 use tribune_state::ServiceName;
 use tribune_state::acl::{AgentTokens, Rights};
@@ -53,6 +53,7 @@ enum Message {
     /// A request for a change.
     Request(Request, Rights, oneshot::Sender<Result<(), RequestError>>),
     /// A request for the diagnostics of a service's checks and of the node's.
+    Registrations(oneshot::Sender<Vec<Registration>>),
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
     /// The address of another living agent with the name of this one.
     NameHolder(Option<String>),
@@ -139,6 +140,11 @@ impl Local {
     /// If the agent is stopping.
     pub async fn runs(&self, service: &str) -> Result<BTreeMap<CheckId, WhyRuns>, RequestError> {
         self.send(|answer| Message::Runs(service.into(), answer)).await
+    }
+
+    /// The tokens of services and checks; none while the agent stops.
+    pub async fn registrations(&self) -> Vec<Registration> {
+        self.send(Message::Registrations).await.unwrap_or_default()
     }
 
     /// Follows who has the name of this agent in the gossip pool: as long as that is another one,

@@ -28,7 +28,8 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         }
         tokio::time::sleep(CATCH_UP_INTERVAL).await;
     }
-    Export::of(server.view(), shared.role().term).await
+    // Without access control, anybody can save a backup.
+    Export::of(server.view(), shared.role().term, shared.acl().settings.is_enabled).await
 }
 
 /// The backups of one client agent, each with its id and the offset of its next part.

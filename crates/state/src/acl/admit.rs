@@ -7,13 +7,14 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
+use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
 use super::{AclCommand, AclKind, Denial, Rights};
 use crate::backup::BackupCommand;
 use crate::catalog::{
-    CatalogCommand, CatalogTables, CheckRow, Deregister, NodeRow, Register, ServiceRow,
-    check_id_of, refuse_strange_checks, service_id_of,
+    CatalogCommand, CatalogTables, CheckRow, Deregister, NodeRow, Register, SERF_HEALTH,
+    ServiceRow, check_id_of, refuse_strange_checks, service_id_of,
 };
 use crate::ids::{NodeName, ServiceId};
 use crate::kv::KvCommand;
@@ -228,6 +229,14 @@ impl CatalogWrite<'_> {
     fn check(&self, node: &NodeName, row: &CheckRow, with_service: bool) -> Result<(), Denial> {
         if !with_service || row.service_id.is_empty() {
             self.owner(node, &row.service_id)?;
+        }
+        if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id_of(row).as_str()) {
+            self.owner(node, &ServiceId::default())?;
+        }
+        if let Some(id) = check_id_of(row).as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK)
+            && id != row.service_id.as_str()
+        {
+            self.owner(node, &id.into())?;
         }
         let replaced = self
             .tables

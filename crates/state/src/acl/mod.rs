@@ -41,3 +41,6 @@ pub use self::usage::{UsageCounts, UsageReport, UsedRight};
 pub use self::validate::{is_identity_name, is_name, is_uuid};
 pub use self::write::AclCommand;
 pub(crate) use self::write::apply;
+
+/// The rest of a longer secret is ignored. A UUID has 36 bytes.
+pub const SECRET_BYTES_MAX: usize = 1024;

@@ -48,7 +48,7 @@ pub struct UsageReport {
     pub node: NodeName,
     /// When they began, in milliseconds since 1970.
     pub since_ms: u64,
-    /// The kinds of the agent's own tokens that are not set.
+    /// What lacks a valid token: kinds of the agent's own tokens, services and checks.
     pub missing_tokens: Vec<String>,
     pub uses: Vec<UsedRight>,
 }

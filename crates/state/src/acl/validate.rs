@@ -114,7 +114,7 @@ fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), String> {
         "no Name is set".to_owned()
     } else if !is_name(row.kind(), name) {
         format!("invalid Name. Only alphanumeric characters,{slash} '-' and '_' are allowed")
-    } else if name.starts_with("builtin/") && !row.id.starts_with(RESERVED) {
+    } else if name.to_lowercase().starts_with("builtin/") && !row.id.starts_with(RESERVED) {
         "names that begin with 'builtin/' are reserved".to_owned()
     } else if tables.rival(row).is_some() {
         format!("A {noun} with Name {name:?} already exists")

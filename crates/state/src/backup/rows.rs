@@ -64,6 +64,11 @@ impl Row {
         }
     }
 
+    /// True for the rows that only a management token may save.
+    pub fn is_secret(&self) -> bool {
+        self.is_acl() || matches!(self, Row::CaRoot(_))
+    }
+
     /// True for the rows of access control.
     pub fn is_acl(&self) -> bool {
         matches!(self, Row::Acl(_) | Row::AclBootstrap(_))

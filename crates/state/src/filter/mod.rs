@@ -25,6 +25,7 @@ use self::model::MODELS;
 pub use self::model::{
     CHECK, INSTANCE, MEMBER, Model, NODE, NODE_INFO, NODE_SERVICE, SERVICE_NODE,
 };
+use self::parse::Expression;
 pub use self::pattern::{Budget, FILTER_STEPS_MAX, Pattern};
 
 /// The maximum length of a filter.
@@ -62,6 +63,19 @@ impl Filter {
     pub fn new(text: &str, model: &'static Model) -> Result<Filter, FilterError> {
         let program = Mutex::new(Some(program(text, model)?));
         Ok(Filter(Arc::new(Inner { text: text.to_owned(), model, program })))
+    }
+
+    /// The fields that it compares, each as its path.
+    pub fn selectors(&self) -> Vec<Vec<String>> {
+        let (mut open, mut found) = (Vec::from_iter(parse::parse(&self.0.text)), Vec::new());
+        while let Some(expression) = open.pop() {
+            match expression {
+                Expression::Or(all) | Expression::And(all) => open.extend(all),
+                Expression::Not(inner) => open.push(*inner),
+                Expression::Test(test) => found.push(test.selector),
+            }
+        }
+        found
     }
 
     /// Frees the memory of the compiled program, which may be a thousand times that of the text,

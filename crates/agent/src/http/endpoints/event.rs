@@ -13,11 +13,13 @@ use tokio_util::sync::CancellationToken;
 use tribune_api::event::UserEvent;
 use tribune_api::json::{Base64, Layout, to_json};
 use tribune_api::messages;
-use tribune_runtime::cluster::ClusterError;
+use tribune_runtime::cluster::{ClusterError, Read};
+use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::{self, EVENT_BYTES_MAX};
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::ServiceRow;
 use tribune_state::filter::{Budget, FilterError, Pattern};
+use tribune_state::{Caller, query};
 
 use crate::backup::resync;
 use crate::http::meta::{INDEX, mark_filtered};
@@ -70,6 +72,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     event.payload = Base64(call.body.read(PAYLOAD_BYTES_MAX, messages::event_too_large).await?);
     let filters = filters(&event)?;
     own_datacenter?;
+    ask_server(&api, &call.caller, &event.name).await?;
     event.id = uuid::Uuid::new_v4().to_string();
     let is_wanted = is_wanted(&api, &filters).await?;
     // The message has the name already.
@@ -84,6 +87,23 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         api.events.push(UserEvent { ltime, ..event.clone() });
     }
     Ok(Reply::json(&event, layout))
+}
+
+/// An event passes no server, and starts programs on other nodes. So neither the settings of this
+/// agent nor the rights that it remembers suffice.
+async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
+    let has_acl = |member: &gossip::Member| {
+        member.tags.get(ROLE) == Some(ROLE_SERVER) && member.tags.get("acls") == Some("1")
+    };
+    if !api.operation.pool.members().iter().any(has_acl) {
+        return Ok(());
+    }
+    let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
+        Err(ClusterError::UnknownRequest) => None,
+        rules => rules?.clone(),
+    };
+    let rights = rules.map(|rules| api.operation.access.resolver.compile(caller, rules));
+    Ok(rights.map_or(Ok(()), |rights| rights.require(Resource::Event.write(name)))?)
 }
 
 fn too_long(bytes: usize) -> String {

@@ -76,9 +76,9 @@ pub fn shown_target(path: &str, query: &str) -> String {
     for (number, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
         target.push(if number == 0 { '?' } else { '&' });
         let name = pair.split('=').next().unwrap_or_default();
-        match decode_plus(name)
-            .is_none_or(|name| name == "accessor" || name.to_lowercase().contains("token"))
-        {
+        let is_secret = |name: String| name == "accessor" || name.to_lowercase().contains("token");
+        // A client may put `?` or `;` in place of `&`.
+        match decode_plus(name).is_none_or(is_secret) || pair.contains("token=") {
             true => target.extend([name, "=", HIDDEN]),
             false => target.push_str(pair),
         }

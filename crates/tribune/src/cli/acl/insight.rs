@@ -127,7 +127,11 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let params = [("accessor", &*requests.whole_id(Noun::Token, accessor)?)];
     let answer = requests.get("usage", &params, "Error reading the used rights")?;
     let usage: Usage = recode(&answer);
-    let notes: String = completeness(&usage).lines().map(|line| format!("# {line}\n")).collect();
+    let mut notes = completeness(&usage);
+    if usage.rules.contains("_prefix ") {
+        notes += "A prefix stands for a list, or for too many names to count. Check each one.\n";
+    }
+    let notes: String = notes.lines().map(|line| format!("# {line}\n")).collect();
     show::print(console, flags, &answer, &(notes + &usage.rules))
 }
 
@@ -137,7 +141,7 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let usage: Usage = recode(&answer);
     let mut shown = completeness(&usage);
     for agent in &usage.missing_tokens {
-        shown += &format!("{} lacks its own tokens: {}\n", agent.node, agent.kinds.join(", "));
+        shown += &format!("{} lacks a valid token for: {}\n", agent.node, agent.kinds.join(", "));
     }
     let clients = usage.uses.into_iter().filter(|used| !used.client.is_empty());
     let mut rows: Vec<_> =

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use tribune_client::io_text;
 
 use super::requests::{Requests, given, required, text};
-use crate::cli::base::output::private_file;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const LOGIN: Command = Command {
@@ -57,7 +56,8 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let unwritable = |why: io::Error| {
         Failure::text(format!("Error writing {}: {}", sink.display(), io_text(&why)))
     };
-    let mut file = private_file(sink).map_err(unwritable)?;
+    let mut file =
+        tempfile::NamedTempFile::new_in(sink.parent().unwrap_or(sink)).map_err(unwritable)?;
     let mut login = json!({ "AuthMethod": method, "Meta": Value::from_iter(flags.map("meta")) });
     let mut requests = Requests::new(console, flags)?;
     let token = if given(flags, "type") == Some("oidc") {

@@ -97,11 +97,16 @@ fn set_agent_token(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         _ => return Err(Failure::text("Error! Too many arguments (expected 2)")),
     };
     let name = match kind {
-        "recovery" | "master" => "agent_recovery",
+        "recovery" | "agent_recovery" | "master" => "agent_recovery",
         "default" | "agent" | "dns" | "replication" | "config_file_service_registration" => kind,
         _ => return Err(Failure::text("Unknown token type")),
     };
-    let body = json!({ "Token": load_text(console, word, "the token")?.trim() });
+    let secret = load_text(console, word, "the token")?;
+    // A failed command before this one in a pipe must not remove the token.
+    if !word.is_empty() && secret.trim().lines().count() != 1 {
+        return Err(Failure::text("The token must be one line. To remove it, pass \"\" as TOKEN"));
+    }
+    let body = json!({ "Token": secret.trim() });
     let client = console.client(flags)?;
     let request = tribune_client::raw::send(&client, "PUT", "/v1/agent/token/", name, &body);
     console.wait(request, &format!("Failed to set ACL token {kind:?}"))?;

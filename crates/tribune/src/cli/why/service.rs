@@ -67,9 +67,10 @@ fn instance(instance: &WhyInstance, balancers: &[BalancedService]) -> String {
         "{} on {}, {}:{}",
         instance.id, instance.node, instance.address, instance.port
     )];
-    lines.push(format!("  passing: {}", outcome(&instance.passing)));
-    lines.push(format!("  DNS:     {}", outcome(&instance.dns)));
-    lines.extend(instance.dns.notes.iter().map(|note| format!("           but {note}")));
+    for (name, read) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
+        lines.push(format!("  {name} {}", outcome(read)));
+        lines.extend(read.notes.iter().map(|note| format!("           but {note}")));
+    }
     if instance.weight == 0 && instance.dns.r#in {
         lines.push("           with weight 0, which clients that go by weights avoid".to_owned());
     }

@@ -17,6 +17,9 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
     };
     let (server, command) = (servers[0].start().unwrap(), client("usual", ""));
     let strict = client("strict", r#"acl { down_policy = "deny" }"#).start().unwrap();
+    let lax = client("lax", r#"acl { down_policy = "allow" }"#).start().unwrap();
+    let quick = client("quick", r#"acl { down_policy = "async-cache" }"#).start().unwrap();
+    let off = client("off", "acl { enabled = false }").start().unwrap();
     let usual = command.start().unwrap();
     let (root, issuer) = (User::of(&usual, ROOT), Issuer::new());
     issuer.trust(&root);
@@ -43,13 +46,18 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
     wait_until_equal("DNS without the right", &0, addresses).unwrap();
     dns.await_text("/v1/agent/services", "web", false);
 
+    let fire = |agent, secret| User::of(agent, secret).put("/v1/event/fire/a", &json!(1));
+    User::of(&off, ROOT).await_text(path, "web", true);
+    assert_eq!([fire(&off, ""), fire(&off, ROOT), fire(&quick, ROOT)], [403, 200, 200]);
     drop(server);
     at_strict.await_text(path, "web", false);
     assert!(web.get(path).text().contains("web"));
     for other in [&dns, &root.with(""), &root.with("unknown")] {
         assert_eq!(other.get(path).status, 500);
     }
-    assert_eq!(User::of(&strict, RECOVERY).get("/v1/agent/metrics").status, 200);
+    for (agent, secret) in [(&strict, RECOVERY), (&lax, "unknown"), (&quick, ROOT)] {
+        assert_eq!(User::of(agent, secret).get("/v1/agent/metrics").status, 200, "{secret}");
+    }
 }
 
 #[test]
@@ -110,4 +118,25 @@ fn archives_have_the_tokens_in_both_formats() {
         assert_eq!(issuer.login(&other, &json!({})).status, 200);
         assert_eq!(other.put("/v1/acl/bootstrap", &json!({})), 403);
     }
+    // A cluster without access control does not hand them out.
+    let open = AgentCommand::dev(server_program()).start().unwrap();
+    snapshot(&User::of(&open, ""), &["restore"]);
+    snapshot(&User::of(&open, ""), &["save"]);
+    let rows = program(&["snapshot", "inspect", "file"]).current_dir(&dir).output().unwrap().stdout;
+    let rows = String::from_utf8_lossy(&rows);
+    assert!(rows.contains("KVS") && !rows.contains("ACL"), "{rows}");
+}
+
+#[test]
+fn a_service_whose_token_is_gone_is_named() {
+    let (_agent, root) = closed("");
+    let web = root.grant(r#"service "web" { policy = "write" }"#);
+    web.write("/v1/agent/service/register", &json!({ "Name": "web" }));
+    let check = json!({ "CheckID": "_node_maintenance", "ServiceID": "web" });
+    let of_node = json!({ "Node": "node1", "SkipNodeUpdate": true, "Check": check });
+    assert_eq!(web.put("/v1/catalog/register", &of_node), 403);
+    let places = ["/v1/agent/why/service/web", "/v1/acl/usage"];
+    places.iter().for_each(|path| root.await_text(path, "service web", false));
+    root.narrow(&web);
+    places.iter().for_each(|path| root.await_text(path, "service web", true));
 }

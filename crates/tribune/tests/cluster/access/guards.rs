@@ -22,7 +22,12 @@ fn no_route_gives_data_without_a_token() {
     root.write("/v1/event/fire/web", &json!(1));
     for (method, pattern, permission) in entries() {
         let text = answer(&root.with(""), method, &example(method, pattern, &session));
-        assert!(is_refusal(&text) || !has_rows(&text), "{pattern}, {permission:?}: {text}");
+        // As recorded, this one names the servers to everybody.
+        let is_public = pattern == "/v1/coordinate/datacenters";
+        assert!(
+            is_public || is_refusal(&text) || !has_rows(&text),
+            "{pattern}, {permission:?}: {text}"
+        );
     }
     // Nor does a filter tell what a hidden row has.
     let asked = root.grant("").get("/v1/catalog/service/web?filter=ServicePort==7");
@@ -260,6 +265,11 @@ fn no_secret_is_in_a_log_a_metric_or_an_error() {
     let mut all = String::new();
     for (method, pattern, _) in entries() {
         let (path, body) = example(method, pattern, &session);
+        if method == "GET"
+            && !["/v1/acl/token", "/v1/snapshot"].iter().any(|of| pattern.starts_with(of))
+        {
+            all += &answer(&root, method, &(path.clone() + "&a=1;token=secret-of-b", Value::Null));
+        }
         let request = (path + "&token=secret-of-nobody", body);
         all += &answer(&root, method, &request);
     }

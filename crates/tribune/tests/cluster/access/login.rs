@@ -21,7 +21,9 @@ impl Issuer {
     }
 
     pub fn trust(&self, root: &User) {
-        method(root, "jwt", json!({ "JWTValidationPubKeys": [self.0.public_key_pem()] }));
+        let keys = [self.0.public_key_pem()];
+        let config = json!({ "JWTValidationPubKeys": keys, "ExpirationLeeway": "999999h" });
+        method(root, "jwt", config);
     }
 
     pub fn login(&self, at: &User, claims: &Value) -> Answer {
@@ -216,6 +218,7 @@ fn a_person_logs_in_by_browser() {
         "OIDCClientSecret": "s", "AllowedRedirectURIs": [format!("http://{back}/oidc/callback")],
     });
     method(&root, "oidc", config);
+    std::fs::write(dir.path().join("token"), "an older one").unwrap();
     let mut command =
         crate::program(&["login", "-method=m", "-type=oidc", "-token-sink-file=token"]);
     command
@@ -244,4 +247,25 @@ fn a_person_logs_in_by_browser() {
         BASE64.encode(ring::digest::digest(&ring::digest::SHA256, verifier)),
         sent["code_challenge"]
     );
+}
+
+#[test]
+fn a_selector_with_an_unmapped_name_lets_nobody_in() {
+    let ((_agent, root), issuer) = (closed(""), Issuer::new());
+    let mut config = json!({ "JWTValidationPubKeys": [issuer.0.public_key_pem()] });
+    let mut map = |to: &str| {
+        config["ClaimMappings"] = json!({ "user": to });
+        root.write("/v1/acl/auth-method", &json!({ "Name": "m", "Type": "jwt", "Config": config }));
+    };
+    let rule = |selector: &str| {
+        let mut rule = json!({ "AuthMethod": "m", "BindType": "service", "BindName": "a" });
+        rule["Selector"] = selector.into();
+        root.put("/v1/acl/binding-rule", &rule)
+    };
+    map("user");
+    let typos = ["value.usre != a", "not (a in list.user)", "serviceaccount.name != a"];
+    assert_eq!((typos.map(rule), rule("value.user != a")), ([500; 3], 200));
+    assert_eq!(issuer.login(&root, &json!({})).status, 200);
+    map("other");
+    assert_eq!(issuer.login(&root, &json!({})).status, 403);
 }

@@ -29,7 +29,8 @@ use crate::http::{Api, Call, HttpError, Reply, json_body};
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let write = options::write(&call, &api.config)?;
+    // The caller may already send the secret that is to be made.
+    let write = Write { caller: Caller::Anonymous, ..options::write(&call, &api.config)? };
     let body = call.body.read(BODY_BYTES_FREE, too_large).await?;
     let sent: wire::Bootstrap = if body.is_empty() {
         Default::default()

@@ -13,6 +13,7 @@ use tribune_state::catalog::{CheckRow, CheckStatus, Consumer, Instance, NodeRow,
 use tribune_state::{ServiceName, query};
 
 use super::local::check_bytes;
+use crate::access::missing;
 use crate::dns::names::{self, NameProblem};
 use crate::http::endpoints::catalog::tags_of;
 use crate::http::meta::Meta;
@@ -107,7 +108,17 @@ async fn add_local(
             instance(&Instance { node: node.clone().into(), service, checks }, &[], false);
         instances.push(WhyInstance { weight, passing: out.clone(), dns: out, ..local_instance });
     }
+    let registrations = local.registrations().await;
     for instance in instances.iter_mut().filter(|found| is_own(found)) {
+        for item in &registrations {
+            let is_about = item.service.as_ref().is_none_or(|row| row.id.as_str() == instance.id);
+            if is_about && missing::is_refused(api, item).await {
+                instance.passing.notes.push(format!(
+                    "the catalog gets no changes of {}: register it again with a valid token",
+                    item.label
+                ));
+            }
+        }
         // An agent that is stopping adds no runs. The rest of the answer is still valid.
         let mut runs = local.runs(&instance.id).await.unwrap_or_default();
         let local_checks = local.checks_concerning(&instance.id);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use tribune_api::catalog::{NodeServiceList, NodeServices};
 use tribune_api::messages;
+use tribune_runtime::cluster::Consistency;
 use tribune_runtime::shared::{FORMS, SharedAnswer};
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead, ServiceRow};
@@ -29,7 +30,7 @@ use crate::http::filter::filter;
 use crate::http::meta::Meta;
 use crate::http::options::{self, Options};
 use crate::http::wire::reply::ANSWER_BYTES_FREE;
-use crate::http::{Api, Call, HttpError, Reply, access, plain_form};
+use crate::http::{Api, Call, HttpError, Reply, plain_form};
 
 /// The JSON forms of an answer: for the catalog, and for health or a list with the same query.
 const CATALOG_VIEW: usize = 0;
@@ -74,7 +75,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The endpoints of a service in the mesh.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // A caller without the right to the service learns nothing of its proxies.
-    let rights = access::rights(&api, &call.caller).await?;
+    let rights = api.cluster.rights(call.caller.clone(), Consistency::Stale).await?;
     if !call.rest.is_empty() && !rights.allows(Resource::Service.read(&*call.rest_text())) {
         let effective = Some(Options::parse(&call, &api.config)?.read.consistency);
         let nothing = Reply::json(&[(); 0], api.layout(&call.params));
