@@ -130,9 +130,10 @@ impl From<ClusterError> for HttpError {
 impl From<Denial> for HttpError {
     fn from(why: Denial) -> Self {
         let status = match why {
-            Denial::UnknownToken | Denial::Missing(_) | Denial::ServersOnly => {
-                StatusCode::FORBIDDEN
-            }
+            Denial::UnknownToken
+            | Denial::NotBootstrapped
+            | Denial::Missing(_)
+            | Denial::ServersOnly => StatusCode::FORBIDDEN,
             Denial::Disabled => StatusCode::UNAUTHORIZED,
         };
         let error = HttpError::new(status, why.to_string());

@@ -150,7 +150,9 @@ impl ReadRequest {
         self.rights = match authorize(server, view, &self.read.caller, &self.query) {
             Ok(rights) => rights,
             // The token may be newer than this state.
-            Err(Denial::UnknownToken) if !self.is_confirmed && follows(server.role()) => {
+            Err(Denial::UnknownToken | Denial::NotBootstrapped)
+                if !self.is_confirmed && follows(server.role()) =>
+            {
                 return self.confirm(server, view);
             }
             Err(why) => return ReadStep::Done(Err(why.into())),

@@ -100,7 +100,7 @@ async fn read_as(
     };
     if let Err(ClusterError::Denied(why)) = &answer {
         shared.answers().forget(&encoded);
-        if *why == tribune_state::acl::Denial::UnknownToken {
+        if why.is_unknown_token() {
             shared.rights.forget(&caller);
         }
     }

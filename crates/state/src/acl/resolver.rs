@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::rights::TokenRights;
 use super::rows::digest;
 use super::{
-    ANONYMOUS_ID, Access, AclKind, AclTables, Authorizer, Caller, Denial, NamedRules, Resource,
-    Rights, TokenRules, UsageCounts, templates,
+    ANONYMOUS_ID, AclKind, AclTables, Authorizer, Caller, Denial, Rights, TokenRules, UsageCounts,
+    templates,
 };
 use crate::cache::Cache;
 use crate::level::LEVEL_ACL;
@@ -72,6 +72,12 @@ impl Resolver {
         if has_expired { Err(Denial::UnknownToken) } else { Ok(rights) }
     }
 
+    fn unknown(&self, tables: &AclTables) -> Denial {
+        let is_new =
+            tables.indexes.bootstrap.0 == 0 && self.settings.initial_management.is_anonymous();
+        if is_new { Denial::NotBootstrapped } else { Denial::UnknownToken }
+    }
+
     /// True if rights from an earlier state are the same in this one.
     pub fn still_hold(&self, view: &View, rights: &Rights, wall_ms: u64) -> bool {
         let now = |token: &TokenRights| self.rights(view, &token.caller, || wall_ms);
@@ -81,18 +87,7 @@ impl Resolver {
     /// The rights on this agent's own data, from the rules that a server has sent.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Rights {
         let allows_by_default = !self.settings.denies_by_default;
-        let mut rules = rules.unwrap_or(TokenRules::none(allows_by_default));
-        // Events reach all agents, so the servers' default holds for them.
-        let no_events = Resource::Event.need(Access::Deny, "").and_below().rule();
-        let mut all = rules.policies.iter().flat_map(|policy| policy.rules.iter());
-        let has_rule = all
-            .any(|rule| rule.resource == Resource::Event && rule.is_prefix && rule.name.is_empty());
-        if allows_by_default && !rules.allows_by_default && !has_rule {
-            rules.policies.push(NamedRules {
-                name: "the default of the servers".into(),
-                rules: [no_events].into(),
-            });
-        }
+        let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
         self.compile(caller, TokenRules { allows_by_default, ..rules })
     }
 
@@ -138,12 +133,12 @@ impl Resolver {
         match row {
             Some(row) => Ok(tables.rules_of(row, datacenter, !denies_by_default)),
             None if caller.is_anonymous() => Ok(none),
-            None if tables.is_initialized() => Err(Denial::UnknownToken),
+            None if tables.is_initialized() => Err(self.unknown(tables)),
             // The leader is about to write the first tokens, or has access control off.
             None if caller == initial_management => {
                 Ok(TokenRules { policies: vec![templates::management()], ..none })
             }
-            None if *denies_by_default => Err(Denial::UnknownToken),
+            None if *denies_by_default => Err(self.unknown(tables)),
             None => Ok(none),
         }
     }

@@ -155,6 +155,18 @@ pub enum Denial {
     /// The request concerns access control, and this server has it off.
     #[error("ACL support disabled")]
     Disabled,
+    /// There is no token yet. Source: the Go client's TestAPI_ACLBootstrap.
+    #[error(
+        "ACL system must be bootstrapped before making any requests that require authorization: \
+         ACL not found"
+    )]
+    NotBootstrapped,
+}
+
+impl Denial {
+    pub fn is_unknown_token(&self) -> bool {
+        matches!(self, Denial::UnknownToken | Denial::NotBootstrapped)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

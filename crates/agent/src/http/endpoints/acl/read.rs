@@ -30,7 +30,9 @@ pub async fn own_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Err(not_found(AclKind::Token));
     }
     match read(&api, &call, AclKind::Token, AclQuery::OwnToken).await {
-        Err(error) if error.denial == Some(Denial::UnknownToken) => Err(not_found(AclKind::Token)),
+        Err(error) if error.denial.as_ref().is_some_and(Denial::is_unknown_token) => {
+            Err(not_found(AclKind::Token))
+        }
         answer => answer,
     }
 }
