@@ -123,6 +123,12 @@ fn only_a_secret_is_a_token() {
         assert_eq!(root.put("/v1/acl/token", &json!({ "SecretID": secret })), 500, "{secret}");
         assert_eq!(root.with(secret).get("/v1/kv/a").status, 403, "{secret}");
     }
+    let leaked = root.grant("");
+    let path = format!("/v1/acl/token/{}", leaked.secret);
+    assert_eq!(
+        [&leaked, &root, &root].map(|user| user.send("DELETE", &path, "").status),
+        [403, 200, 404]
+    );
 }
 
 #[test]

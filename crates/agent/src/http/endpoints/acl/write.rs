@@ -6,10 +6,10 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
-use tribune_state::acl::{AclCommand, AclKind, AclRow, Details};
+use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, Details};
 use tribune_state::{Caller, Outcome};
 
-use super::{BODY_BYTES_MAX, find, id_of, not_found, propose, written};
+use super::{BODY_BYTES_MAX, find, id_of, not_found, propose, rows, written};
 use crate::access::new_id;
 use crate::http::error::undecodable;
 use crate::http::options::{self};
@@ -86,8 +86,15 @@ async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
-    let command = AclCommand::Delete(kind, id_of(&call, kind)?);
-    match propose(&api, command, options::write(&call, &api.config)?).await? {
+    let mut id = id_of(&call, kind)?;
+    // Some clients name a token by its secret.
+    if kind == AclKind::Token
+        && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
+        && let Ok(found) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await
+    {
+        id = found.first().map_or(id, |token| token.id.clone());
+    }
+    match propose(&api, AclCommand::Delete(kind, id), options::write(&call, &api.config)?).await? {
         Outcome::Flag(true) => Ok(Reply::json(&true, api.layout(&call.params))),
         _ => Err(HttpError::new(
             StatusCode::NOT_FOUND,
