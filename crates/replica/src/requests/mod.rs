@@ -64,11 +64,11 @@ pub trait ServerAccess {
 pub enum Wakeup<S> {
     /// The new answer.
     Answer(Arc<S>),
-    /// The index of its answer is high enough, or its rights have changed. The query must compute
-    /// the answer itself.
+    /// The index of its answer is high enough. The query must compute the answer itself.
     Change,
-    /// The state of this server becomes old. The leader has the answer.
-    Stuck,
+    /// The state of this server becomes old, or the query's rights have changed. It begins again
+    /// without a wait, since this state may be older than its client knows.
+    Restart,
 }
 
 /// Checks that a request is for this server's datacenter.
@@ -134,7 +134,7 @@ pub fn role_changed<S: ServerAccess>(
 ) {
     if server.role().is_stuck() && !before.is_stuck() {
         for waker in server.with_waiters(Waiters::take_all) {
-            wake(waker, Wakeup::Stuck);
+            wake(waker, Wakeup::Restart);
         }
     }
 }
@@ -156,7 +156,7 @@ pub fn announce<S: ServerAccess>(
         let has_changed = |rights| !server.acl().still_hold(&newest, rights, server.wall_ms());
         for group in groups.iter().filter(|group| has_changed(&group.rights)) {
             for waker in server.with_waiters(|waiters| waiters.take_group(group)) {
-                wake(waker, Wakeup::Change);
+                wake(waker, Wakeup::Restart);
             }
         }
     }

@@ -218,7 +218,7 @@ impl ReadRequest {
         self.ticket = ticket;
         let wall_ms = server.wall_ms();
         if !server.acl().still_hold(&view, &self.rights, wall_ms) {
-            return self.woken(server, Some(Wakeup::Change));
+            return self.woken(server, Some(Wakeup::Restart));
         }
         if view.at() > std::mem::replace(&mut self.seen_at, view.at())
             && let Some(answer) = self.answer_past(server, &view, wait)
@@ -247,7 +247,7 @@ impl ReadRequest {
                 self.read.wait = None;
                 self.check(server, &server.view())
             }
-            Some(Wakeup::Stuck) | None => {
+            Some(Wakeup::Restart) | None => {
                 self.read.wait = None;
                 self.begin(server)
             }

@@ -58,16 +58,19 @@ pub fn advance(
     let Some(process) = &mut world.servers[server].process else { return Ok(()) };
     let Some(read) = process.reads.get_mut(&request) else { return Ok(()) };
     let now = process.access.now();
-    match next(read, &process.access) {
+    let step = next(read, &process.access);
+    let seen_at = read.seen_at().0;
+    // After any step, a query is not registered until it waits again.
+    world.servers[server].rules.wakeup.left(request.0);
+    let Some(process) = &mut world.servers[server].process else { return Ok(()) };
+    match step {
         ReadStep::Done(result) => {
             access::is_allowed(result.as_ref().err())?;
-            let at = read.seen_at().0;
             process.reads.remove(&request);
-            world.servers[server].rules.wakeup.left(request.0);
             match result {
                 Ok(answer) => {
                     // A query that was woken with its answer has not seen that state itself.
-                    let at = at.max(answer.answer().at.0);
+                    let at = seen_at.max(answer.answer().at.0);
                     answers::read(world, server, request, at, answer.answer())
                 }
                 Err(_) => {
