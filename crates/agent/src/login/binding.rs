@@ -12,8 +12,6 @@ use tribune_state::filter::{Budget, Filter, Model};
 
 use super::{Method, jwt};
 
-const BAD_SELECTOR: &str = "invalid Binding Rule: Selector is invalid";
-
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
 
 /// What selectors and names can use.
@@ -105,8 +103,12 @@ impl Claims {
 /// # Errors
 /// What is wrong with the rule. Source: recording acl/login.
 pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), String> {
-    if let Some(name) = selector(rule)?.and_then(|filter| unmapped(method, &filter)) {
-        return Err(format!("{BAD_SELECTOR}: the auth method has no {name}"));
+    if let Some(claim) = selector(rule)?.and_then(|filter| unmapped(method, &filter)) {
+        tracing::warn!(
+            method = method.name,
+            claim,
+            "a binding rule matches nobody until its auth method maps the claim of its selector"
+        );
     }
     for (field, value) in [("BindType", &rule.bind_type), ("BindName", &rule.bind_name)] {
         if value.is_empty() {
@@ -135,7 +137,7 @@ pub(super) fn bind(
 
 fn selector(rule: &BindingDetails) -> Result<Option<Filter>, String> {
     let filter = (!rule.selector.is_empty()).then(|| Filter::new(&rule.selector, &CLAIMS));
-    filter.transpose().map_err(|why| format!("{BAD_SELECTOR}: {why}"))
+    filter.transpose().map_err(|why| format!("invalid Binding Rule: Selector is invalid: {why}"))
 }
 
 /// A field that the method never fills. With `!=` or `not in`, everybody would match.

@@ -264,7 +264,9 @@ fn a_selector_with_an_unmapped_name_lets_nobody_in() {
     };
     map("user");
     let typos = ["value.usre != a", "not (a in list.user)", "serviceaccount.name != a"];
-    assert_eq!((typos.map(rule), rule("value.user != a")), ([500; 3], 200));
+    assert_eq!(typos.map(rule), [200; 3]);
+    assert_eq!(issuer.login(&root, &json!({})).status, 403);
+    assert_eq!(rule("value.user != a"), 200);
     assert_eq!(issuer.login(&root, &json!({})).status, 200);
     map("other");
     assert_eq!(issuer.login(&root, &json!({})).status, 403);
