@@ -166,9 +166,7 @@ impl ServerMessage {
 
     /// The bytes of this message.
     pub fn encode(&self) -> Vec<u8> {
-        let bytes = postcard::to_extend(self, vec![FORMAT]).unwrap_or_default();
-        debug_assert!(!bytes.is_empty(), "its types have no failing serialiser");
-        bytes
+        tribune_state::codec::append(self, vec![FORMAT])
     }
 
     /// Reads a message back. It allocates little more than the length of `bytes`.

@@ -91,7 +91,7 @@ impl Members {
 
     /// The bytes for the metadata of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FORMAT]).unwrap_or_default()
+        tribune_state::codec::append(self, vec![FORMAT])
     }
 
     /// Reads the metadata of a snapshot, with the format of its records; none if the format is

@@ -154,9 +154,7 @@ const FORMAT: u8 = 1;
 
 /// The bytes of a message or of its begin.
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
-    let bytes = postcard::to_extend(message, vec![FORMAT]).unwrap_or_default();
-    debug_assert!(!bytes.is_empty(), "its types have no failing serialiser");
-    bytes
+    tribune_state::codec::append(message, vec![FORMAT])
 }
 
 /// Reads a message back.

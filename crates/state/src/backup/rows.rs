@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{AclKind, AclRow};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
-use crate::codec::encoded_bytes;
+use crate::codec::{append, encoded_bytes};
 use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
 use crate::ids::Index;
@@ -94,8 +94,7 @@ impl Row {
     pub fn put(&self, out: &mut Vec<u8>) {
         let length = u32::try_from(encoded_bytes(self)).unwrap_or(u32::MAX);
         out.extend_from_slice(&length.to_le_bytes());
-        *out = postcard::to_extend(self, std::mem::take(out)).unwrap_or_default();
-        assert!(!out.is_empty(), "a row encodes: its types have no failing serialiser");
+        *out = append(self, std::mem::take(out));
     }
 
     /// Its highest index.
@@ -177,11 +176,11 @@ impl RowDecoder {
     }
 }
 
-/// Every row, by rank.
+/// Every row, by rank. Instances come by service: a restore then fills most tables in their order.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     let Tables { kv, sessions, catalog, coordinates, autopilot, feature_gates, .. } = tables;
     (catalog.all_nodes().cloned().map(Row::Node))
-        .chain(catalog.all_services().cloned().map(Row::Service))
+        .chain(catalog.all_instances().cloned().map(Row::Service))
         .chain(catalog.checks.values().cloned().map(Row::Check))
         .chain(coordinates.iter().cloned().map(Row::Coordinate))
         .chain(sessions.iter().cloned().map(Row::Session))

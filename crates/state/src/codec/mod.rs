@@ -90,7 +90,7 @@ pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], CodecError> {
 
 /// The bytes of a query, for another server.
 pub fn encode_query(query: &Query, caller: &Caller) -> Bytes {
-    postcard::to_extend(&(query, caller), vec![MARK]).unwrap_or_default().into()
+    append(&(query, caller), vec![MARK]).into()
 }
 
 /// Reads a query back. This compiles its filter, which may take long.
@@ -106,12 +106,41 @@ pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     if answer.is_filtered { encode(&(answer, true), bytes_max) } else { encode(answer, bytes_max) }
 }
 
+/// Appends the bytes of a value. `postcard::to_extend` would copy its texts byte by byte.
+pub fn append(value: &(impl Serialize + ?Sized), mut out: Vec<u8>) -> Vec<u8> {
+    let is_encoded = postcard::serialize_with_flavor(value, Appender(&mut out)).is_ok();
+    assert!(is_encoded, "a value encodes: our types have no failing serialiser");
+    out
+}
+
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Appender<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
 /// The size comes first, so that the bytes take no more memory than they need.
 fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
     let bytes = encoded_bytes(value).checked_add(1).filter(|bytes| *bytes <= bytes_max)?;
     let mut encoded = Vec::with_capacity(bytes);
     encoded.push(MARK);
-    postcard::to_extend(value, encoded).ok().map(Bytes::from)
+    Some(append(value, encoded).into())
 }
 
 /// Reads an answer back.
@@ -135,7 +164,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Codec
 
 /// The bytes of the operations of a transaction that only reads.
 pub fn encode_ops(ops: &[TxnOp]) -> Vec<u8> {
-    postcard::to_extend(ops, Vec::new()).unwrap_or_default()
+    append(ops, Vec::new())
 }
 
 pub(crate) fn decode_ops(bytes: &[u8]) -> Result<Vec<TxnOp>, CodecError> {
@@ -193,11 +222,8 @@ pub(crate) enum Record {
 
 /// Appends the bytes of a record.
 pub(crate) fn put_record(record: &Record, out: &mut Vec<u8>) {
-    let before = out.len();
-    let mut bytes = std::mem::take(out);
-    bytes.push(MARK);
-    *out = postcard::to_extend(record, bytes).unwrap_or_default();
-    assert!(out.len() > before, "a record encodes: its types have no failing serialiser");
+    out.push(MARK);
+    *out = append(record, std::mem::take(out));
 }
 
 pub(crate) fn take_record(bytes: &mut &[u8]) -> Result<Record, CodecError> {
