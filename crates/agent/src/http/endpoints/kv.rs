@@ -10,10 +10,12 @@ use hyper::header::{HeaderName, HeaderValue};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use tribune_api::json::{Layout, to_json};
 use tribune_api::messages;
+use tribune_runtime::cluster::Write;
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
 use crate::http::options::{self, Options, parse_u64};
+use crate::http::wire::body::RequestBody;
 use crate::http::wire::mux::clean;
 use crate::http::wire::reply::TYPE_TEXT;
 use crate::http::{Api, Call, HttpError, Reply};
@@ -83,37 +85,74 @@ async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result
 }
 
 /// `PUT`: writes a key, optionally with a condition or a lock.
-pub async fn put(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let write = options::write(&call, &api.config)?;
-    let complaint = key_complaint(&call.rest);
-    if let Some(why) = complaint.filter(|_| !api.config.http.disable_kv_key_validation) {
-        return Err(HttpError::internal(why));
+///
+/// Its future holds only what is parsed: the allocator is much slower above 1 KiB.
+pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, HttpError>> {
+    let parsed = Put::parse(&api, call);
+    async move {
+        let Put { key, flags, condition, complaint, write, layout, body } = parsed?;
+        let bytes_max = api.config.limits.kv_value_bytes_max;
+        let value = body.read(bytes_max, messages::kv_value_too_large).await?;
+        let proposed = api.cluster.propose(condition.command(KvSet { key, value, flags }), write);
+        let reply = flag(proposed.await?, layout)?;
+        let Some(why) = complaint else { return Ok(reply) };
+        let warning = format!(
+            "KV key validation bypassed: {why}. Consider enabling key validation for security."
+        );
+        Ok(reply.with_text(WARNING, &warning))
     }
-    let key = Key::from(clean(&call.rest).as_ref());
-    if key.is_empty() {
-        return Err(HttpError::bad(messages::MISSING_KEY));
+}
+
+struct Put {
+    key: Key,
+    flags: u64,
+    condition: Condition,
+    /// Why the key is invalid, if the configuration accepts it all the same.
+    complaint: Option<&'static str>,
+    write: Write,
+    layout: Layout,
+    body: RequestBody,
+}
+
+enum Condition {
+    None,
+    Index(u64),
+    Acquire(String),
+    Release(String),
+}
+
+impl Put {
+    fn parse(api: &Api, call: Call) -> Result<Put, HttpError> {
+        let write = options::write(&call, &api.config)?;
+        let complaint = key_complaint(&call.rest);
+        if let Some(why) = complaint.filter(|_| !api.config.http.disable_kv_key_validation) {
+            return Err(HttpError::internal(why));
+        }
+        let key = Key::from(clean(&call.rest).as_ref());
+        if key.is_empty() {
+            return Err(HttpError::bad(messages::MISSING_KEY));
+        }
+        refuse_conflicts(&call, &["cas", "acquire", "release"])?;
+        let flags = number(&call, "flags")?.unwrap_or_default();
+        let session = |name: &str| call.params.find(name).map(str::to_owned);
+        let condition = (number(&call, "cas")?.map(Condition::Index))
+            .or_else(|| session("acquire").map(Condition::Acquire))
+            .or_else(|| session("release").map(Condition::Release))
+            .unwrap_or(Condition::None);
+        let layout = api.layout(&call.params);
+        Ok(Put { key, flags, condition, complaint, write, layout, body: call.body })
     }
-    refuse_conflicts(&call, &["cas", "acquire", "release"])?;
-    let flags = number(&call, "flags")?.unwrap_or_default();
-    let cas = number(&call, "cas")?;
-    let session = |name: &str| call.params.find(name).map(str::to_owned);
-    let (acquire, release) = (session("acquire"), session("release"));
-    let layout = api.layout(&call.params);
-    let bytes_max = api.config.limits.kv_value_bytes_max;
-    let value = call.body.read(bytes_max, messages::kv_value_too_large).await?;
-    let set = KvSet { key, value, flags };
-    let command = match (cas, acquire, release) {
-        (Some(index), _, _) => KvCommand::Cas(set, Index(index)),
-        (None, Some(session), _) => KvCommand::Lock(set, session),
-        (None, None, Some(session)) => KvCommand::Unlock(set, session),
-        (None, None, None) => KvCommand::Set(set),
-    };
-    let reply = flag(api.cluster.propose(Command::Kv(command), write).await?, layout)?;
-    let Some(why) = complaint else { return Ok(reply) };
-    let warning = format!(
-        "KV key validation bypassed: {why}. Consider enabling key validation for security."
-    );
-    Ok(reply.with_text(WARNING, &warning))
+}
+
+impl Condition {
+    fn command(self, set: KvSet) -> Command {
+        Command::Kv(match self {
+            Condition::None => KvCommand::Set(set),
+            Condition::Index(index) => KvCommand::Cas(set, Index(index)),
+            Condition::Acquire(session) => KvCommand::Lock(set, session),
+            Condition::Release(session) => KvCommand::Unlock(set, session),
+        })
+    }
 }
 
 /// `DELETE`: removes a key, optionally with a condition, or all keys with a prefix.
@@ -137,9 +176,9 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The outcome of a conditional write as Consul prints it.
 fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     match outcome {
-        Outcome::Flag(done) => Ok(Reply::json(&done, layout)),
+        Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
         Outcome::Refused(why) => Err(HttpError::internal(format!("raft apply failed: {why}"))),
-        _ => Ok(Reply::json(&true, layout)),
+        _ => Ok(Reply::flag(true, layout)),
     }
 }
 

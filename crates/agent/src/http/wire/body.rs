@@ -185,7 +185,8 @@ impl IncomingBody {
             let Ok(chunk) = frame.into_data() else { continue };
             let bytes = check(read.len() + chunk.len())?;
             if read.is_empty() && bytes <= BODY_BYTES_FREE && self.lock().body.is_end_stream() {
-                return Ok(chunk);
+                // With a copy, hyper can use its buffer again, and no queued write holds it.
+                return Ok(Bytes::copy_from_slice(&chunk));
             }
             if bytes > BODY_BYTES_FREE && reservation.is_none() {
                 // Reserve all of it at once: a client that holds a part must not wait for more.

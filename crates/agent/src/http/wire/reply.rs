@@ -119,6 +119,13 @@ impl Reply {
         Reply::encoded(Bytes::from(to_json(value, layout)))
     }
 
+    /// The answer to most writes. It has few headers, and small blocks are quick to allocate.
+    pub fn flag(value: bool, layout: Layout) -> Reply {
+        let text = if value { "true\n" } else { "false\n" };
+        let text = if layout == Layout::Pretty { text } else { text.trim_end() };
+        Reply { body: text.into(), ..Reply::default() }.with(CONTENT_TYPE, TYPE_JSON)
+    }
+
     /// JSON that is already encoded.
     pub fn encoded(body: Bytes) -> Reply {
         Reply::bytes(StatusCode::OK, TYPE_JSON, body)

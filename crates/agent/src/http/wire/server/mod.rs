@@ -197,12 +197,14 @@ impl<S: Service> Server<S> {
         builder.max_header_size(header_bytes_max);
         builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
         let mut connection = builder.serve_connection(io, handler);
+        // Each poll locks the token, so connections do not share one.
+        let shutdown = self.shutdown.child_token();
         let mut stopping = false;
         let ended = loop {
             tokio::select! {
                 biased;
                 ended = &mut connection => break ended,
-                () = self.shutdown.cancelled(), if !stopping => {
+                () = shutdown.cancelled(), if !stopping => {
                     stopping = true;
                     std::pin::Pin::new(&mut connection).graceful_shutdown();
                 }
