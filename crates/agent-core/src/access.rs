@@ -24,6 +24,8 @@ pub(crate) struct SyncTokens {
     pub of_agent: AgentTokens,
     /// Those of removed items, until the catalog has the removal.
     pub of_removed: BTreeMap<Item, Caller>,
+    /// The rights of the request that the next step carries out.
+    pub of_request: Rights,
     /// That of the write under way.
     pub of_write: Caller,
     /// How often a refusal has caused a comparison.
@@ -89,11 +91,26 @@ pub(crate) fn registrations(state: &State) -> Vec<Registration> {
     state.services.keys().map(|id| of(Item::Service(id.clone()), id)).chain(checks).collect()
 }
 
-/// To be called before an item is removed.
+/// To be called before an item is removed. The token that removes it is valid now, and the one that
+/// registered it may have ended.
 pub(crate) fn keep_token(state: &mut State, item: Item) {
-    let caller = caller_of(state, &item);
-    if state.tokens.of_agent.agent.is_anonymous() && caller != state.tokens.of_agent.default {
-        state.tokens.of_removed.insert(item, caller);
+    let SyncTokens { of_agent, of_request, .. } = &state.tokens;
+    if !of_agent.agent.is_anonymous() {
+        return;
+    }
+    let service = match &item {
+        Item::Service(id) => Some(id),
+        Item::Check(id) => state.checks.get(id).map(|check| &check.persisted.service),
+        Item::Node => None,
+    };
+    let need = match service.and_then(|id| state.services.get(id)) {
+        Some(service) => Resource::Service.write(&service.row.service),
+        None => Resource::Node.write(&state.settings.node.node),
+    };
+    let remover = of_request.caller().filter(|_| of_request.allows(need));
+    let caller = remover.unwrap_or(&Caller::Anonymous).or(&caller_of(state, &item));
+    if caller != of_agent.default {
+        state.tokens.of_removed.entry(item).or_insert(caller);
     }
 }
 

@@ -131,8 +131,10 @@ impl AgentCore {
     ///
     /// # Errors
     /// If a right is missing.
-    pub fn authorize(&self, request: &Request, rights: &Rights) -> Result<(), Denial> {
-        access::authorize(&self.state, request, rights)
+    pub fn authorize(&mut self, request: &Request, rights: Rights) -> Result<(), Denial> {
+        access::authorize(&self.state, request, &rights)?;
+        self.state.tokens.of_request = rights;
+        Ok(())
     }
 
     /// The time of the next [`Input::Tick`], unless another input comes first.
@@ -165,7 +167,10 @@ impl AgentCore {
         self.state.now = self.state.now.max(now);
         match input {
             Input::Tick | Input::Suspended(_) => {}
-            Input::Request(id, request) => self.on_request(id, *request),
+            Input::Request(id, request) => {
+                self.on_request(id, *request);
+                self.state.tokens.of_request = Rights::All;
+            }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
             Input::Followed(followed) => follow::on_followed(&mut self.state, *followed),
             Input::Proposed(result) => self.on_proposed(result),

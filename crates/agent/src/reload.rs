@@ -74,7 +74,9 @@ impl Reloader {
         // A load balancer of an earlier reload may be ending.
         let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
-        self.handle.api().operation.access.reload(config)?;
+        if let Err(error) = self.handle.api().operation.access.reload(config) {
+            tracing::error!(%error, "the agent keeps its old tokens: repair this and reload again");
+        }
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }

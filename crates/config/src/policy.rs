@@ -3,6 +3,8 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL rule configuration reference"; recordings random/acl*.
 
+use std::collections::BTreeSet;
+
 use tribune_state::acl::{Access, AclRow, Details, Resource, Rule};
 
 use crate::value::{Data, Member, Position, Value};
@@ -11,8 +13,8 @@ use crate::{hcl, json};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ParsedPolicy {
     pub rules: Vec<Rule>,
-    /// The names of blocks that have no effect.
-    pub unknown: Vec<String>,
+    /// One text for each part that has no effect.
+    pub warnings: Vec<String>,
 }
 
 /// Parses the text of a row that is a policy.
@@ -45,6 +47,7 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
                         let place =
                             Rule { is_prefix: kind.is_some(), ..resource.read(&block.key).rule() };
                         policy.rules.extend(rules_of(&key, &place, body)?);
+                        policy.warnings.extend(ignored_fields(&place, &members(body)?));
                     }
                 }
             }
@@ -55,7 +58,7 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
                     (word, None) => return Err(format!("Invalid {key} policy: {word:?}")),
                 }
             }
-            _ => policy.unknown.push(key),
+            _ => policy.warnings.push(format!("{key:?} is no kind of rule, and has no effect")),
         }
     }
     Ok(policy)
@@ -79,6 +82,23 @@ fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, String> 
         rules.push(rule(Resource::Intention, intentions, "intentions policy")?);
     }
     Ok(rules)
+}
+
+/// A misplaced brace makes a rule a field of the one before.
+fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
+    let known: &[&str] =
+        if place.resource == Resource::Service { &["policy", "intentions"] } else { &["policy"] };
+    let mut seen = BTreeSet::new();
+    let warning = |field: &&Member| {
+        let (key, rule) = (field.key.to_lowercase(), &place.name);
+        let why = match known.contains(&key.as_str()) {
+            true if seen.insert(key.clone()) => return None,
+            true => "is set twice, and only the last one counts",
+            false => "is no field of a rule, and has no effect",
+        };
+        Some(format!("at {}: {key:?} in the rule for {rule:?} {why}", field.value.position))
+    };
+    fields.iter().filter_map(warning).collect()
 }
 
 /// A rule as Consul's errors print it. Those for keys, nodes and sessions are recorded.
@@ -147,9 +167,18 @@ mod tests {
             r#"{"key_prefix": {"a/": {"policy": "write"}}, "operator": "read"}"#,
             r#"{"key_prefix": [{"a/": [{"Policy": "write"}]}], "operator": "read"}"#,
         ] {
-            assert_eq!(parse(text).unwrap().rules, rules, "{text}");
+            let expected = ParsedPolicy { rules: rules.to_vec(), warnings: Vec::new() };
+            assert_eq!(parse(text).unwrap(), expected, "{text}");
         }
-        assert_eq!(parse("keys \"a\" {}").unwrap().unknown, ["keys"]);
+        for (text, why) in [
+            ("keys \"a\" {}", "\"keys\" is no kind of rule"),
+            (r#"key "" { policy = "write" key "a" { policy = "deny" } }"#, "is no field"),
+            (r#"service "a" { policy = "write" intention = "deny" }"#, "is no field"),
+            (r#"key "a" { policy = "deny" Policy = "write" }"#, "is set twice"),
+        ] {
+            let warnings = parse(text).unwrap().warnings;
+            assert!(matches!(&warnings[..], [one] if one.contains(why)), "{text}: {warnings:?}");
+        }
         for bad in ["node \"a\" { policy = \"list\" }", "key = \"read\"", "acl {}", "key \"a\" {}"]
         {
             assert!(parse(bad).is_err(), "{bad}");

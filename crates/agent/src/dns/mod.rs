@@ -57,6 +57,8 @@ pub enum Transport {
 #[derive(Clone)]
 pub struct Source {
     pub memory: Arc<dyn Memory>,
+    /// The token with which it is read.
+    pub caller: tribune_state::Caller,
     /// The answers of the cluster to queries that the memory does not answer; none after a failure.
     pub asked: Vec<(Query, Option<Body>)>,
     /// True if there is no leader: the state may be old, and the agent answers all the same.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::BufMut as _;
 use tribune_config::RuntimeConfig;
 use tribune_state::cache::Cache;
-use tribune_state::{Index, Query};
+use tribune_state::{Caller, Index, Query};
 
 use super::request::Request;
 use super::wire::{Code, Data, HEADER_BYTES, Limits, Name, POINTER_TAG, Record, Reply, Writer};
@@ -31,6 +31,7 @@ pub struct Basis {
 struct RecordSet {
     basis: Basis,
     config: Arc<RuntimeConfig>,
+    caller: Caller,
     made_s: u32,
     /// Each answer without its owner, and the number of the host that it names.
     answers: Vec<(Vec<u8>, usize)>,
@@ -49,6 +50,7 @@ impl RecordSets {
     ) -> Option<Vec<u8>> {
         self.0.find(&(request.name.clone(), request.qtype), |set| {
             let is_current = Arc::ptr_eq(&set.config, &source.config)
+                && set.caller == source.caller
                 && source.unix_s.abs_diff(set.made_s) < AGE_S_MAX
                 && source.memory.index(&set.basis.query) == Some(set.basis.index);
             let drawn = is_current.then(|| set.draw(limits.answers_max, shuffler))?;
@@ -86,7 +88,8 @@ impl RecordSets {
             (encode(record), host)
         });
         let (answers, config) = (answers.collect(), source.config.clone());
-        let set = RecordSet { basis, config, made_s: source.unix_s, answers, hosts };
+        let (caller, made_s) = (source.caller.clone(), source.unix_s);
+        let set = RecordSet { basis, config, caller, made_s, answers, hosts };
         self.0.insert((request.name.clone(), request.qtype), set, bytes);
     }
 }

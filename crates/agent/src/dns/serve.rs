@@ -149,8 +149,9 @@ impl Responder {
             && (!config.dns.allow_stale
                 || Duration::from_millis(contact.last_contact_ms) > config.dns.stale_max);
         let unix_s = u32::try_from(unix_time().as_secs()).unwrap_or(u32::MAX);
-        let (memory, asked) = (self.cluster.memory(&self.access.dns_token()), Vec::new());
-        Source { memory, asked, is_stale, is_too_old, config, unix_s }
+        let caller = self.access.dns_token();
+        let (memory, asked) = (self.cluster.memory(&caller), Vec::new());
+        Source { memory, caller, asked, is_stale, is_too_old, config, unix_s }
     }
 
     fn answer(

@@ -246,6 +246,7 @@ fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
     let asked = Vec::new();
     Source {
         memory: Arc::new((memory, Rights::All)),
+        caller: Default::default(),
         asked,
         is_stale: false,
         is_too_old: false,

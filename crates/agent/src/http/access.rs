@@ -11,8 +11,11 @@ use hyper::{HeaderMap, Method, StatusCode};
 use tribune_api::acl::REASON_HEADER;
 use tribune_runtime::cluster::Consistency;
 use tribune_state::acl::{
-    ANONYMOUS_ID, Access, Caller, Denial, Need, Resource, Rights, SECRET_BYTES_MAX,
+    ANONYMOUS_ID, Access, Caller, Denial, MissingRight, Need, Resource, Rights, SECRET_BYTES_MAX,
+    op_denials,
 };
+use tribune_state::catalog::CatalogTables;
+use tribune_state::txn::{TxnOp, TxnOutcome};
 
 use super::routes::{Action, EVENT_PATTERN, Permission, Route};
 use super::wire::mux::clean;
@@ -116,8 +119,34 @@ pub(super) async fn run(
     if !has_token {
         return Err(error);
     }
+    Ok(with_reason(error.into(), &missing))
+}
+
+/// Adds the reason to the reply for a transaction that a server has refused. That sends only texts,
+/// so this finds the rule by the agent's copy of the rights.
+pub async fn with_txn_reason(
+    api: &Api,
+    caller: &Caller,
+    ops: &[TxnOp],
+    outcome: &TxnOutcome,
+    reply: Reply,
+) -> Reply {
+    let has_token = !caller.is_anonymous() && *caller != api.operation.access.default_token();
+    let is_denied = outcome.errors.iter().any(|(_, text)| text.starts_with("Permission denied"));
+    if !has_token || !is_denied {
+        return reply;
+    }
+    let Ok(rights) = rights(api, caller).await else { return reply };
+    let mut denials = op_denials(&CatalogTables::default(), &rights, ops).into_iter();
+    match denials.find(|(number, why)| outcome.errors.contains(&(*number, why.to_string()))) {
+        Some((_, Denial::Missing(missing))) => with_reason(reply, &missing),
+        _ => reply,
+    }
+}
+
+fn with_reason(reply: Reply, missing: &MissingRight) -> Reply {
     let reason = format!("needs {}; {}", missing.permission(), missing.reason);
-    Ok(Reply::from(error).with_text(HeaderName::from_static(REASON_HEADER), &ascii(&reason)))
+    reply.with_text(HeaderName::from_static(REASON_HEADER), &ascii(&reason))
 }
 
 fn ascii(text: &str) -> String {

@@ -67,7 +67,6 @@ impl Meta {
 
 /// Says that access control left rows out.
 pub fn mark_filtered(reply: Reply, is_filtered: bool) -> Reply {
-    const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
     if is_filtered { reply.with(FILTERED, flag(true)) } else { reply }
 }
 
@@ -76,6 +75,7 @@ pub fn flag(value: bool) -> HeaderValue {
     HeaderValue::from_static(if value { "true" } else { "false" })
 }
 
+pub const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 pub const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");

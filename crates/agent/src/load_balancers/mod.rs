@@ -22,6 +22,7 @@ use tribune_client::Error;
 use tribune_client::plan::{self, Fetched, Plan, Runner};
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::{RuntimeConfig, TlsListener};
+use tribune_state::acl::AgentTokens;
 
 pub use crate::listeners::ENDING_TIME_MAX;
 use crate::listeners::{ApiHandle, ENDING_TIME_OPTIONAL, open_at_start};
@@ -112,7 +113,8 @@ impl LoadBalancers {
         let own_place =
             Instance { node: config.node.name.clone(), region, zone, ..Instance::default() };
         let handle = self.handle.clone();
-        let ready = Ready::new(settings.clone(), own_place, move |target| {
+        let tokens = handle.api().operation.access.tokens.subscribe();
+        let ready = Ready::new(settings.clone(), own_place, Some(tokens), move |target| {
             let handle = handle.clone();
             let caller = handle.api().operation.access.dns_token();
             async move { watches::fetch(&handle, caller, target).await }
@@ -211,13 +213,14 @@ fn end(balancers: Vec<Running>) -> Vec<JoinHandle<()>> {
 
 impl Ready {
     /// `own_place` has the node and the place of this machine, and `fetch` reads a path of the
-    /// HTTP API with its query.
+    /// HTTP API with its query, with one of `tokens` if it is part of an agent.
     ///
     /// # Errors
     /// If a certificate cannot be used.
     pub fn new<F>(
         settings: LoadBalancer,
         own_place: Instance,
+        tokens: Option<watch::Receiver<AgentTokens>>,
         fetch: impl Fn(String) -> F + Clone + Send + Sync + 'static,
     ) -> Result<Ready, Failure>
     where
@@ -227,7 +230,8 @@ impl Ready {
         let (tls, ends_unix_s) = tls_configs(&settings)?;
         let (rules, services) = Rules::new(settings.clone(), &tls, own_place)?;
         let (mut follower, mut expiry) = (JoinSet::new(), JoinSet::new());
-        follower.spawn(follow_all(settings.clone(), services, fetch));
+        let tokens = tokens.unwrap_or_else(|| watch::channel(AgentTokens::default()).1);
+        follower.spawn(follow_all(settings.clone(), services, tokens, fetch));
         expiry.spawn(tls::warn_of_end("load_balancer", watch::channel(ends_unix_s).1));
         Ok(Ready { settings, files, rules, follower, expiry })
     }
@@ -274,7 +278,8 @@ impl Running {
 fn read_files(settings: &LoadBalancer) -> Result<Vec<Vec<u8>>, Failure> {
     let files = [&settings.cert_file, &settings.key_file, &settings.instance_ca_file];
     let read = |file: &String| {
-        std::fs::read(file).map_err(|error| format!("load_balancer: {file}: {error}").into())
+        tribune_client::tls::read(file.as_ref())
+            .map_err(|error| format!("load_balancer: {error}").into())
     };
     files.into_iter().filter(|file| !file.is_empty()).map(read).collect()
 }
@@ -304,6 +309,7 @@ fn tls_configs(settings: &LoadBalancer) -> Result<(TlsConfigs, Option<i64>), Fai
 async fn follow_all<F>(
     settings: LoadBalancer,
     mut services: mpsc::Receiver<Instances>,
+    tokens: watch::Receiver<AgentTokens>,
     fetch: impl Fn(String) -> F + Clone + Send + Sync + 'static,
 ) where
     F: Future<Output = Result<Fetched, Error>> + Send + 'static,
@@ -314,11 +320,11 @@ async fn follow_all<F>(
         match Plan::parse(settings.watch(instances.service())) {
             Ok(plan) => {
                 let runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
-                let fetch = fetch.clone();
+                let (tokens, fetch) = (tokens.clone(), fetch.clone());
                 followers.spawn(async move {
                     tokio::select! {
                         () = instances.unused() => {}
-                        () = follow(runner, fetch, &instances) => {}
+                        () = follow(runner, tokens, fetch, &instances) => {}
                     }
                 });
             }
@@ -334,17 +340,50 @@ async fn follow_all<F>(
 }
 
 /// Gives a balancer each change of the instances, until it does not need them any more.
-async fn follow<F>(mut runner: Runner, fetch: impl Fn(String) -> F + Sync, instances: &Instances)
-where
+async fn follow<F>(
+    mut runner: Runner,
+    mut tokens: watch::Receiver<AgentTokens>,
+    fetch: impl Fn(String) -> F + Sync,
+    instances: &Instances,
+) where
     F: Future<Output = Result<Fetched, Error>>,
 {
+    tokens.mark_unchanged();
     loop {
-        match runner.next_answer(&fetch).await {
+        let answer = tokio::select! {
+            answer = runner.next_answer(&fetch) => answer,
+            Ok(()) = tokens.changed() => {
+                runner.restart();
+                continue;
+            }
+        };
+        match answer {
             Ok(answer) => {
-                let left = left_nodes(instances.missing_nodes(&answer.body), &fetch).await;
+                if answer.is_filtered && answer.body.trim_ascii() == b"[]" {
+                    tracing::warn!(
+                        watch = runner.plan().target,
+                        "a load balancer has no instances: its token needs to read the service \
+                         and its nodes"
+                    );
+                }
+                // A node that the token may not read has not left.
+                let left = match answer.is_filtered {
+                    true => BTreeSet::new(),
+                    false => left_nodes(instances.missing_nodes(&answer.body), &fetch).await,
+                };
                 match instances.take_over(&answer.body, &left) {
                     Some(pause) => tokio::time::sleep(pause).await,
                     None => return,
+                }
+            }
+            Err(error) if error.status() == Some(403) => {
+                tracing::error!(
+                    watch = runner.plan().target, %error,
+                    "a load balancer has no instances: its token is refused. Set a valid one, \
+                     for an agent as its dns token"
+                );
+                if instances.take_over(b"[]", &BTreeSet::new()).is_none() {
+                    return;
                 }
             }
             // The last known instances stay.

@@ -24,7 +24,7 @@ use tribune_runtime::local::Prober;
 use crate::http::wire::body::RequestBody;
 use crate::http::wire::memory::Transfer;
 use crate::http::wire::params::Params;
-use crate::http::{Call, INDEX};
+use crate::http::{Call, FILTERED, INDEX};
 use crate::listeners::ApiHandle;
 
 /// The running watches. Dropping this ends them.
@@ -93,5 +93,6 @@ pub async fn fetch(
     let reply = handle.api().answer(path, call).await;
     let index = reply.headers.get(INDEX).and_then(|value| value.to_str().ok());
     let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
-    Ok(Fetched { status: reply.status.as_u16(), index, body: reply.body })
+    let is_filtered = reply.headers.contains_key(FILTERED);
+    Ok(Fetched { status: reply.status.as_u16(), index, is_filtered, body: reply.body })
 }

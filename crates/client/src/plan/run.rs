@@ -3,6 +3,7 @@
 //! Invariant: an index that goes backwards starts again, and an agent that answers at once without
 //! a change gets at most ten requests a second.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub struct Fetched {
     pub status: u16,
     /// `X-Consul-Index`; 0 if there is none.
     pub index: u64,
+    /// True if access control has left out rows.
+    pub is_filtered: bool,
     /// The body.
     pub body: Bytes,
 }
@@ -36,7 +39,8 @@ pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
     let mut call = Call::new("GET", "", "");
     (call.path, call.wait) = (target, Some(WAIT_DEFAULT));
     let reply = client.send(&call).await?;
-    Ok(Fetched { status: reply.status, index: reply.meta.index, body: reply.body })
+    let (index, is_filtered) = (reply.meta.index, reply.meta.filtered_by_acl);
+    Ok(Fetched { status: reply.status, index, is_filtered, body: reply.body })
 }
 
 /// One change.
@@ -65,6 +69,8 @@ pub struct Runner {
     /// The same for services of the agent, which have a hash instead.
     hash: String,
     seen: Option<Value>,
+    /// A hash of the last answer of [`Runner::next_answer`].
+    seen_body: Option<u64>,
     failures: u32,
     /// The longest pause after a failure.
     pause_max: Duration,
@@ -74,14 +80,28 @@ pub struct Runner {
 impl Runner {
     /// Begins with the present value.
     pub fn new(plan: Plan) -> Runner {
-        let (hash, seen, not_before) = (String::new(), None, None);
-        Runner { plan, index: 0, hash, seen, failures: 0, pause_max: Duration::MAX, not_before }
+        let (hash, seen, seen_body, not_before) = Default::default();
+        Runner {
+            plan,
+            index: 0,
+            hash,
+            seen,
+            seen_body,
+            failures: 0,
+            pause_max: Duration::MAX,
+            not_before,
+        }
     }
 
     /// Notices within this time that the agent is back. Usually it may take half a minute.
     #[must_use]
     pub fn with_pause_max(self, pause_max: Duration) -> Runner {
         Runner { pause_max, ..self }
+    }
+
+    /// Reads the present value next, as at the start.
+    pub fn restart(&mut self) {
+        *self = Runner::new(self.plan.clone()).with_pause_max(self.pause_max);
     }
 
     pub fn plan(&self) -> &Plan {
@@ -108,7 +128,7 @@ impl Runner {
         self.next_by(fetch, Runner::change).await
     }
 
-    /// As [`Runner::next`], but the answer itself, whenever its index is another one. For a large
+    /// As [`Runner::next`], but the answer itself, whenever it or its index changes. For a large
     /// answer, this takes a fraction of the time, since no value is made and compared.
     ///
     /// # Errors
@@ -153,14 +173,18 @@ impl Runner {
         }
     }
 
-    /// The answer, unless it has the index of the one before.
+    /// The answer, unless it is the one before. With other rights, one index has other rows.
     fn new_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
+        if fetched.status == 403 {
+            self.index = 0;
+        }
         if fetched.status != 200 {
             return Err(Error::refusal(fetched.status, &fetched.body));
         }
-        let seen = self.index;
-        self.index = next_index(seen, fetched.index);
-        Ok((seen == 0 || seen != self.index).then(|| fetched.clone()))
+        let body = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&fetched.body));
+        let seen = (self.index, std::mem::replace(&mut self.seen_body, body));
+        self.index = next_index(seen.0, fetched.index);
+        Ok((seen.0 == 0 || seen != (self.index, body)).then(|| fetched.clone()))
     }
 
     /// The change that an answer shows, if any.

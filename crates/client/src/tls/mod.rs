@@ -10,10 +10,11 @@ mod provider;
 mod system_roots;
 
 use std::fs;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -191,8 +192,40 @@ pub fn roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    all.map_err(|error| TlsError::new(path, error))
+    let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>();
+    all.map_err(|error| not_pem(path, &error))
+}
+
+/// The content of a file for TLS, or of a pipe that the shell has opened for this process.
+///
+/// # Errors
+/// It cannot be read, is too long, or is a named pipe or a device, which may never end.
+pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let failed = |error| TlsError::new(path, error);
+    let is_open = ["/dev/fd", "/dev/stdin", "/dev/null", "/proc/self/fd"];
+    if !fs::metadata(path).map_err(failed)?.is_file()
+        && !is_open.iter().any(|prefix| path.starts_with(prefix))
+    {
+        return Err(TlsError::new(path, "it is not a plain file"));
+    }
+    let mut bytes = Vec::new();
+    let file = fs::File::open(path).map_err(failed)?;
+    if file.take(PEM_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)? as u64 > PEM_BYTES_MAX
+    {
+        return Err(TlsError::new(path, format!("it has more than {PEM_BYTES_MAX} bytes")));
+    }
+    Ok(bytes)
+}
+
+/// The bundle of all public roots has a quarter of a MiB.
+const PEM_BYTES_MAX: u64 = 16 << 20;
+
+/// The parser's own text may quote a line, and a key may be on one line.
+fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
+    match error {
+        pem::Error::NoItemsFound => TlsError::new(path, error),
+        _ => TlsError::new(path, "it is not in PEM form: check its line breaks"),
+    }
 }
 
 /// The certificate's chain and its key, which must fit.
@@ -210,11 +243,10 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
     if chain.is_empty() {
         return Err(TlsError::new(cert_file, "no certificate in it"));
     }
-    let wrong_key = |why: String| TlsError::new(key_file, why);
-    let key =
-        PrivateKeyDer::from_pem_file(key_file).map_err(|error| wrong_key(error.to_string()))?;
+    let key = PrivateKeyDer::from_pem_slice(&read(key_file)?);
+    let key = key.map_err(|error| not_pem(key_file, &error))?;
     rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider::provider())
-        .map_err(|error| wrong_key(error.to_string()))?;
+        .map_err(|error| TlsError::new(key_file, error))?;
     Ok(Some((chain, key)))
 }
 

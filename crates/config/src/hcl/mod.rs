@@ -24,6 +24,19 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     Ok(Value { position: Position::START, data: Data::Object(members) })
 }
 
+/// The errors for a value without quotes show it, and these keys hold secrets.
+fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxError {
+    let is_secret = |(key, _): &(String, _)| {
+        ["token", "tokens", "encrypt"].iter().any(|end| key.to_lowercase().ends_with(end))
+    };
+    let shows_value = ["IDENT ", "illegal number"].iter().any(|part| error.message.contains(part))
+        && !error.message.starts_with("expected");
+    match shows_value && keys.iter().any(is_secret) {
+        true => SyntaxError { message: "a secret needs double quotes".to_owned(), ..error },
+        false => error,
+    }
+}
+
 struct Parser<'a> {
     cursor: Cursor<'a>,
 }
@@ -59,14 +72,15 @@ impl Parser<'_> {
             match self.cursor.peek() {
                 Some('=') if keys.len() == 1 => {
                     self.cursor.advance();
-                    break self.value(depth + 1)?;
+                    break self.value(depth + 1).map_err(|error| without_secret(&keys, error))?;
                 }
                 Some('=') if keys.len() > 1 => {
                     return Err(self.cursor.error("nested object expected: LBRACE got: ASSIGN"));
                 }
                 Some('{') if !keys.is_empty() => {
                     self.cursor.advance();
-                    let data = Data::Object(self.members(depth + 1, false)?);
+                    let members = self.members(depth + 1, false);
+                    let data = Data::Object(members.map_err(|error| without_secret(&keys, error))?);
                     break Value { position, data };
                 }
                 Some('"') => keys.push((self.string()?, position)),

@@ -87,6 +87,8 @@ fn errors_have_a_position() {
             "2:1 key 'this is not read' expected start of object ('{') or assignment ('=')",
         ),
         ("a = b", "1:5 Unknown token: 1:5 IDENT b"),
+        ("tokens { a = b }", "1:14 a secret needs double quotes"),
+        ("acl_token = 1-2", "1:13 a secret needs double quotes"),
         ("a =", "1:4 Unknown token: 1:4 EOF"),
         ("a = 10s", "1:5 illegal number \"10s\""),
         ("a = 0xg", "1:5 illegal number \"0xg\""),

@@ -309,6 +309,13 @@ fn acls(settings: &Settings, findings: &mut Findings) {
             ));
         }
     }
+    for kind in ["default", "agent", "dns", "config_file_service_registration"] {
+        let key = format!("acl.tokens.{kind}");
+        let secret: String = settings.get(&key);
+        if secret.trim() != secret {
+            findings.warn(format!("{key} has white space around it, so it matches no token"));
+        }
+    }
     let is_unset = !settings.get::<bool>("acl.enabled") && !settings.is_set("acl.enabled");
     if is_unset && settings.get::<String>("acl.default_policy") == "deny" {
         let policy = settings.origin("acl.default_policy");

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tribune_agent_core::client_agent::RequestKind;
 use tribune_replica::ENTRY_BYTES_MAX;
 use tribune_replica::requests::{Priority, RateLimit, check_datacenter, wait_time};
-use tribune_state::acl::TokenRules;
+use tribune_state::acl::{AclCommand, AclKind, TokenRules};
 use tribune_state::codec::encode_query;
 use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, query};
 
@@ -336,7 +336,12 @@ impl Cluster for ClientAgent {
             let send = |caller| {
                 write_command(&self.shared, command.clone(), Write { caller, ..write.clone() })
             };
-            with_token(&write.caller, send).await
+            let outcome = with_token(&write.caller, send).await;
+            if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
+                // The caller may have logged out.
+                self.shared.rights.forget(&write.caller);
+            }
+            outcome
         })
     }
 

@@ -87,7 +87,7 @@ impl Driver {
     fn accept(&mut self, message: Message) {
         match message {
             Message::Request(request, rights, answer) => {
-                if let Err(why) = self.core.authorize(&request, &rights) {
+                if let Err(why) = self.core.authorize(&request, rights) {
                     return drop(answer.send(Err(RequestError::Denied(why))));
                 }
                 self.requests += 1;

@@ -10,6 +10,7 @@ use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
+use super::write::refuse_bootstrap;
 use super::{AclCommand, AclKind, Denial, Rights};
 use crate::backup::BackupCommand;
 use crate::catalog::{
@@ -36,11 +37,12 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Session(SessionCommand::Create(row)) => {
             rights.require(Session.write(&row.node))?
         }
-        Command::Session(SessionCommand::Destroy(id)) => {
-            view.sessions()
-                .get(*id)
-                .map_or(Ok(()), |row| rights.require(Session.write(&row.node)))?;
-        }
+        Command::Session(SessionCommand::Destroy(id)) => match view.sessions().get(*id) {
+            Some(row) => rights.require(Session.write(&row.node))?,
+            None if rights.allows(Session.write("").and_below()) => {}
+            // A caller without rights must not be able to fill the log.
+            None => return Ok(Some(Outcome::Flag(true))),
+        },
         Command::Catalog(command) => {
             let refusal = CatalogWrite { tables: view.catalog(), rights }.command(command)?;
             return Ok(refusal.map(Outcome::Refused));
@@ -60,7 +62,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         | Command::Acl(AclCommand::AllowBootstrap(_) | AclCommand::BuiltIn(_)) => {
             return Err(Denial::ServersOnly);
         }
-        Command::Acl(AclCommand::Bootstrap { .. }) => {}
+        Command::Acl(AclCommand::Bootstrap { .. }) => return Ok(refuse_bootstrap(view.acl())),
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
             if id.eq_ignore_ascii_case(rights.accessor()) =>
         {
@@ -95,6 +97,13 @@ pub(crate) fn refused_ops(
     rights: &Rights,
     ops: &[TxnOp],
 ) -> Option<Box<TxnOutcome>> {
+    let errors: Vec<_> =
+        op_denials(tables, rights, ops).iter().map(|(at, why)| (*at, why.to_string())).collect();
+    (!errors.is_empty()).then(|| Box::new(TxnOutcome { errors, ..TxnOutcome::default() }))
+}
+
+/// The operations of a transaction that are not allowed, by their number.
+pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec<(usize, Denial)> {
     let (catalog, mut written, mut errors) =
         (CatalogWrite { tables, rights }, Vec::new(), Vec::new());
     for (number, op) in ops.iter().enumerate() {
@@ -120,9 +129,9 @@ pub(crate) fn refused_ops(
                 written.contains(&(&row.node, row.service_id.clone())),
             ),
         };
-        errors.extend(result.err().map(|why| (number, why.to_string())));
+        errors.extend(result.err().map(|why| (number, why)));
     }
-    (!errors.is_empty()).then(|| Box::new(TxnOutcome { errors, ..TxnOutcome::default() }))
+    errors
 }
 
 fn kv(rights: &Rights, command: &KvCommand) -> Result<(), Denial> {

@@ -26,7 +26,7 @@ mod write;
 pub use tribune_api::acl::Credential;
 
 pub(crate) use self::admit::refused_ops;
-pub use self::admit::{admit, may_write_service};
+pub use self::admit::{admit, may_write_service, op_denials};
 pub use self::authorizer::{Authorizer, NamedRules};
 pub use self::caller::{AgentTokens, Caller};
 pub use self::read::AclQuery;

@@ -68,6 +68,11 @@ impl Rights {
         self.token().map_or("", |token| &token.rules.accessor)
     }
 
+    /// Who has them; none if they need no token.
+    pub fn caller(&self) -> Option<&Caller> {
+        self.token().map(|token| &token.caller)
+    }
+
     /// When the token expires, in milliseconds since 1970.
     pub fn expires_ms(&self) -> Option<u64> {
         self.token()?.rules.expires_ms

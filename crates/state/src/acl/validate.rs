@@ -50,8 +50,10 @@ pub(super) fn completed(
     if kind != AclKind::Method {
         let field = if kind == AclKind::Token { "AccessorID" } else { "ID" };
         check_id(&row.id, field, is_new)?;
-        let is_taken = old.is_some() || tables.token(&row.id.as_str().into()).is_some();
+        let is_secret = tables.token(&row.id.as_str().into()).is_some();
+        let is_taken = old.is_some() || is_secret;
         check(!is_new || !is_taken, format!("Invalid Token: {field} is already in use"))?;
+        check(!is_secret, format!("Cannot find {}: use its {field}, not a secret", kind.noun()))?;
         let exists = old.is_some_and(|old| !old.has_expired(now_ms));
         check(is_new || exists, format!("Cannot find {} {:?}", kind.noun(), row.id))?;
     }

@@ -71,10 +71,10 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, S
             put(writer, row)
         }
         AclCommand::Delete(kind, id) => Outcome::Flag(delete(writer, *kind, id)?),
-        AclCommand::Bootstrap { .. } if tables.indexes.bootstrap.0 > 0 => {
-            Outcome::Refused(Refusal::Bootstrapped(tables.indexes.bootstrap.0))
-        }
         AclCommand::Bootstrap { accessor, secret } => {
+            if let Some(refusal) = refuse_bootstrap(tables) {
+                return Ok(refusal);
+            }
             let row = management_token(accessor, secret, "Bootstrap Token (Global Management)");
             let row = validate::completed(tables, row, true, now_ms)?;
             tables.indexes.bootstrap = writer.index;
@@ -100,6 +100,11 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, S
             Outcome::Done
         }
     })
+}
+
+pub(super) fn refuse_bootstrap(tables: &AclTables) -> Option<Outcome> {
+    let Index(index) = tables.indexes.bootstrap;
+    (index > 0).then_some(Outcome::Refused(Refusal::Bootstrapped(index)))
 }
 
 fn management_token(accessor: &str, secret: &Credential, description: &str) -> AclRow {

@@ -80,7 +80,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let client = client.clone();
                 async move { plan::fetch(&client, target).await }
             };
-            Ready::new(settings.clone(), place.clone().unwrap_or_default(), fetch)
+            Ready::new(settings.clone(), place.clone().unwrap_or_default(), None, fetch)
         };
         let started = prepare(&place).and_then(|ready| Running::start(ready, &listener));
         let mut running = started.map_err(|error| Failure::text(error.to_string()))?;

@@ -19,6 +19,7 @@ use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::txn::{KvOp, MissingKv, TxnCommand, TxnOp, TxnOutcome, TxnResult, Verb};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
+use crate::http::access::with_txn_reason;
 use crate::http::endpoints::catalog::rules;
 use crate::http::endpoints::kv::RowJson;
 use crate::http::meta::{INDEX, KNOWN_LEADER, flag, mark_filtered};
@@ -81,8 +82,12 @@ async fn commit(
     write: Write,
     layout: Layout,
 ) -> Result<Reply, HttpError> {
+    let caller = write.caller.clone();
+    let sent = if api.config.security.acl_enabled { ops.clone() } else { Vec::new() };
     match api.cluster.propose(Command::Txn(TxnCommand { ops }), write).await? {
-        Outcome::Txn(outcome) => Ok(print(&outcome, None, layout)),
+        Outcome::Txn(outcome) => {
+            Ok(with_txn_reason(api, &caller, &sent, &outcome, print(&outcome, None, layout)).await)
+        }
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
@@ -106,7 +111,8 @@ async fn read(
         known_leader: status.leader.is_some(),
         ..wire::QueryMeta::default()
     };
-    Ok(mark_filtered(print(&outcome, Some(meta), layout), is_filtered))
+    let reply = mark_filtered(print(&outcome, Some(meta), layout), is_filtered);
+    Ok(with_txn_reason(api, &options.read.caller, ops, &outcome, reply).await)
 }
 
 /// Source: transcripts/txn/more.txt.

@@ -2,11 +2,13 @@
 //! between, as with an agent that checks nothing.
 
 use tribune_state::acl::*;
-use tribune_state::backup::BackupCommand;
+use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::catalog::{Catalog, CatalogCommand, Deregister, NodeRow, Register};
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
-use tribune_state::system::{LeaveReason, SystemCommand};
+use tribune_state::system::{
+    AutopilotSet, FeatureGatesSet, GateSource, LeaveReason, SystemCommand,
+};
 use tribune_state::txn::TxnQuery;
 use tribune_state::{Caller, Index, SessionId};
 
@@ -61,6 +63,11 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
         CatalogCommand::Deregister(Deregister { node: "other".into(), ..Deregister::default() });
     let delete = TxnOp::Kv(KvOp::Write(KvCommand::Delete("a".into())));
     let (accessor, secret) = Default::default();
+    let autopilot = AutopilotSet { settings: Default::default(), cas: Some(Index(9)) };
+    let gates =
+        FeatureGatesSet { gates: [].into(), source: GateSource::Operator, cas: Some(Index(9)) };
+    let row = Box::new(AclRow::new("no id", Details::Token(TokenDetails::default())));
+    let scope = RestoreScope::Keys("a".into());
     let all = [
         (put("a", "1"), "write"),
         (session(), "write"),
@@ -74,7 +81,19 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
             "write",
         ),
         (Command::System(SystemCommand::Barrier), ""),
+        (Command::System(SystemCommand::Autopilot(Box::new(autopilot))), "write"),
+        (Command::System(SystemCommand::FeatureGates(Box::new(gates))), "write"),
+        (Command::System(SystemCommand::PutServer(Box::default())), ""),
+        (Command::System(SystemCommand::RemoveServer(7)), ""),
         (Command::Coordinate(Vec::new()), ""),
+        (
+            Command::Backup(BackupCommand::Part { id: 1, offset: 9, bytes: Vec::new().into() }),
+            "write",
+        ),
+        (Command::Backup(BackupCommand::Finish { id: 1, bytes: 9, scope }), "write"),
+        (Command::Acl(AclCommand::Create(row.clone())), "write"),
+        (Command::Acl(AclCommand::Update(row)), "write"),
+        (Command::Acl(AclCommand::RemoveExpired), "write"),
         (Command::Backup(BackupCommand::Cancel { id: 1 }), "write"),
         (Command::Backup(BackupCommand::Schedule(None)), ""),
         (Command::Acl(AclCommand::Delete(AclKind::Role, "a".into())), "write"),
@@ -180,6 +199,6 @@ async fn the_server_decides_on_every_request_of_an_agent() {
             cells += 1;
         }
     }
-    assert_eq!(cells, 360);
+    assert_eq!(cells, 441);
     server.stop().await;
 }

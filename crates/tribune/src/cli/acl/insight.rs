@@ -49,7 +49,7 @@ pub(crate) const SUGGEST: Command = Command {
     synopsis: "Prints the narrowest policy for what a token did",
     arguments: "[options]",
     help: "
-Prints the narrowest policy for what a token did since the agents started.
+Prints the narrowest policy for what a token did since the counts began.
 Without -accessor-id, -token has the accessor, and your own token comes
 from -token-file or the environment.
 
@@ -120,7 +120,7 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let without_token = flags.without("token");
     let (flags, accessor) = match given(flags, "accessor-id") {
         Some(accessor) => (flags, accessor),
-        None => (&without_token, required(flags, "token")?),
+        None => (&without_token, required(flags, "token").or(required(flags, "accessor-id"))?),
     };
     let requests = Requests::new(console, flags)?;
     // Somebody may pass a secret by mistake. The agent hides this parameter in its log.

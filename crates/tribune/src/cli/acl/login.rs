@@ -56,6 +56,9 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let unwritable = |why: io::Error| {
         Failure::text(format!("Error writing {}: {}", sink.display(), io_text(&why)))
     };
+    if sink.is_dir() {
+        return Err(unwritable(io::Error::other("is a directory")));
+    }
     let mut file =
         tempfile::NamedTempFile::new_in(sink.parent().unwrap_or(sink)).map_err(unwritable)?;
     let mut login = json!({ "AuthMethod": method, "Meta": Value::from_iter(flags.map("meta")) });

@@ -79,6 +79,11 @@ fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )?,
         _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
     };
+    if !flags.words.is_empty() && secret.trim().is_empty() {
+        return Err(Failure::text(
+            "The file of the secret is empty. Leave it out for a random one",
+        ));
+    }
     let body = json!({ "BootstrapSecret": secret.trim() });
     let token = Requests::with_words(console, flags)?.send(
         "PUT",

@@ -1,5 +1,7 @@
 //! `acl policy`: rules under a name.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use super::requests::{Noun, Requests, required};
@@ -101,11 +103,15 @@ fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failu
     requests.fill(&mut policy, &[("name", "Name"), ("description", "Description")]);
     if let Some(word) = requests.flags.text("rules") {
         let rules = load_text(requests.console, word, "rules")?;
-        for name in tribune_config::policy::parse(&rules).unwrap_or_default().unknown {
-            requests
-                .console
-                .error(&format!("Warning: {name:?} is no kind of rule, and has no effect"));
-        }
+        let warnings = match tribune_config::policy::parse(&rules) {
+            Ok(_) if rules.trim().is_empty() && !word.is_empty() => {
+                vec!["the rules are empty, so the policy gives no rights".to_owned()]
+            }
+            Ok(parsed) => parsed.warnings,
+            Err(_) if Path::new(word).is_file() => vec![format!("for a file, write @{word}")],
+            Err(_) => Vec::new(),
+        };
+        warnings.iter().for_each(|why| requests.console.error(&format!("Warning: {why}")));
         policy["Rules"] = rules.into();
     }
     if let datacenters @ [_, ..] = requests.flags.list("valid-datacenter") {

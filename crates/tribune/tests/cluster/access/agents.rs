@@ -1,5 +1,7 @@
 //! The tokens of agents, their caches, and what outlasts a restart or a restore.
 
+use tribune_testkit::free_port;
+
 use super::login::Issuer;
 use super::*;
 use crate::servers::client_agents::resolve;
@@ -33,6 +35,15 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
     register();
     web.write("/v1/agent/service/deregister/web", &Value::Null);
     root.await_text("/v1/catalog/services", "web", false);
+
+    // So does the token that removes it, if the first one has ended.
+    let first = root.grant(r#"service "web" { policy = "write" }"#);
+    let check = json!({ "TTL": "1h" });
+    first.write("/v1/agent/service/register", &json!({ "Name": "web", "Check": check }));
+    root.await_text("/v1/catalog/services", "web", true);
+    root.narrow(&first);
+    web.write("/v1/agent/service/deregister/web", &Value::Null);
+    root.await_text("/v1/catalog/services", "web", false);
     register();
 
     let addresses = || Ok(resolve(command.dns(), "web.service.consul").unwrap_or_default().len());
@@ -45,6 +56,11 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
     root.narrow(&dns);
     wait_until_equal("DNS without the right", &0, addresses).unwrap();
     dns.await_text("/v1/agent/services", "web", false);
+
+    let brief = root.with(text(&parsed(&issuer.login(&root, &json!({})))["SecretID"]));
+    let statuses = [("GET", "agent/services"), ("POST", "acl/logout"), ("GET", "agent/services")]
+        .map(|(method, path)| brief.send(method, &format!("/v1/{path}"), "").status);
+    assert_eq!(statuses, [200, 200, 403]);
 
     let fire = |agent, secret| User::of(agent, secret).put("/v1/event/fire/a", &json!(1));
     User::of(&off, ROOT).await_text(path, "web", true);
@@ -79,6 +95,13 @@ fn tokens_outlast_a_restart_and_a_lost_one_is_replaced() {
     };
     assert!(reason(&reader).unwrap().ends_with(r#"has the rule key "a" { policy = "read" }"#));
     assert_eq!(reason(&nobody), None);
+    for (verb, key, end) in [("set", "a", r#"{ policy = "read" }"#), ("check-index", "b", "")] {
+        let ops = json!([{ "KV": { "Verb": verb, "Key": key } }]).to_string();
+        let other = root.grant(r#"key "a" { policy = "read" }"#);
+        let [of_other, of_nobody] = [&other, &nobody].map(|user| user.send("PUT", "/v1/txn", &ops));
+        assert!(of_other.header("X-Tribune-ACL-Reason").unwrap().ends_with(end));
+        assert_eq!((of_nobody.status, of_nobody.header("X-Tribune-ACL-Reason")), (409, None));
+    }
 
     let refusal = nobody.send("PUT", "/v1/acl/bootstrap", "").text();
     let index: String = refusal.chars().filter(char::is_ascii_digit).collect();
@@ -139,4 +162,56 @@ fn a_service_whose_token_is_gone_is_named() {
     places.iter().for_each(|path| root.await_text(path, "service web", false));
     root.narrow(&web);
     places.iter().for_each(|path| root.await_text(path, "service web", true));
+}
+
+#[test]
+fn dns_and_load_balancers_follow_their_token_at_once() {
+    let (instance, address) = (closed("").0, SocketAddr::from(([127, 0, 0, 1], free_port())));
+    let command = AgentCommand::dev(server_program())
+        .config(CLOSED)
+        .config(&format!(r#"load_balancer {{ service = "web", listen = "{address}" }}"#));
+    let agent = command.start().unwrap();
+    let root = User::of(&agent, ROOT);
+    let web = json!({ "Name": "web", "Port": instance.http.port() });
+    root.write("/v1/agent/service/register", &web);
+    let await_instance = |is_found: bool| {
+        let addresses = resolve(command.dns(), "web.service.consul").unwrap_or_default();
+        assert_eq!(addresses.len(), usize::from(is_found));
+        let works = || Ok(request(address, "GET", "/v1/status/leader", &[], None)?.status == 200);
+        wait_until_equal("the load balancer", &is_found, works).unwrap();
+    };
+    let use_token =
+        |user: &User| root.write("/v1/agent/token/dns", &json!({ "Token": user.secret }));
+    let reader = json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] });
+    let ends: [&dyn Fn(&User); 3] = [
+        &|_| drop(use_token(&root.grant(r#"node_prefix "" { policy = "read" }"#))),
+        &|dns| root.narrow(dns),
+        &|dns| drop(root.send("DELETE", &format!("/v1/acl/token/{}", dns.accessor()), "")),
+    ];
+    for end in ends {
+        await_instance(false);
+        let dns = root.token(&reader);
+        use_token(&dns);
+        (0..3).for_each(|_| await_instance(true));
+        end(&dns);
+    }
+    await_instance(false);
+    use_token(&root);
+    await_instance(true);
+}
+
+#[test]
+fn a_caller_without_rights_writes_nothing_to_the_log() {
+    let (_agent, root) = closed("");
+    let index_of_a_write = |value: u8| {
+        root.write("/v1/kv/a", &json!(value));
+        root.get("/v1/kv/a").index()
+    };
+    let (before, nobody) = (index_of_a_write(1), root.with(""));
+    for _ in 0..50 {
+        let path = format!("/v1/session/destroy/{}", uuid::Uuid::new_v4());
+        assert_eq!(nobody.put(&path, &Value::Null), 200);
+        assert_eq!(nobody.put("/v1/acl/bootstrap", &json!({})), 403);
+    }
+    assert!(index_of_a_write(2) < before + 25);
 }

@@ -125,6 +125,8 @@ fn only_a_secret_is_a_token() {
     }
     let leaked = root.grant("");
     let path = format!("/v1/acl/token/{}", leaked.secret);
+    let update = root.send("PUT", &path, "{}");
+    assert!(update.status == 500 && !update.text().contains(&leaked.secret));
     assert_eq!(
         [&leaked, &root, &root].map(|user| user.send("DELETE", &path, "").status),
         [403, 200, 404]
@@ -250,6 +252,30 @@ fn the_file_of_tokens_is_a_plain_file_and_in_no_error() {
         assert!(!agent.process.wait().unwrap().success());
         let log = agent.process.log();
         assert!(log.contains(why) && !log.contains("hunter2"), "{log}");
+    }
+}
+
+#[test]
+fn a_file_for_tls_is_a_plain_file_and_in_no_error() {
+    let dir = crate::temp_dir();
+    let file = dir.path().join("ca.pem");
+    let config = format!("enable_agent_tls_for_checks = true\nca_file = {file:?}");
+    let command = AgentCommand::dev(server_program()).config(&config);
+    for (script, why) in [
+        ("echo '-----BEGIN PRIVATE KEY----- hunter2' > $0", "not in PEM form"),
+        ("rm $0; mkfifo $0", "not a plain file"),
+        ("rm $0; ln -s /dev/zero $0", "not a plain file"),
+    ] {
+        let mut shell = std::process::Command::new("sh");
+        assert!(shell.args(["-c", script]).arg(&file).status().unwrap().success());
+        let mut agent = command.spawn().unwrap();
+        assert!(!agent.process.wait().unwrap().success());
+        let log = agent.process.log();
+        // 104 and 117 are the first bytes of the key.
+        assert!(
+            log.contains(why) && !log.contains("hunter2") && !log.contains("104, 117"),
+            "{log}"
+        );
     }
 }
 
