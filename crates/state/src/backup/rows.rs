@@ -176,11 +176,11 @@ impl RowDecoder {
     }
 }
 
-/// Every row, by rank. Instances come by service: a restore then fills most tables in their order.
+/// Every row, by rank.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     let Tables { kv, sessions, catalog, coordinates, autopilot, feature_gates, .. } = tables;
     (catalog.all_nodes().cloned().map(Row::Node))
-        .chain(catalog.all_instances().cloned().map(Row::Service))
+        .chain(catalog.all_services().cloned().map(Row::Service))
         .chain(catalog.checks.values().cloned().map(Row::Check))
         .chain(coordinates.iter().cloned().map(Row::Coordinate))
         .chain(sessions.iter().cloned().map(Row::Session))
