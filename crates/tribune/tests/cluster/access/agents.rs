@@ -174,30 +174,35 @@ fn dns_and_load_balancers_follow_their_token_at_once() {
     let root = User::of(&agent, ROOT);
     let web = json!({ "Name": "web", "Port": instance.http.port() });
     root.write("/v1/agent/service/register", &web);
-    let await_instance = |is_found: bool| {
-        let addresses = resolve(command.dns(), "web.service.consul").unwrap_or_default();
-        assert_eq!(addresses.len(), usize::from(is_found));
-        let works = || Ok(request(address, "GET", "/v1/status/leader", &[], None)?.status == 200);
+    let finds = |is_found: bool, change: &dyn Fn()| {
+        // A query that begins just after a change of rights waits for the next one.
+        let works = || {
+            change();
+            let addresses = resolve(command.dns(), "web.service.consul").unwrap_or_default();
+            assert_eq!(addresses.len(), usize::from(is_found));
+            Ok(request(address, "GET", "/v1/status/leader", &[], None)?.status == 200)
+        };
         wait_until_equal("the load balancer", &is_found, works).unwrap();
     };
     let use_token =
-        |user: &User| root.write("/v1/agent/token/dns", &json!({ "Token": user.secret }));
-    let reader = json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] });
-    let ends: [&dyn Fn(&User); 3] = [
-        &|_| drop(use_token(&root.grant(r#"node_prefix "" { policy = "read" }"#))),
-        &|dns| root.narrow(dns),
-        &|dns| drop(root.send("DELETE", &format!("/v1/acl/token/{}", dns.accessor()), "")),
-    ];
-    for end in ends {
-        await_instance(false);
-        let dns = root.token(&reader);
-        use_token(&dns);
-        (0..3).for_each(|_| await_instance(true));
-        end(&dns);
+        |user: &User| drop(root.write("/v1/agent/token/dns", &json!({ "Token": user.secret })));
+    let blind = root.grant(r#"node_prefix "" { policy = "read" }"#);
+    let narrow = |dns: &User| {
+        let name = uuid::Uuid::new_v4();
+        let rules = format!(r#"key "{name}" {{ policy = "read" }}"#);
+        root.write("/v1/acl/policy", &json!({ "Name": name, "Rules": rules }));
+        let token = json!({ "Policies": [{ "Name": name }] });
+        root.write(&format!("/v1/acl/token/{}", dns.accessor()), &token);
+    };
+    let delete =
+        |dns: &User| drop(root.send("DELETE", &format!("/v1/acl/token/{}", dns.secret), ""));
+    finds(false, &|| ());
+    for end in [&(|_: &User| use_token(&blind)) as &dyn Fn(&User), &narrow, &delete] {
+        let dns = root.token(&json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] }));
+        (0..3).for_each(|_| finds(true, &|| use_token(&dns)));
+        finds(false, &|| end(&dns));
     }
-    await_instance(false);
-    use_token(&root);
-    await_instance(true);
+    finds(true, &|| use_token(&root));
 }
 
 #[test]
