@@ -101,8 +101,10 @@ async fn run_with(prober: &SocketProber, spec: ProbeSpec, timeout: Duration) -> 
 }
 
 async fn closed_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().port()
+    // The socket stays open without listening, so that no other test gets its port.
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap().port()
 }
 
 /// A TLS server with a new certificate for `localhost`, and the root of that.

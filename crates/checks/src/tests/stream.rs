@@ -67,7 +67,8 @@ async fn a_datagram_that_is_refused_fails_and_silence_does_not() {
     };
     let (found, ()) = tokio::join!(run(ProbeSpec::Udp(address.clone()), LIMIT), echo);
     assert_eq!(found, success);
-    drop(taken);
+    // A connected socket refuses all other senders. A free port could go to another test.
+    taken.connect(&address).await.unwrap();
     let (status, output) = run(ProbeSpec::Udp(address.clone()), LIMIT).await;
     assert_eq!(status, "critical");
     assert!(output.starts_with("read udp 127.0.0.1:"), "{output}");
