@@ -58,7 +58,7 @@ pub use self::input::{
 pub use self::journal::RestoreError;
 pub use self::schedule::probe_limiter::ProbesMax;
 use self::schedule::timer_queue::Timer;
-pub use self::settings::{PlainText, ProxyPorts, Scripts, Settings};
+pub use self::settings::{ProxyPorts, Scripts, Settings};
 use self::state::State;
 
 /// The core of one agent.

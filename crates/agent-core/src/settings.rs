@@ -43,22 +43,6 @@ pub struct Settings {
     pub seed: [u8; 32],
 }
 
-/// The connections with other agents that a server may have, since none of them has TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PlainText {
-    /// Others may connect to this server.
-    pub accepts: bool,
-    /// This server may connect to other servers.
-    pub sends: bool,
-}
-
-impl PlainText {
-    /// Servers connect to each other.
-    pub fn allows_servers(self) -> bool {
-        self.accepts && self.sends
-    }
-}
-
 /// Which checks may run programs on this machine or in its containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scripts {

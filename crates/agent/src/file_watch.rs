@@ -97,17 +97,15 @@ struct Stamp {
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
-        let https = &config.https;
-        let of_https = [&https.ca_file, &https.ca_path, &https.cert_file, &https.key_file];
-        let of_checks = config.check_tls.iter();
-        let of_checks =
-            of_checks.flat_map(|tls| [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file]);
+        let of_agent = [&config.https, &config.rpc_tls.files].into_iter();
+        let of_agent =
+            of_agent.flat_map(|tls| [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file]);
         let balancers = config.load_balancers.iter();
         let of_balancers = balancers.flat_map(|balancer| {
             [&balancer.cert_file, &balancer.key_file, &balancer.instance_ca_file]
         });
         let of_balancers = of_balancers.filter(|file| !file.is_empty()).map(PathBuf::from);
-        let certificates = of_https.into_iter().chain(of_checks).flatten().cloned();
+        let certificates = of_agent.flatten().cloned();
         ConfigFiles {
             args: Arc::new(args.clone()),
             certificates: certificates.chain(of_balancers).collect(),

@@ -22,12 +22,13 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, UnixSockets};
+use tribune_runtime::tls::OwnCertificate;
 
 use crate::http::wire::memory::Transfer;
 use crate::http::wire::reply::ReplyBody;
 use crate::http::wire::{HangUp, Server, ServerLimits, Service};
 use crate::http::{Api, Listener, Tls};
-use crate::tls::{self, ServerTls};
+use crate::tls::{auto_encrypt, https};
 use crate::{Failure, rlimit};
 
 /// The API that all listeners serve. A request keeps the API with which it began.
@@ -119,8 +120,8 @@ pub async fn open_at_start<T>(
 /// The listeners that are open; dropping it removes the socket files.
 pub struct Listeners {
     https: Option<watch::Sender<Arc<ServerConfig>>>,
-    /// The end of the certificate in seconds since 1970, if known.
-    pub certificate_ends: watch::Sender<Option<i64>>,
+    /// The certificate of `auto_encrypt`.
+    automatic: Arc<OwnCertificate>,
     sockets: Vec<SocketFile>,
 }
 
@@ -141,23 +142,16 @@ impl Listeners {
         };
         let network = &config.network;
         let has_https = !network.https.is_empty();
-        let tls = has_https.then(|| tls::server(&config.https, "https")).transpose()?;
-        if tls.is_some() && config.https.cert_file.is_none() {
+        let automatic = handle.api().operation.tls.automatic.clone();
+        let tls =
+            has_https.then(|| https::server(&config.https, "https", &automatic)).transpose()?;
+        if has_https && config.https.cert_file.is_none() && !auto_encrypt::is_on(config) {
             tracing::warn!(
                 "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
             );
         }
-        let mut listeners = Listeners {
-            certificate_ends: watch::Sender::new(tls.as_ref().and_then(|tls| tls.ends_unix_s)),
-            https: tls.map(|tls| watch::Sender::new(tls.config)),
-            sockets: Vec::new(),
-        };
-        if has_https {
-            let (ends, shutdown) = (listeners.certificate_ends.subscribe(), shutdown.clone());
-            let warn =
-                async move { shutdown.run_until_cancelled(tls::warn_of_end("https", ends)).await };
-            tasks.spawn(async move { _ = warn.await });
-        }
+        let https = tls.map(watch::Sender::new);
+        let mut listeners = Listeners { https, automatic, sockets: Vec::new() };
         let addresses = network.http.iter().map(|address| (address, false));
         for (address, is_https) in
             addresses.chain(network.https.iter().map(|address| (address, true)))
@@ -203,15 +197,17 @@ impl Listeners {
     ///
     /// # Errors
     /// If they are of no use; the listeners keep the old certificate.
-    pub fn prepare(&self, config: &RuntimeConfig) -> Result<Option<ServerTls>, Failure> {
-        self.https.as_ref().map(|_| tls::server(&config.https, "https")).transpose()
+    pub fn prepare(&self, config: &RuntimeConfig) -> Result<Option<Arc<ServerConfig>>, Failure> {
+        self.https
+            .as_ref()
+            .map(|_| https::server(&config.https, "https", &self.automatic))
+            .transpose()
     }
 
     /// Serves later connections with this certificate.
-    pub fn replace(&self, prepared: Option<ServerTls>) {
+    pub fn replace(&self, prepared: Option<Arc<ServerConfig>>) {
         if let (Some(https), Some(prepared)) = (&self.https, prepared) {
-            https.send_replace(prepared.config);
-            self.certificate_ends.send_replace(prepared.ends_unix_s);
+            https.send_replace(prepared);
         }
     }
 }

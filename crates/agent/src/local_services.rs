@@ -66,7 +66,11 @@ impl ReloadableProber {
     /// # Errors
     /// If one cannot be read; checks keep the old ones.
     pub fn prepare(config: &RuntimeConfig) -> Result<Option<SocketProber>, TlsError> {
-        config.check_tls.as_ref().map(SocketProber::with_files).transpose()
+        let prober = config.check_tls.as_ref().map(SocketProber::with_files).transpose()?;
+        Ok(match config.security.is_hardened {
+            true => Some(prober.unwrap_or_default().hardened()),
+            false => prober,
+        })
     }
 
     /// Runs later probes with this.

@@ -11,22 +11,22 @@ use tribune_agent_core::Request;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::client_agent::{ClientAgent, ClientAgentConfig, PoolChanges, follow_pool};
 use tribune_runtime::entropy::random_uuid;
-use tribune_runtime::gossip::DiskHealth;
 use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
+use tribune_runtime::gossip::{DiskHealth, GossipKey};
 use tribune_runtime::local::Local;
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::{
-    self, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
+    self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
 };
-use tribune_runtime::{Cluster, PortAccess, RpcConfig, ca};
+use tribune_runtime::tls::built_in::{self, Lifetimes};
+use tribune_runtime::{Cluster, PortAccess, RpcConfig};
 
-use crate::access::AgentAccess;
 use crate::http::endpoints::operator::autopilot::first_settings;
 use crate::http::operation::Operation;
 use crate::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use crate::login::Logins;
-use crate::pool::LanPool;
 use crate::readiness::Starting;
+use crate::tls::auto_encrypt::{self, AutoEncrypt};
 use crate::{Failure, own_cluster, self_registration};
 
 /// The agent's part in its cluster.
@@ -59,12 +59,12 @@ impl Participant {
         identity: &Identity,
         dir: Option<&DataDir>,
         metrics: Registry,
-        Operation { pool, access, .. }: &Operation,
+        operation: &Operation,
     ) -> Result<Participant, Failure> {
         if !config.role.server {
-            return Ok(Participant::Client(ClientPart::start(config, metrics, pool, access)));
+            return Ok(Participant::Client(ClientPart::start(config, metrics, operation)));
         }
-        let settings = server_config(config, identity.clone(), metrics, pool, access).await?;
+        let settings = server_config(config, identity.clone(), metrics, operation).await?;
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
@@ -73,7 +73,13 @@ impl Participant {
         }
         let (cluster, disk) = (server.watch_cluster(), server.watch_disk());
         let read = |tag: &ClusterTag| (*tag, None, 0);
-        tasks.spawn(own_cluster::publish(pool.clone(), config.clone(), cluster, disk, read));
+        tasks.spawn(own_cluster::publish(
+            operation.pool.clone(),
+            config.clone(),
+            cluster,
+            disk,
+            read,
+        ));
         Ok(Participant::Server(Box::new(ServerPart { server, control, tasks, shutdown })))
     }
 
@@ -158,12 +164,8 @@ impl Participant {
 }
 
 impl ClientPart {
-    fn start(
-        config: &RuntimeConfig,
-        metrics: Registry,
-        pool: &Arc<LanPool>,
-        access: &AgentAccess,
-    ) -> ClientPart {
+    fn start(config: &RuntimeConfig, metrics: Registry, operation: &Operation) -> ClientPart {
+        let (Operation { pool, access, .. }, port) = (operation, port_access(config, operation));
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
@@ -180,12 +182,18 @@ impl ClientPart {
             node: config.node.name.clone(),
             rights: access.rights_cache(config),
             server_wait: config.role.rpc_hold_timeout,
-            access: PortAccess::new(config.encrypt.expose(), pool.watch(), datacenter),
+            access: port.clone(),
             metrics,
         };
         let (agent, run) = ClientAgent::start(settings, servers.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
+        if auto_encrypt::is_on(config) {
+            let (config, node_id) = (config.clone(), operation.node_id.clone());
+            let (agent, access, own) =
+                (agent.clone(), access.clone(), operation.tls.automatic.clone());
+            tasks.spawn(AutoEncrypt { config, node_id, agent, port, access, own }.run());
+        }
         let (_, disk) = watch::channel(DiskHealth::Good);
         let read = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
         tasks.spawn(own_cluster::publish(pool.clone(), config.clone(), servers, disk, read));
@@ -198,6 +206,12 @@ impl ClientPart {
         tasks.spawn(follow_pool(changes, list));
         ClientPart { agent, tasks }
     }
+}
+
+fn port_access(config: &RuntimeConfig, Operation { pool, tls, .. }: &Operation) -> Arc<PortAccess> {
+    let without_gossip = || watch::channel(GossipKey::new(config.encrypt.expose()).into()).1;
+    let keyring = pool.keys().map_or_else(without_gossip, |keys| keys.keyring.subscribe());
+    PortAccess::new(keyring, tls.port.subscribe(), pool.watch(), &config.node.datacenter)
 }
 
 /// The server stopped itself, so that nothing is lost.
@@ -236,9 +250,9 @@ async fn server_config(
     config: &RuntimeConfig,
     identity: Identity,
     metrics: Registry,
-    pool: &LanPool,
-    access: &AgentAccess,
+    operation: &Operation,
 ) -> Result<ServerConfig, Failure> {
+    let Operation { pool, wan_pool, access, .. } = operation;
     let cluster_id = random_uuid();
     let address = config.network.server;
     let bind = async || TcpListener::bind(address);
@@ -246,6 +260,11 @@ async fn server_config(
     let listener = listener.map_err(cannot_listen(&address, "server"))?;
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
+        calls: CallSettings {
+            lan_keys: pool.keys().cloned(),
+            wan_keys: wan_pool.keys().cloned(),
+            lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
+        },
         joins: own_cluster::joins_others(config),
         remembered_cluster: own_cluster::remembered(config).map(|known| known.id),
         own: self_registration::own_registration(config, &identity),
@@ -257,8 +276,7 @@ async fn server_config(
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
             datacenter: config.node.datacenter.clone(),
-            plain_text: config.plain_text,
-            access: PortAccess::new(config.encrypt.expose(), pool.watch(), &config.node.datacenter),
+            access: port_access(config, operation),
         },
         bootstrap_expect: if forms_alone { 1 } else { config.role.bootstrap_expect },
         raft_multiplier: config.role.raft_multiplier,
@@ -266,7 +284,7 @@ async fn server_config(
         new_cluster: server::NewCluster {
             autopilot: first_settings(&config.autopilot),
             feature_gates: config.feature_gates.clone(),
-            first: Some((cluster_id, ca::first_root(cluster_id)?)),
+            first: Some((cluster_id, built_in::new_root(cluster_id, config.ca.root_ttl)?)),
         },
         snapshot_entries: config.role.snapshot_threshold.into(),
         leader_wait: config.role.rpc_hold_timeout,

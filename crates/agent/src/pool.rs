@@ -18,10 +18,11 @@ use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
 use tribune_runtime::gossip::clusters::{self, ClusterTag};
+use tribune_runtime::gossip::keys::{self, PoolKeys};
 use tribune_runtime::gossip::{
-    AllowedNetworks, DISK, DiskHealth, Gossip, GossipKey, GossipSockets, Member, MemberStatus,
-    Members, NodeDescription, NodeName, PoolConfig, Stopped, Tags, Timing, UserEvent, agents,
-    known_agents,
+    AllowedNetworks, DISK, DiskHealth, Gossip, GossipKey, GossipSockets, Keyring, Member,
+    MemberStatus, Members, NodeDescription, NodeName, PoolConfig, Stopped, Tags, Timing, UserEvent,
+    agents, known_agents,
 };
 use tribune_runtime::server::Identity;
 
@@ -43,8 +44,8 @@ pub struct LanPool {
     gossip: Option<Gossip>,
     members: watch::Receiver<Members>,
     name: String,
-    /// The tags of this agent without its cluster.
-    tags: BTreeMap<String, String>,
+    /// The tags of this agent. The lock keeps their changes in order.
+    tags: tokio::sync::Mutex<BTreeMap<String, String>>,
     /// None if the agent stores nothing.
     data_dir: Option<PathBuf>,
     rejoins_after_leave: bool,
@@ -88,7 +89,8 @@ impl LanPool {
         let (name, advertise) = (config.node.name.clone(), config.network.advertise);
         let own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
-        let tags = Tags::new(&own_cluster::with_cluster(&own_tags, cluster))?;
+        let own_tags = own_cluster::with_cluster(&own_tags, cluster);
+        let (tags, own_tags) = (Tags::new(&own_tags)?, own_tags.into());
         let (event_time, has_answer) = (AtomicU64::new(EVENT_TIME_FIRST), watch::Sender::default());
         let found = broadcast::Sender::new(FOUND_WAITING_MAX);
         let Some((bind, sockets)) = sockets else {
@@ -110,12 +112,13 @@ impl LanPool {
                 found,
             });
         };
+        let (keyring, key_file) = keyring(config, "lan")?;
         let settings = PoolConfig {
             name,
             address: SocketAddr::new(advertise, bind.port()),
             tags,
             label: config.join.label.clone(),
-            key: GossipKey::new(config.encrypt.expose()),
+            keyring,
             tag_rules: agents::TAG_RULES,
             allowed_networks: AllowedNetworks {
                 networks: config.join.allowed_networks.clone(),
@@ -123,7 +126,7 @@ impl LanPool {
             },
             timing: timing(&config.join),
         };
-        let gossip = Gossip::start(sockets, settings)?;
+        let gossip = Gossip::start(sockets, settings, key_file)?;
         let (members, name) = (gossip.watch(), config.node.name.clone());
         let rejoins_after_leave = config.join.rejoins_after_leave;
         let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
@@ -196,6 +199,16 @@ impl LanPool {
     /// The living agent that has the name of this one, if there is one; None without gossip.
     pub fn name_holder(&self) -> Option<watch::Receiver<Option<SocketAddr>>> {
         self.gossip.as_ref().map(Gossip::name_holder)
+    }
+
+    /// None without gossip.
+    pub fn keys(&self) -> Option<&PoolKeys> {
+        self.gossip.as_ref().map(|gossip| &gossip.keys)
+    }
+
+    /// True if this agent has a key, of the configuration or of its data directory.
+    pub fn has_key(&self) -> bool {
+        self.keys().is_some_and(|keys| !keys.keyring.borrow().keys.is_empty())
     }
 
     /// False if this agent is the only one that there can be.
@@ -291,8 +304,25 @@ impl LanPool {
     /// # Errors
     /// If this agent has left the pool.
     pub async fn describe(&self, cluster: ClusterTag, disk: DiskHealth) -> Result<(), Stopped> {
-        let mut tags = own_cluster::with_cluster(&self.tags, cluster);
-        tags.extend(disk.tag().map(|value| (DISK.to_owned(), value.to_owned())));
+        self.set_tags([(clusters::CLUSTER, cluster.value().as_deref()), (DISK, disk.tag())]).await
+    }
+
+    /// Changes some tags of this agent; none removes one.
+    ///
+    /// # Errors
+    /// If this agent has left the pool.
+    pub async fn set_tags<const N: usize>(
+        &self,
+        changes: [(&str, Option<&str>); N],
+    ) -> Result<(), Stopped> {
+        let mut tags = self.tags.lock().await;
+        if changes.iter().all(|(name, value)| tags.get(*name).map(String::as_str) == *value) {
+            return Ok(());
+        }
+        for (name, value) in changes {
+            tags.remove(name);
+            tags.extend(value.map(|value| (name.to_owned(), value.to_owned())));
+        }
         match (Tags::new(&tags), &self.gossip) {
             (Ok(tags), Some(gossip)) => gossip.set_tags(tags).await,
             (Err(error), _) => {
@@ -376,6 +406,28 @@ impl LanPool {
             self.use_disk(|dir| known_agents::write(dir, &[])).await;
         }
     }
+}
+
+/// The keys with which this agent starts in the pool `lan` or `wan`, and the file for changed ones.
+/// Once there is that file, `encrypt` does not count.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<PathBuf>), Failure> {
+    let JoinConfig { verifies_incoming, verifies_outgoing, .. } = config.join;
+    let folder = config.role.data_dir.as_ref();
+    let folder = folder.filter(|_| !config.dev && !config.join.disable_keyring_file);
+    let file = folder.map(|folder| folder.join(format!("gossip-keys-{pool}.json")));
+    let saved = file.as_deref().map(keys::read).transpose()?.flatten();
+    let configured = GossipKey::new(config.encrypt.expose());
+    if saved.as_ref().zip(configured.as_ref()).is_some_and(|(saved, key)| !saved.contains(key)) {
+        tracing::warn!(
+            pool,
+            "encrypt has no effect: gossip uses the keys that `tribune keyring` has set"
+        );
+    }
+    let keys = saved.unwrap_or(Vec::from_iter(configured));
+    Ok((Keyring { keys, verifies_incoming, verifies_outgoing }, file))
 }
 
 fn timing(config: &JoinConfig) -> Timing {

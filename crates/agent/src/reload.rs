@@ -69,13 +69,14 @@ impl Reloader {
         let Reloaded { loaded, need_restart } = tokio::task::spawn_blocking(read).await??;
         let config = &loaded.config;
         let watchings = watches::of(config)?;
-        let tls = self.listeners.prepare(config)?;
+        let (api, tls) = (self.handle.api(), self.listeners.prepare(config)?);
+        let between_agents = api.operation.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
         // A load balancer of an earlier reload may be ending.
         let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
-        if let Err(error) = self.handle.api().operation.access.reload(config) {
-            tracing::error!(%error, "the agent keeps its old tokens: repair this and reload again");
+        if let Err(error) = api.operation.access.reload(config) {
+            tracing::error!(%error, "the old tokens stay: make the data directory writable, then reload");
         }
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
@@ -84,7 +85,13 @@ impl Reloader {
             let keys = need_restart.join(", ");
             tracing::warn!(keys, "these settings changed and take effect after a restart");
         }
-        let api = self.handle.api();
+        api.operation.tls.replace(between_agents);
+        for keys in api.operation.pool.keys().into_iter().chain(api.operation.wan_pool.keys()) {
+            keys.keyring.send_modify(|keyring| {
+                keyring.verifies_incoming = config.join.verifies_incoming;
+                keyring.verifies_outgoing = config.join.verifies_outgoing;
+            });
+        }
         api.operation.log.set_level(config.log.level);
         api.operation.telemetry.reload(&config.telemetry);
         api.cluster.set_limits(&cluster_limits(&config.limits));

@@ -14,7 +14,7 @@ use tribune_config::runtime::ListenAddress;
 use tribune_config::{AgentArgs, Environment as _, Loaded, Machine, RuntimeConfig};
 use tribune_runtime::Local;
 use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::{DataDir, Identity};
+use tribune_runtime::server::{DataDir, Identity, Server};
 
 use crate::access::{self, AgentAccess};
 use crate::data::Data;
@@ -26,6 +26,7 @@ use crate::listeners::{ApiHandle, ENDING_TIME_MAX, Listeners};
 use crate::load_balancers::LoadBalancers;
 use crate::local_services::{self, ReloadableProber};
 use crate::log::Log;
+use crate::log::audit::AuditLog;
 use crate::own_cluster::Successor;
 use crate::participant::Participant;
 use crate::pool::LanPool;
@@ -37,7 +38,7 @@ use crate::telemetry::{self, Collector, Telemetry};
 use crate::threads::Threads;
 use crate::wan_pool::WanPool;
 use crate::watches::{self, Watches};
-use crate::{Build, Failure, backup, coordinate, data, dns, own_cluster, rlimit, sd_notify};
+use crate::{Build, Failure, backup, coordinate, data, dns, own_cluster, rlimit, sd_notify, tls};
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
 #[expect(clippy::print_stderr, reason = "the error is for the operator")]
@@ -117,7 +118,8 @@ async fn serve(
         }
     });
     let mut operation = Operation::new(node, pool.clone(), log, telemetry, reload, long_work);
-    (operation.wan_pool, operation.access) = (wan_pool.clone(), AgentAccess::open(&config)?.into());
+    operation.wan_pool = wan_pool.clone();
+    secure(&mut operation, &config)?;
     let (leave, shutdown) = (operation.leave.clone(), operation.ending.clone());
     let files = FileWatch::start(&args, &config).await;
     let mut agent = Agent { shutdown, tasks: JoinSet::new() };
@@ -159,6 +161,18 @@ async fn serve(
         () = signals.end() => return Err("a second signal ended the agent at once".into()),
     }
     Ok(data.dir.map_or(Ok(()), DataDir::record_stop)?)
+}
+
+/// Reads the tokens and certificates, opens the audit log, and says what is left open.
+fn secure(operation: &mut Operation, config: &RuntimeConfig) -> Result<(), Failure> {
+    operation.access = AgentAccess::open(config)?.into();
+    operation.tls.replace(operation.tls.prepare(config)?);
+    operation.audit = AuditLog::open(&config.audit)?.into();
+    let open = tribune_config::open_parts(config, operation.pool.has_key()).join(", ");
+    if !open.is_empty() {
+        tracing::info!("this agent is open to: {open}. The flag -hardened closes all of these");
+    }
+    Ok(())
 }
 
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
@@ -238,19 +252,18 @@ impl Agent {
             let local = local.clone();
             spawn_until(shutdown, tasks, async move { local.follow_name(holder).await });
         }
+        let own_tls = operation.tls.clone();
         let api = Api::new(config.clone(), cluster.clone(), Some(local.clone()), operation);
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));
         let handle = Arc::new(ApiHandle::new(api));
         let listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        let certificate_ends = listeners.certificate_ends.subscribe();
-        let of_cluster = cluster.clone();
-        telemetry::register_gauges(&registry, config.clone(), of_cluster, pool, certificate_ends);
+        spawn_until(shutdown, tasks, tls::expiry::warn(own_tls.clone(), pool.clone()));
+        telemetry::register_gauges(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.acl_enabled {
             spawn_until(shutdown, tasks, access::tasks::run(handle.clone()));
         }
         if let Some(replica) = participant.replica() {
-            spawn_until(shutdown, tasks, backup::schedule::run(replica.clone(), handle.clone()));
-            telemetry::register_state_gauges(&registry, config.clone(), move || replica.view());
+            run_on_server(replica, &handle, shutdown, tasks);
         }
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
         let dns = (dns_threads, tasks);
@@ -289,6 +302,7 @@ impl Agent {
             let operation = &reloader.handle.api().operation;
             tokio::join!(operation.pool.leave(), operation.wan_pool.leave());
         }
+        let audit = reloader.handle.api().operation.audit.clone();
         let Reloader { mut watches, listeners, load_balancers, .. } = reloader;
         watches.replace(Vec::new()).await;
         load_balancers.stop().await;
@@ -297,9 +311,25 @@ impl Agent {
         participant.end_blocking_queries();
         while self.tasks.join_next().await.is_some() {}
         drop(listeners);
+        audit.flush().await;
         ended?;
         participant.stop().await
     }
+}
+
+/// Starts what only a server does.
+fn run_on_server(
+    server: Server,
+    handle: &Arc<ApiHandle>,
+    shutdown: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    let api = handle.api();
+    spawn_until(shutdown, tasks, backup::schedule::run(server.clone(), handle.clone()));
+    spawn_until(shutdown, tasks, tls::rotation::run(server.clone(), api.config.ca));
+    spawn_until(shutdown, tasks, access::initial::delete_when_stored(server.clone(), api.clone()));
+    let registry = api.operation.telemetry.registry();
+    telemetry::register_state_gauges(registry, api.config.clone(), move || server.view());
 }
 
 #[expect(clippy::print_stdout, reason = "the banner comes before the log")]

@@ -151,6 +151,9 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
     tags.extend(grpc_ports(config));
     let wan_port = network.serf_wan.map(|wan| ("wan_join_port".to_owned(), wan.port().to_string()));
     tags.extend(wan_port);
+    if config.rpc_tls.files.cert_file.is_some() {
+        tags.insert("use_tls".to_owned(), "1".to_owned());
+    }
     if config.role.bootstrap && !config.dev {
         tags.insert("bootstrap".to_owned(), "1".to_owned());
     }

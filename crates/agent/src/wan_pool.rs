@@ -14,15 +14,16 @@ use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
 use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
+use tribune_runtime::gossip::keys::PoolKeys;
 use tribune_runtime::gossip::{
-    AllowedNetworks, Gossip, GossipKey, GossipSockets, Member, MemberStatus, Members, PoolConfig,
-    TagRules, Tags, Timing,
+    AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, TagRules,
+    Tags, Timing,
 };
 use tribune_runtime::server::Identity;
 
 use crate::joining::{join_one, keep_joining_agent};
 use crate::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
-use crate::pool::LanPool;
+use crate::pool::{LanPool, keyring};
 use crate::{Failure, self_registration};
 
 /// This server's part in the pool.
@@ -64,12 +65,13 @@ impl WanPool {
         };
         let mut tags = self_registration::tags(config, identity);
         tags.remove("wan_join_port");
+        let (keyring, key_file) = keyring(config, "wan")?;
         let settings = PoolConfig {
             name: format!("{}.{}", config.node.name, config.node.datacenter),
             address: SocketAddr::new(config.network.advertise_wan, bind.port()),
             tags: Tags::new(&tags)?,
             label: config.join.label.clone(),
-            key: GossipKey::new(config.encrypt.expose()),
+            keyring,
             tag_rules: TagRules { same: None, unique: Some("id") },
             allowed_networks: AllowedNetworks {
                 networks: config.join.wan_allowed_networks.clone(),
@@ -77,7 +79,12 @@ impl WanPool {
             },
             timing: timing(&config.join),
         };
-        Ok(WanPool { gossip: Some(Gossip::start(sockets, settings)?) })
+        Ok(WanPool { gossip: Some(Gossip::start(sockets, settings, key_file)?) })
+    }
+
+    /// None without the pool.
+    pub fn keys(&self) -> Option<&PoolKeys> {
+        self.gossip.as_ref().map(|gossip| &gossip.keys)
     }
 
     /// The servers of all datacenters, named `node.datacenter`.

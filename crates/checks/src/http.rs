@@ -80,6 +80,9 @@ async fn run(
             Some(location) => to = url::join(&to, location)?,
             None => return Ok(judge(probe, &answer)),
         }
+        if prober.stays_at_host && !to.host().eq_ignore_ascii_case(first.host()) {
+            return Err(format!("a hardened agent follows no redirect to the host {}", to.host()));
+        }
         // Once withheld, secrets stay so: another host may have chosen the way back.
         if carries != Carries::NoSecrets {
             let is_inside = url::is_within(to.host(), first.host());

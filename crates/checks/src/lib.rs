@@ -37,6 +37,8 @@ pub struct SocketProber {
     resolver: resolve::Resolver,
     trust: Arc<tls::Trust>,
     engine: docker::Engine,
+    /// True to follow no redirect to another host.
+    stays_at_host: bool,
 }
 
 impl SocketProber {
@@ -46,6 +48,13 @@ impl SocketProber {
     /// If a file cannot be read or holds nothing of use.
     pub fn with_files(files: &TlsFiles) -> Result<SocketProber, TlsError> {
         Ok(SocketProber { trust: Arc::new(tls::Trust::load(files)?), ..SocketProber::default() })
+    }
+
+    /// The same, but no check leads to a link-local address, or by a redirect to another host.
+    #[must_use]
+    pub fn hardened(mut self) -> SocketProber {
+        (self.resolver.refuses_link_local, self.stays_at_host) = (true, true);
+        self
     }
 
     /// Runs one check, which ends within the request's time.

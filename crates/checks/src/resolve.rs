@@ -19,6 +19,8 @@ pub(super) struct Resolver {
     questions: Arc<Mutex<Questions>>,
     threads: Arc<Semaphore>,
     system: Arc<Lookup>,
+    /// Clouds serve the credentials of a machine at such an address.
+    pub refuses_link_local: bool,
 }
 
 /// Looks up the addresses of a host, and blocks the thread meanwhile.
@@ -54,6 +56,13 @@ const UNDER_WAY_MAX: usize = 16 * 1024;
 /// The resolver ignores further addresses of a name.
 const ADDRESSES_MAX: usize = 8;
 
+fn is_link_local(ip: IpAddr) -> bool {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    }
+}
+
 impl Default for Resolver {
     fn default() -> Resolver {
         Resolver::asking(|host| {
@@ -65,6 +74,14 @@ impl Default for Resolver {
 impl Resolver {
     /// The addresses of `host:port`, at least one. The error has Go's words, without `dial`.
     pub async fn find(&self, address: &str) -> Result<Vec<SocketAddr>, String> {
+        let mut found = self.find_any(address).await?;
+        found.retain(|found| !self.refuses_link_local || !is_link_local(found.ip()));
+        let refusal =
+            || format!("address {address}: a hardened agent checks no link-local address");
+        (!found.is_empty()).then_some(found).ok_or_else(refusal)
+    }
+
+    async fn find_any(&self, address: &str) -> Result<Vec<SocketAddr>, String> {
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
         }
@@ -87,6 +104,7 @@ impl Resolver {
             questions: Arc::default(),
             threads: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             system: Arc::new(system),
+            refuses_link_local: false,
         }
     }
 
@@ -268,6 +286,21 @@ mod tests {
             let first = found.map(|all| all[0].to_string());
             let expected = expected.map(str::to_owned).map_err(str::to_owned);
             assert_eq!(first, expected, "{address}");
+        }
+    }
+
+    /// No socket is opened.
+    #[tokio::test]
+    async fn link_local_addresses_can_be_refused_in_every_spelling() {
+        let (near, far) = (IpAddr::from([169, 254, 7, 7]), IpAddr::from([192, 0, 2, 1]));
+        let mut resolver = Resolver::asking(move |host| {
+            Ok(if host == "both" { vec![near, far] } else { vec![near] })
+        });
+        assert_eq!(resolver.find("name:80").await, Ok(vec![(near, 80).into()]));
+        resolver.refuses_link_local = true;
+        assert_eq!(resolver.find("both:80").await, Ok(vec![(far, 80).into()]));
+        for address in ["name:80", "169.254.7.7:80", "[::ffff:169.254.7.7]:80", "[fe80::7%1]:80"] {
+            assert!(resolver.find(address).await.unwrap_err().contains("link-local"), "{address}");
         }
     }
 }

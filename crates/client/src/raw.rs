@@ -26,7 +26,20 @@ pub async fn send(
     name: &str,
     body: &Value,
 ) -> Result<Value, Error> {
-    let call = Call::new(method, route, name);
+    send_with(client, method, (route, name), &[], body).await
+}
+
+/// The same with parameters.
+pub async fn send_with(
+    client: &Client,
+    method: &'static str,
+    (route, name): (&str, &str),
+    params: &[(&'static str, &str)],
+    body: &Value,
+) -> Result<Value, Error> {
+    let call = params
+        .iter()
+        .fold(Call::new(method, route, name), |call, (name, value)| call.with(name, value));
     let call = if body.is_null() { call } else { call.with_json(body) };
     Write::new(client, call, |reply| {
         if reply.body.is_empty() { reply.success().map(|_| Value::Null) } else { json(reply) }

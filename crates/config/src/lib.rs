@@ -37,10 +37,11 @@ use self::error::Findings;
 pub use self::error::{ConfigError, ConfigErrors};
 pub use self::flags::{AgentArgs, parse_agent_args};
 pub use self::local_services::settings as local_service_settings;
+pub use self::rules::hardened::open_parts;
 use self::runtime::Host;
 pub use self::runtime::RuntimeConfig;
 use self::settings::Settings;
-pub use self::tls::{TlsListener, TlsSettingsError, provider as tls_provider};
+pub use self::tls::{RpcTls, TlsListener, TlsSettingsError, provider as tls_provider};
 
 /// A configuration that is valid.
 #[derive(Clone, Debug, PartialEq)]
@@ -114,16 +115,11 @@ pub fn reload(
 ) -> Result<Reloaded, ConfigErrors> {
     let host = Host { environment, is_local: true, running: Some(&running.config.network) };
     let mut loaded = load_for(args, host)?;
-    let mut need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
+    let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = RuntimeConfig::build(&loaded.settings, host, &mut findings);
     // The warnings are known already.
     findings.finish()?;
-    if loaded.config.plain_text != running.config.plain_text {
-        // The other settings that decide this have their old values.
-        loaded.config.plain_text = running.config.plain_text;
-        need_restart.push("tls.defaults.verify_incoming");
-    }
     Ok(Reloaded { loaded, need_restart })
 }
 
@@ -134,6 +130,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
         return Err(ConfigErrors(findings.errors));
     }
     findings.warnings.extend(settings.resolve_aliases());
+    rules::hardened::require(&mut settings, &mut findings);
     network::expand_joins(&mut settings, host, &mut findings);
     let config = RuntimeConfig::build(&settings, host, &mut findings);
     let warnings = findings.finish()?;

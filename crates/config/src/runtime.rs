@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use tribune_agent_core::Declarations;
-pub use tribune_agent_core::PlainText;
 use tribune_api::decode::{Unknown, from_value};
 use tribune_balancer::LoadBalancer;
 use tribune_client::tls::TlsFiles;
@@ -16,13 +15,15 @@ use tribune_state::Secret;
 use super::environment::Environment;
 use super::error::Findings;
 pub use super::network::{ListenAddress, NetworkConfig, UnixSockets};
+pub use super::rules::audit::{AuditConfig, AuditSink};
+pub use super::rules::certificates::CaConfig;
 use super::settings::Settings;
 pub use super::settings::values::LogLevel;
 pub use super::table::{
     AutopilotConfig, BackupConfig, ChecksConfig, DnsConfig, FlapConfig, HttpConfig, JoinConfig,
     LimitsConfig, LogConfig, NodeConfig, RoleConfig, SecurityConfig, TelemetryConfig, UiConfig,
 };
-use super::tls::TlsListener;
+use super::tls::{RpcTls, TlsListener};
 use super::{network, rules, tls};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -38,7 +39,9 @@ pub struct RuntimeConfig {
     pub feature_gates: BTreeMap<String, bool>,
     pub network: NetworkConfig,
     pub join: JoinConfig,
-    pub plain_text: PlainText,
+    pub rpc_tls: RpcTls,
+    pub ca: CaConfig,
+    pub audit: AuditConfig,
     /// The key of gossip, 16 or 32 bytes; empty for none.
     pub encrypt: Secret<Vec<u8>>,
     pub http: HttpConfig,
@@ -76,6 +79,7 @@ impl RuntimeConfig {
     /// Builds the configuration and checks every rule, so that one run reports all mistakes.
     pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
         rules::values(settings, findings);
+        let rpc_tls = RpcTls::read(settings, findings);
         let mut config = RuntimeConfig {
             dev: settings.is_dev(),
             node: NodeConfig::read(settings),
@@ -85,7 +89,8 @@ impl RuntimeConfig {
             feature_gates: rules::feature_gates::read(settings, findings),
             network: network::build(settings, host, findings),
             join: JoinConfig::read(settings),
-            plain_text: PlainText { accepts: true, sends: true },
+            ca: rules::certificates::lifetimes(settings, findings),
+            audit: rules::audit::read(settings, findings),
             encrypt: Secret::new(rules::encryption_key(settings, findings)),
             http: HttpConfig::read(settings),
             dns: DnsConfig::read(settings),
@@ -97,7 +102,8 @@ impl RuntimeConfig {
             log: LogConfig::read(settings),
             telemetry: TelemetryConfig::read(settings),
             https: TlsListener::read(settings, "https", findings),
-            check_tls: tls::of_checks(settings, findings),
+            check_tls: tls::of_checks(settings, &rpc_tls),
+            rpc_tls,
             declared: Secret::new(Declarations {
                 services: definitions(settings, findings, "service", "services"),
                 checks: definitions(settings, findings, "check", "checks"),

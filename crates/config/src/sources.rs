@@ -10,6 +10,7 @@ use super::environment::Environment;
 use super::error::Findings;
 use super::flags::AgentArgs;
 use super::settings::Settings;
+use super::table::KeyType;
 use super::value::SyntaxError;
 use super::{hcl, json, schema};
 
@@ -33,6 +34,20 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
 /// Whether the name of a file tells its format.
 pub fn has_format(file: &Path) -> bool {
     Format::of_name(file, true).is_some()
+}
+
+/// Lets the relative paths of one file begin at its folder.
+fn begin_paths_at(folder: &Path, settings: &mut Settings) {
+    let of_tls = ["ca_file", "ca_path", "cert_file", "key_file"];
+    let paths = settings.rows().filter(|(row, _)| {
+        row.kind == KeyType::Path || of_tls.iter().any(|name| row.key.ends_with(name))
+    });
+    let paths = paths.filter_map(|(row, value)| {
+        Some((row.key, folder.join(value.as_str().filter(|path| !path.is_empty())?)))
+    });
+    for (key, path) in paths.collect::<Vec<_>>() {
+        settings.replace(key, path.to_string_lossy().into());
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -136,7 +151,14 @@ impl Sources<'_> {
             Format::Json | Format::Hcl => hcl::parse(text),
         };
         match parsed {
-            Ok(root) => schema::read(name, &root, &mut self.settings, self.findings),
+            Ok(root) => {
+                let mut own = Settings::new(self.settings.is_dev());
+                schema::read(name, &root, &mut own, self.findings);
+                if own.get("paths_relative_to_file") {
+                    begin_paths_at(Path::new(name).parent().unwrap_or(Path::new("")), &mut own);
+                }
+                self.settings.merge(own);
+            }
             Err(SyntaxError { position, message }) => {
                 let reason = match format {
                     Format::Json => format!("{message}, at {position}"),

@@ -59,16 +59,53 @@ impl TlsListener {
     }
 }
 
+/// TLS between agents.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RpcTls {
+    pub files: TlsListener,
+    pub verify_outgoing: bool,
+    pub verify_server_hostname: bool,
+}
+
+impl RpcTls {
+    pub fn read(settings: &Settings, findings: &mut Findings) -> RpcTls {
+        let verify_server_hostname = settings.get("tls.internal_rpc.verify_server_hostname");
+        let gets_certificate = settings.get("auto_encrypt.tls") && !settings.get::<bool>("server");
+        let verify_outgoing = settings.get(&rpc_key(settings, "verify_outgoing"));
+        RpcTls {
+            files: TlsListener::read(settings, "internal_rpc", findings),
+            verify_outgoing: verify_outgoing || verify_server_hostname || gets_certificate,
+            verify_server_hostname,
+        }
+    }
+
+    /// True if the settings forbid plain text in one direction or both.
+    pub fn is_required(&self, is_server: bool) -> bool {
+        self.verify_outgoing || (is_server && self.files.verify_incoming)
+    }
+}
+
+/// The key that decides a setting between agents: that of their block, or of the defaults.
+pub fn rpc_key(settings: &Settings, name: &str) -> String {
+    let (own, default) = (format!("tls.internal_rpc.{name}"), format!("tls.defaults.{name}"));
+    if settings.is_set(&default) && !settings.is_set(&own) { default } else { own }
+}
+
+impl From<&TlsListener> for TlsFiles {
+    fn from(listener: &TlsListener) -> TlsFiles {
+        let TlsListener { ca_file, ca_path, cert_file, key_file, .. } = listener.clone();
+        TlsFiles { ca_file, ca_path, cert_file, key_file, server_name: None }
+    }
+}
+
 /// With the spellings of earlier versions.
 const VERSIONS: &[&str] =
     &["TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13"];
 
 /// The agent's own certificates, if its checks use them.
-pub fn of_checks(settings: &Settings, findings: &mut Findings) -> Option<TlsFiles> {
-    let TlsListener { ca_file, ca_path, cert_file, key_file, .. } =
-        TlsListener::read(settings, "internal_rpc", findings);
+pub fn of_checks(settings: &Settings, rpc: &RpcTls) -> Option<TlsFiles> {
     let server_name = Some(settings.get("server_name")).filter(|name: &String| !name.is_empty());
-    let files = TlsFiles { ca_file, ca_path, cert_file, key_file, server_name };
+    let files = TlsFiles { server_name, ..(&rpc.files).into() };
     settings.get::<bool>("enable_agent_tls_for_checks").then_some(files)
 }
 
@@ -104,7 +141,9 @@ pub fn provider(
     if listener.cert_file.is_some() != listener.key_file.is_some() {
         return Err(TlsSettingsError::NoCertificate(name));
     }
-    if listener.verify_incoming && listener.ca_file.is_none() && listener.ca_path.is_none() {
+    // The rules between agents depend on the role.
+    let has_roots = listener.ca_file.is_some() || listener.ca_path.is_some();
+    if listener.verify_incoming && !has_roots && name != "internal_rpc" {
         return Err(TlsSettingsError::NoRoots(name));
     }
     with_curves(with_suites(&listener.cipher_suites)?, &listener.curves)

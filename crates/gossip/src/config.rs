@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use crate::keyring::Keyring;
 use crate::tags::Tags;
-use crate::wire::envelope::{GossipKey, LABEL_BYTES_MAX};
+use crate::wire::envelope::LABEL_BYTES_MAX;
 
 /// How an agent takes part in a pool.
 #[derive(Debug)]
@@ -19,8 +20,7 @@ pub struct PoolConfig {
     /// Packets with another label are dropped, so that pools do not mix by accident. Usually this
     /// is [`DEFAULT_LABEL`]. It must be empty in a pool with agents of Consul or serf.
     pub label: String,
-    /// Encrypts all messages. All members need the same.
-    pub key: Option<GossipKey>,
+    pub keyring: Keyring,
     pub tag_rules: TagRules,
     pub allowed_networks: AllowedNetworks,
     pub timing: Timing,

@@ -182,7 +182,8 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
     let reply = answer(state, request).unwrap_or_else(|error| {
         state.notice(Notice::Refused { from, error });
         // A node of another pool learns nothing.
-        let needs_reason = matches!(error, WireError::NoKey | WireError::NotEncrypted);
+        let needs_reason =
+            matches!(error, WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey);
         needs_reason.then(|| StreamMessage::Error(&error.to_string()).encode())
     })?;
     let nonce = state.nonce();

@@ -4,8 +4,8 @@
 //!
 //! [`Pool::step`] takes an input and the time, and returns effects. It has no clock, socket or
 //! thread; the same inputs and seed give the same effects.
-//! Not built: key rotation, queries and coordinates. Queries of other agents are passed on, so that
-//! they reach everybody.
+//! Not built: coordinates, and queries except those about keys. Other queries are passed on, so
+//! that they reach everybody.
 //! Invariant: bytes of another pool change nothing.
 
 #![forbid(unsafe_code)]
@@ -15,6 +15,8 @@ mod broadcasts;
 mod config;
 mod exchanges;
 mod gossip;
+mod key_queries;
+mod keyring;
 mod leave;
 mod liveness;
 mod member;
@@ -33,6 +35,8 @@ mod wire;
 
 pub use self::config::{AllowedNetworks, ConfigError, DEFAULT_LABEL, PoolConfig, TagRules, Timing};
 pub use self::exchanges::{ExchangeId, JoinId, JoinResult};
+pub use self::key_queries::RELAY_FACTOR_MAX;
+pub use self::keyring::{KEYS_MAX, KeyAction, KeyError, Keyring};
 pub use self::member::{Member, MemberEvent, MemberStatus, Members, NodeDescription, NodeName};
 pub use self::messages::{EVENT_BYTES_MAX, UserEvent};
 pub use self::pool::{Effect, Input, Notice, Pool};
@@ -40,4 +44,5 @@ pub use self::tags::{Tags, TagsError};
 pub use self::wire::WireError;
 pub use self::wire::envelope::{GossipKey, LABEL_BYTES_MAX, STREAM_BYTES_MAX};
 pub use self::wire::message::Versions;
+pub use self::wire::query::{Asker, KEY_QUERY_TIME_MAX, KeyAnswer, KeyRequest};
 pub use self::wire::stream::MessageEnd;

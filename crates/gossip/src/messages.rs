@@ -7,13 +7,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
 use crate::broadcasts::Topic;
-use crate::gossip;
 use crate::members::{self, LamportClock};
 use crate::pool::Effect;
 use crate::state::State;
 use crate::wire::WireError;
 use crate::wire::message::Message;
-use crate::wire::serf::{EventMessage, LamportTime, SerfMessage};
+use crate::wire::serf::{EventMessage, LamportTime, QUERY_RESPONSE, SerfMessage};
+use crate::{gossip, key_queries};
 
 /// An event that a program sent to all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) struct PassedOn {
 
 impl PassedOn {
     /// True the first time. An old message counts as known, since it may have been forgotten.
-    fn is_new(&mut self, time: LamportTime, bytes: &[u8]) -> bool {
+    pub fn is_new(&mut self, time: LamportTime, bytes: &[u8]) -> bool {
         self.clock.observe(time);
         let mut hasher = DefaultHasher::new();
         bytes.hash(&mut hasher);
@@ -54,8 +54,8 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
         SerfMessage::Leave(intent) => (&state.members.clock, intent.time),
         SerfMessage::Join(intent) => (&state.members.clock, intent.time),
         SerfMessage::Event(event) => (&state.members.events.clock, event.time),
-        SerfMessage::Query { time, .. } => (&state.members.queries.clock, *time),
-        SerfMessage::Relay { .. } | SerfMessage::QueryResponse => (&state.members.clock, 0),
+        SerfMessage::Query(query) => (&state.members.queries.clock, query.asker.time),
+        SerfMessage::Relay { .. } | SerfMessage::QueryResponse(_) => (&state.members.clock, 0),
     };
     clock.check(time)?;
     let topic = match message {
@@ -78,15 +78,19 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
             }
             is_new.then_some(Topic::PassedOn)
         }
-        SerfMessage::Query { time, is_passed_on } => {
-            let is_new = state.members.queries.is_new(time, bytes);
-            (is_new && is_passed_on).then_some(Topic::PassedOn)
+        SerfMessage::Query(query) => {
+            let is_new = state.members.queries.is_new(query.asker.time, bytes);
+            (is_new && key_queries::on_query(state, &query) && query.is_passed_on)
+                .then_some(Topic::PassedOn)
         }
         SerfMessage::Relay { to, message } => {
             relay(state, to, message);
             None
         }
-        SerfMessage::QueryResponse => None,
+        SerfMessage::QueryResponse(response) => {
+            key_queries::on_response(state, &response);
+            None
+        }
     };
     if let Some(topic) = topic {
         gossip::spread_user(state, topic, bytes);
@@ -103,9 +107,11 @@ pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
     state.effects.push(Effect::EventSent(time));
 }
 
-/// Sends a message on, but only to a member: this node must not reach others for just anybody.
+/// Sends a response on, but only to a member: this node must not reach others for just anybody.
 fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
-    if state.nodes.iter().any(|(_, node)| node.description.address == to && !node.is_gone()) {
+    if message.first() == Some(&QUERY_RESPONSE)
+        && state.nodes.iter().any(|(_, node)| node.description.address == to && !node.is_gone())
+    {
         gossip::send(state, to, &[Message::User(message)]);
     }
 }

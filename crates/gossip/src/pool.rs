@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
 use crate::exchanges::{self, ExchangeId, JoinId, JoinResult};
+use crate::keyring::Keyring;
 use crate::member::{Member, MemberEvent, NodeName};
 use crate::messages::{self, UserEvent};
 use crate::nodes::below;
@@ -15,9 +16,10 @@ use crate::state::State;
 use crate::tags::Tags;
 use crate::timers::Timer;
 use crate::wire::message::{self, Message};
+use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
 use crate::wire::serf::LeaveIntent;
 use crate::wire::{WireError, packet};
-use crate::{gossip, leave, liveness, members, probes};
+use crate::{gossip, key_queries, leave, liveness, members, probes};
 
 /// This node's part in a pool.
 #[derive(Debug)]
@@ -35,10 +37,16 @@ pub enum Input {
     /// Nothing: a deadline may have passed.
     Tick,
     /// A UDP packet.
-    Packet { from: SocketAddr, bytes: Vec<u8> },
+    Packet {
+        from: SocketAddr,
+        bytes: Vec<u8>,
+    },
     /// A whole message on a TCP connection that another node opened. [`Effect::Answer`] follows in
     /// the same step.
-    Request { from: SocketAddr, bytes: Vec<u8> },
+    Request {
+        from: SocketAddr,
+        bytes: Vec<u8>,
+    },
     /// The answer to [`Effect::OpenStream`], or why there is none.
     Reply(ExchangeId, Result<Vec<u8>, String>),
     /// Contacts these nodes. [`Effect::Joined`] has the result.
@@ -46,14 +54,29 @@ pub enum Input {
     /// Leaves the pool. [`Effect::Left`] follows; then the process can end.
     Leave,
     /// Removes a failed member, from the list too if `prune`. A living one contradicts.
-    ForceLeave { name: String, prune: bool },
+    ForceLeave {
+        name: String,
+        prune: bool,
+    },
     /// Replaces the tags of this node.
     SetTags(Tags),
     /// Sends an event to all other members, of at most [`EVENT_BYTES_MAX`].
     /// [`Effect::EventSent`] follows in the same step.
     ///
     /// [`EVENT_BYTES_MAX`]: crate::EVENT_BYTES_MAX
-    SendEvent { name: String, payload: Vec<u8> },
+    SendEvent {
+        name: String,
+        payload: Vec<u8>,
+    },
+    SetKeyring(Keyring),
+    /// Sends a request to all members. Each [`Effect::KeyAnswer`] to it has this id.
+    AskKeys {
+        id: u32,
+        request: KeyRequest,
+        relay_factor: u8,
+    },
+    /// Answers [`Effect::KeyRequest`].
+    AnswerKeys(Asker, KeyAnswer),
 }
 
 /// What the caller has to do, in this order.
@@ -82,6 +105,14 @@ pub enum Effect {
     Event(UserEvent),
     /// The time of this node's own event.
     EventSent(u64),
+    /// A member, perhaps this one, wants to list or change the keys of this one.
+    KeyRequest(Asker, KeyRequest),
+    /// The answer of a member to [`Input::AskKeys`]. It may come twice.
+    KeyAnswer {
+        id: u32,
+        from: NodeName,
+        answer: KeyAnswer,
+    },
     /// Another living node has this node's name, so that the pool ignores this one. None: the pool
     /// knows this one.
     NameHolder(Option<SocketAddr>),
@@ -158,6 +189,11 @@ impl Pool {
             Input::ForceLeave { name, prune } => force_leave(state, &name, prune),
             Input::SetTags(tags) => set_tags(state, tags),
             Input::SendEvent { name, payload } => messages::send_event(state, &name, &payload),
+            Input::SetKeyring(keyring) => state.envelope.keyring = keyring,
+            Input::AskKeys { id, request, relay_factor } => {
+                key_queries::ask(state, id, request, relay_factor);
+            }
+            Input::AnswerKeys(asker, answer) => key_queries::answer(state, asker, answer),
             Input::Tick => {}
         }
         while let Some(timer) = state.timers.pop_due(state.now) {

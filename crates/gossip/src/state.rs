@@ -72,7 +72,7 @@ impl State {
             timing: config.timing,
             tag_rules: config.tag_rules,
             allowed_networks: config.allowed_networks,
-            envelope: Envelope::new(&config.label, config.key),
+            envelope: Envelope::new(&config.label, config.keyring),
             rng: ChaCha12Rng::from_seed(seed),
             members: Members::new(&local),
             local,

@@ -28,8 +28,11 @@ pub const PORT_VERSION_PROOFS: &str = "2";
 /// The end of the tag `build` of Tribune's agents. Those of Consul do not use the server port.
 const BUILD: &str = ":tribune";
 
+/// The tag with the day on which a certificate of the agent expires, while that is soon.
+pub const CERTIFICATE_END: &str = "cert_end";
+
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 3] = [CLUSTER, DISK, PORT_VERSION];
+pub const OWN_TAGS: [&str; 4] = [CERTIFICATE_END, CLUSTER, DISK, PORT_VERSION];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };
@@ -124,7 +127,17 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
         let (address, status) = (member.address.ip(), status(member));
         let is_server = server_address(member).is_some();
         let (cluster, disk) = (ClusterTag::of(member), DiskHealth::of(member));
-        let agent = PoolMember { name, node_id, address, status, is_server, cluster, disk };
+        let certificate_end = member.tags.get(CERTIFICATE_END).map(str::to_owned);
+        let agent = PoolMember {
+            name,
+            node_id,
+            address,
+            status,
+            is_server,
+            cluster,
+            disk,
+            certificate_end,
+        };
         (agent.name.folded(), agent)
     });
     // Of two spellings of a name, the living agent counts.

@@ -221,7 +221,19 @@ mod tests {
             let (node_id, address) = (String::new(), [10, 0, 0, 1].into());
             let (name, cluster, status) = (NodeName::from(*name), *cluster, *status);
             let (is_server, disk) = (true, DiskHealth::Good);
-            (name.folded(), PoolMember { name, node_id, address, status, is_server, cluster, disk })
+            (
+                name.folded(),
+                PoolMember {
+                    name,
+                    node_id,
+                    address,
+                    status,
+                    is_server,
+                    cluster,
+                    disk,
+                    certificate_end: None,
+                },
+            )
         };
         servers.iter().map(member).collect()
     }

@@ -268,7 +268,16 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
         let (name, address) = (agent.clone(), [10, 0, 0, 1].into());
         let (node_id, is_server, cluster) = (String::new(), false, ClusterTag::Unknown);
         let disk = DiskHealth::Good;
-        let member = PoolMember { name, node_id, address, status, is_server, cluster, disk };
+        let member = PoolMember {
+            name,
+            node_id,
+            address,
+            status,
+            is_server,
+            cluster,
+            disk,
+            certificate_end: None,
+        };
         let agents = [(agent.clone(), member)].into();
         rig.run(vec![Input::Pool { agents, is_complete: true }], true);
         rig.advance(Duration::from_secs(1));
@@ -616,6 +625,7 @@ fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
     let name = NodeName::from("other");
     let cluster = uuid::Uuid::from_u128(2).to_string().parse().expect("an id");
     let other = PoolMember {
+        certificate_end: None,
         name: name.clone(),
         node_id: String::new(),
         address: [10, 0, 0, 1].into(),

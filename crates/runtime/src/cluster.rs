@@ -18,6 +18,7 @@ use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};
 
 use crate::export::Export;
 use crate::login::{Login, LoginOutcome};
+use crate::server_call::{CallOutcome, ServerCall};
 use crate::shared::{Rows, SharedAnswer};
 
 /// A boxed future, so that `dyn Cluster` is possible.
@@ -71,6 +72,20 @@ pub trait Cluster: Send + Sync + 'static {
     /// Lets a server check a credential.
     fn login(&self, _login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
+    }
+
+    /// Lets a server do what only a server can.
+    fn call(
+        &self,
+        _call: ServerCall,
+        _caller: Caller,
+    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+        Box::pin(async { Err(ClusterError::UnknownRequest) })
+    }
+
+    /// The index in the log of the newest state that this agent has seen. That has its writes.
+    fn position(&self) -> u64 {
+        self.status().applied
     }
 
     /// Leaves the cluster, so that the others do not count on this agent any more. To be called

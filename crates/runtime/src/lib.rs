@@ -5,7 +5,6 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
 pub mod background;
-pub mod ca;
 pub mod client_agent;
 pub mod clock;
 pub mod cluster;
@@ -18,10 +17,12 @@ pub mod login;
 pub mod metrics;
 mod rpc;
 pub mod server;
+pub mod server_call;
 pub mod shared;
 #[cfg(test)]
 mod test_log;
+pub mod tls;
 
 pub use self::cluster::Cluster;
 pub use self::local::Local;
-pub use self::rpc::{PlainText, PortAccess, RpcConfig};
+pub use self::rpc::{PortAccess, RpcConfig};

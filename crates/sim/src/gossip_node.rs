@@ -62,10 +62,10 @@ impl Node {
     ) -> Option<Node> {
         let Description { name, address, tags } = description;
         let (label, timing) = (DEFAULT_LABEL.to_owned(), Timing::default());
-        let (tag_rules, key, allowed_networks) =
-            (agents::TAG_RULES, None, AllowedNetworks::default());
+        let (tag_rules, keyring, allowed_networks) =
+            (agents::TAG_RULES, Default::default(), AllowedNetworks::default());
         let config =
-            PoolConfig { name, address, tags, label, key, tag_rules, allowed_networks, timing };
+            PoolConfig { name, address, tags, label, keyring, tag_rules, allowed_networks, timing };
         let pool = Pool::new(config, clock, seed).ok()?;
         Some(Node { pool, since: now, tick_at: None, updates: false, knows_pool: false })
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupCommand, RestoreScope};
 use crate::command::Command;
+use crate::connect::ConnectCommand;
 use crate::outcome::Refusal;
 use crate::system::SystemCommand;
 
@@ -32,8 +33,11 @@ pub const LEVEL_BACKUP: Level = Level(4);
 /// This level has access control.
 pub const LEVEL_ACL: Level = Level(5);
 
+/// This level rotates the root of the built-in CA.
+pub const LEVEL_ROOTS: Level = Level(6);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_ACL;
+pub const LEVEL_MAX: Level = LEVEL_ROOTS;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
@@ -81,6 +85,7 @@ pub fn level_of(command: &Command) -> Level {
         Command::Acl(_)
         | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
+        Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
         Command::Kv(_)
         | Command::Session(_)
         | Command::Catalog(_)
@@ -114,7 +119,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 6 is above 5, the highest that this program knows"
+            "the level cannot rise: level 7 is above 6, the highest that this program knows"
         );
     }
 }

@@ -3,24 +3,29 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL parameters", "Agent HTTP API".
 
+pub mod initial;
 pub mod missing;
 pub mod tasks;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::client_agent::{DownPolicy, RightsCache};
+use tribune_runtime::disk::private_file;
 use tribune_state::acl::{
     AclSettings, AgentTokens, Caller, Credential, Resolver, Rights, TokenRules, templates,
 };
 
+use crate::tls::auto_encrypt;
+
 /// In the data directory, with the fields of Consul's.
 const TOKENS_FILE: &str = "acl-tokens.json";
+/// There too: the secret that the agent has chosen for its node.
+const NODE_TOKEN_FILE: &str = "node-token";
 
 /// The name of one of the agent's tokens, as in `acl.tokens`.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +54,8 @@ pub struct AgentAccess {
     pub resolver: Arc<Resolver>,
     pub tokens: watch::Sender<AgentTokens>,
     is_server: bool,
+    /// With `auto_encrypt.token`: stands in for the tokens `agent` and `dns`.
+    node_token: Caller,
     file: Option<PathBuf>,
     /// Those of the configuration, and those of the API.
     secrets: Mutex<(Secrets, Secrets)>,
@@ -65,6 +72,7 @@ impl AgentAccess {
             has_key_list_policy: security.acl_key_list_policy,
             datacenter: config.node.datacenter.clone(),
             initial_management: configured(config, "initial_management").expose().into(),
+            initial_rows: initial::read(config)?,
         }));
         let folder =
             config.role.data_dir.as_ref().filter(|_| security.acl_token_persistence && !config.dev);
@@ -74,6 +82,7 @@ impl AgentAccess {
         let access = AgentAccess {
             resolver,
             is_server: config.role.server,
+            node_token: node_token(config)?,
             file,
             secrets,
             ..Self::default()
@@ -108,8 +117,7 @@ impl AgentAccess {
         let (mut of_config, mut of_api) = secrets.clone();
         change(&mut of_config, &mut of_api);
         if let Some(file) = self.file.as_ref().filter(|_| of_api != secrets.1) {
-            write(file, &of_api)
-                .map_err(|why| io::Error::other(format!("cannot save {file:?}: {why}")))?;
+            private_file::write(file, &serde_json::to_vec(&of_api)?)?;
         }
         let secret = |kind| of_api.get(kind).or(of_config.get(kind)).map_or("", Credential::expose);
         let [default, agent, files, dns, recovery, _] = KINDS.map(secret).map(Caller::from);
@@ -117,8 +125,9 @@ impl AgentAccess {
         let agent = if self.is_server && self.resolver.settings.is_enabled {
             Caller::Server
         } else {
-            agent
+            agent.or(&self.node_token)
         };
+        let dns = if default.is_anonymous() { dns.or(&self.node_token) } else { dns };
         let new = AgentTokens { default, agent, files, dns, recovery };
         self.tokens.send_if_modified(|tokens| std::mem::replace(tokens, new.clone()) != new);
         *secrets = (of_config, of_api);
@@ -175,15 +184,26 @@ fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
     config.settings.get::<String>(&format!("acl.tokens.{kind}")).as_str().into()
 }
 
-/// The text of a file in the data directory; none if it does not exist.
-fn read_text(file: &Path) -> io::Result<Option<String>> {
-    match fs::symlink_metadata(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Ok(found) if !found.is_file() => Err(io::Error::other("it is not a plain file")),
-        _ => Ok(Some(
-            tribune_api::text::read(&fs::read(file)?).map_err(io::Error::other)?.to_string(),
-        )),
+/// It is on the disk before any server learns it, so that no crash can lose it.
+fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
+    let may_add_node = !config.settings.get::<String>("auto_encrypt.token").is_empty();
+    let folder =
+        config.role.data_dir.as_ref().filter(|_| may_add_node && auto_encrypt::is_on(config));
+    let Some(file) = folder.map(|folder| folder.join(NODE_TOKEN_FILE)) else {
+        return Ok(Caller::Anonymous);
+    };
+    let unreadable = |why| io::Error::other(format!("cannot read {file:?}: {why}"));
+    if let Some(secret) = read_text(&file).map_err(unreadable)? {
+        return Ok(secret.trim().into());
     }
+    let secret = new_id();
+    private_file::write(&file, secret.as_bytes()).map(|()| secret.as_str().into())
+}
+
+/// The text of a file with secrets; none if it does not exist.
+fn read_text(file: &Path) -> io::Result<Option<String>> {
+    let Some(bytes) = private_file::read(file)? else { return Ok(None) };
+    Ok(Some(tribune_api::text::read(&bytes).map_err(io::Error::other)?.to_string()))
 }
 
 fn read(file: &Path) -> io::Result<Secrets> {
@@ -196,13 +216,4 @@ fn read(file: &Path) -> io::Result<Secrets> {
             "cannot read {file:?}: {why}. Remove it, and set the tokens again"
         ))
     })
-}
-
-fn write(file: &Path, secrets: &Secrets) -> io::Result<()> {
-    let folder = file.parent().unwrap_or(file);
-    let mut new = tempfile::NamedTempFile::new_in(folder)?;
-    new.write_all(&serde_json::to_vec(secrets)?)?;
-    new.as_file().sync_all()?;
-    new.persist(file)?;
-    File::open(folder)?.sync_all()
 }

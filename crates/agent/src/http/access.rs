@@ -96,12 +96,14 @@ pub(super) async fn run(
         }
         permission => Box::pin(check(api, permission, &call)).await,
     };
+    let notes = call.notes.clone();
     let answer = match checked {
         Ok(()) => api.run(route, action, call).await,
         Err(error) => Err(error),
     };
     let Err(mut error) = answer else { return answer };
     let Some(denial) = error.denial.take() else { return Err(error) };
+    notes.denied();
     error.has_meta =
         is_read && !["/v1/kv/", "/v1/agent/"].iter().any(|path| route.pattern.starts_with(path));
     tracing::debug!(route = route.pattern, %denial, "access control refused a request");

@@ -24,6 +24,7 @@ pub struct Call {
     /// The token of the request. For handlers, the default token stands in for a missing one.
     pub caller: tribune_state::Caller,
     pub body: RequestBody,
+    pub notes: super::audit::AuditNotes,
     /// The client, and the progress of its transfer.
     pub transfer: Arc<Transfer>,
 }

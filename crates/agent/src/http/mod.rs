@@ -4,6 +4,7 @@
 //! Invariant: every request to a /v1 route passes `dispatch`, which applies the shared rules.
 
 pub mod access;
+mod audit;
 mod call;
 pub mod endpoints;
 mod error;
@@ -41,6 +42,7 @@ use tribune_state::filter::FilterError;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Query};
 
+use self::audit::AuditedRequest;
 pub use self::call::{Call, json_body};
 use self::endpoints::catalog::cached::CachedReads;
 use self::endpoints::catalog::fragments::Fragments;
@@ -259,6 +261,9 @@ impl Api {
     pub async fn answer(self: Arc<Self>, path: &str, mut call: Call) -> Reply {
         let gzip = accepts_gzip(&call.headers);
         let mut reply = match self.find_route(path, &mut call) {
+            Ok((number, route)) if self.operation.audit.is_on() => {
+                Box::pin(self.answer_audited(number, route, path, call)).await
+            }
             Ok((number, route)) => self.answer_route(number, route, path, call).await,
             Err(reply) => *reply,
         };
@@ -303,6 +308,22 @@ impl Api {
             None => {}
         }
         Err(Box::new(if path == "/" { self.ui_redirect(call) } else { unknown_path(&decoded) }))
+    }
+
+    async fn answer_audited(
+        self: &Arc<Self>,
+        number: usize,
+        route: &'static Route,
+        path: &str,
+        mut call: Call,
+    ) -> Reply {
+        let request = match AuditedRequest::begin(self, route, &mut call).await {
+            Ok(request) => request,
+            Err(error) => return error.into(),
+        };
+        let reply = self.answer_route(number, route, path, call).await;
+        request.end(reply.status, &reply.body).await;
+        reply
     }
 
     /// Answers a request to a route, and counts it.
@@ -381,6 +402,9 @@ impl Api {
             |text: &'static str| Err(Box::new(HttpError::new(StatusCode::FORBIDDEN, text).into()));
         if self.is_blocked(route, path, &call.rest) {
             return forbidden(messages::ENDPOINT_BLOCKED);
+        }
+        if self.config.security.is_hardened && !call.params.get("token").is_empty() {
+            return forbidden("a hardened agent takes no token in the URL: use X-Consul-Token");
         }
         let writes = !matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
         if writes && !self.may_write(call.transfer.client) {

@@ -32,6 +32,8 @@ pub struct Operation {
     /// The servers of all datacenters.
     pub wan_pool: Arc<WanPool>,
     pub access: Arc<crate::access::AgentAccess>,
+    pub tls: Arc<crate::tls::AgentTls>,
+    pub audit: Arc<crate::log::audit::AuditLog>,
     pub log: Log,
     pub load_balancers: Observers,
     pub telemetry: Arc<Telemetry>,
@@ -63,6 +65,8 @@ impl Operation {
             pool,
             access: Arc::default(),
             wan_pool: Arc::default(),
+            tls: Arc::default(),
+            audit: Arc::default(),
             log,
             requests: Arc::new(HttpMetrics::new(telemetry.registry(), node)),
             telemetry,

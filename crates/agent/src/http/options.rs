@@ -51,7 +51,8 @@ impl Options {
         refuse_tenancy(call)?;
         let datacenter = datacenter(params, config);
         let (caller, source) = (call.caller.clone(), Source::Http);
-        let read = Read { datacenter, caller, consistency, wait, source };
+        let client = Some(call.transfer.client);
+        let read = Read { datacenter, caller, consistency, wait, source, client };
         Ok(Options { read, stale_max, cached })
     }
 }
@@ -66,6 +67,7 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
         datacenter: datacenter(&call.params, config),
         source: Source::Http,
         caller: call.caller.clone(),
+        client: Some(call.transfer.client),
     })
 }
 
@@ -196,6 +198,7 @@ mod tests {
 
     fn parsed(query: &str) -> Result<Options, HttpError> {
         let call = Call {
+            notes: Default::default(),
             caller: Default::default(),
             method: Method::GET,
             rest: Vec::new(),

@@ -214,8 +214,12 @@ routes! {
         POST PUT: Needs(Operator, Write) => operator::transfer_leader
     ],
     "/v1/operator/keyring" Quick [
-        GET: Needs(Keyring, Read) => "the keyring",
-        POST PUT DELETE: Needs(Keyring, Write) => "the keyring"
+        GET: Needs(Keyring, Read) => operator::keyring::run,
+        POST PUT DELETE: Needs(Keyring, Write) => operator::keyring::run
+    ],
+    "/v1/operator/certificates" Quick [GET: Needs(Operator, Read) => operator::certificates::list],
+    "/v1/operator/certificates/rotate" Quick [
+        PUT: Needs(Operator, Write) => operator::certificates::rotate
     ],
     "/v1/operator/autopilot/configuration" Quick [
         GET: Needs(Operator, Read) => operator::autopilot::configuration,

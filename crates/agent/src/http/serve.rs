@@ -42,6 +42,7 @@ impl Service for Api {
         let query_bytes = query.len();
         let params = Params::parse(query);
         let call = Call {
+            notes: Default::default(),
             method: head.method,
             rest: Vec::new(),
             query: query.to_owned(),

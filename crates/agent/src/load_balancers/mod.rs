@@ -47,7 +47,7 @@ pub struct Running {
     proxy: Proxy,
     /// Ends when this is dropped.
     follower: JoinSet<()>,
-    /// Warns before the certificate for clients ends.
+    /// Warns before a certificate ends.
     expiry: JoinSet<()>,
 }
 
@@ -227,12 +227,15 @@ impl Ready {
         F: Future<Output = Result<Fetched, Error>> + Send + 'static,
     {
         let files = read_files(&settings)?;
-        let (tls, ends_unix_s) = tls_configs(&settings)?;
+        let tls = tls_configs(&settings)?;
         let (rules, services) = Rules::new(settings.clone(), &tls, own_place)?;
         let (mut follower, mut expiry) = (JoinSet::new(), JoinSet::new());
+        // An agent warns of all its certificates itself.
+        if tokens.is_none() {
+            expiry.spawn(tls::expiry::warn_in_log(tls::expiry::of_balancer(&settings)));
+        }
         let tokens = tokens.unwrap_or_else(|| watch::channel(AgentTokens::default()).1);
         follower.spawn(follow_all(settings.clone(), services, tokens, fetch));
-        expiry.spawn(tls::warn_of_end("load_balancer", watch::channel(ends_unix_s).1));
         Ok(Ready { settings, files, rules, follower, expiry })
     }
 }
@@ -284,8 +287,7 @@ fn read_files(settings: &LoadBalancer) -> Result<Vec<Vec<u8>>, Failure> {
     files.into_iter().filter(|file| !file.is_empty()).map(read).collect()
 }
 
-/// Also when the certificate for clients ends, in seconds since 1970.
-fn tls_configs(settings: &LoadBalancer) -> Result<(TlsConfigs, Option<i64>), Failure> {
+fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure> {
     let path = |file: &String| Some(PathBuf::from(file)).filter(|_| !file.is_empty());
     let listener = TlsListener {
         cert_file: path(&settings.cert_file),
@@ -293,16 +295,16 @@ fn tls_configs(settings: &LoadBalancer) -> Result<(TlsConfigs, Option<i64>), Fai
         ..TlsListener::default()
     };
     let has_tls = listener.cert_file.is_some();
-    let of_clients = has_tls.then(|| tls::server(&listener, "load_balancer")).transpose()?;
+    let of_clients = has_tls
+        .then(|| tls::https::server(&listener, "load_balancer", &Arc::default()))
+        .transpose()?;
     let of_instances = settings.instance_tls.then(|| {
         let files = TlsFiles { ca_file: path(&settings.instance_ca_file), ..TlsFiles::default() };
         let (config, unread) =
             Credentials::load(&files)?.client_config(!settings.instance_skip_verify);
         unread.map_or(Ok(Arc::new(config)), Err)
     });
-    let ends_unix_s = of_clients.as_ref().and_then(|tls| tls.ends_unix_s);
-    let of_clients = of_clients.map(|tls| tls.config);
-    Ok((TlsConfigs { of_clients, of_instances: of_instances.transpose()? }, ends_unix_s))
+    Ok(TlsConfigs { of_clients, of_instances: of_instances.transpose()? })
 }
 
 /// Follows each service that a balancer needs. `fetch` reads a path of the HTTP API with its query.

@@ -5,9 +5,13 @@
 //! `log_rotate_duration`, `log_rotate_max_files`.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
 /// When the file is rotated, and how many rotated files are kept.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +22,8 @@ pub(super) struct Rotation {
     pub bytes_max: u64,
     /// 0: all are kept; -1: none is.
     pub kept: i64,
+    /// The permissions of a new file.
+    pub mode: u32,
 }
 
 #[derive(Debug)]
@@ -41,7 +47,7 @@ impl LogFile {
     pub fn open(path: &Path, rotation: Rotation, now_ms: u64) -> io::Result<LogFile> {
         let (folder, stem, ending) = parts(path);
         fs::create_dir_all(&folder)?;
-        let (file, bytes) = open(&folder.join(format!("{stem}{ending}")))?;
+        let (file, bytes) = open(&folder.join(format!("{stem}{ending}")), rotation.mode)?;
         Ok(LogFile { folder, stem, ending, rotation, file, bytes, opened_ms: now_ms })
     }
 
@@ -58,9 +64,30 @@ impl LogFile {
         if old || large {
             self.rotate(now_ms)?;
         }
-        self.file.write_all(line)?;
+        let before = self.file.seek(SeekFrom::End(0));
+        if let Err(error) = self.file.write_all(line) {
+            // No half line stays.
+            let _ = before.and_then(|length| self.file.set_len(length));
+            return Err(error);
+        }
         self.bytes = self.bytes.saturating_add(length);
         Ok(())
+    }
+
+    /// Takes room on the disk for so many further bytes, if the file system can do that.
+    ///
+    /// # Errors
+    /// If there is no room, or the file has been deleted.
+    pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
+        let found = self.file.metadata()?;
+        if found.nlink() == 0 {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        match fallocate(&self.file, FallocateFlags::KEEP_SIZE, found.len(), bytes) {
+            Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
+            // A device may still refuse everything.
+            _ => self.file.write(&[]).map(drop),
+        }
     }
 
     fn current(&self) -> PathBuf {
@@ -83,8 +110,10 @@ impl LogFile {
             }
             stamp += 1;
         };
+        // This frees the room that was reserved.
+        let _ = self.file.metadata().and_then(|found| self.file.set_len(found.len()));
         fs::rename(self.current(), aside)?;
-        (self.file, self.bytes) = open(&self.current())?;
+        (self.file, self.bytes) = open(&self.current(), self.rotation.mode)?;
         self.prune()
     }
 
@@ -110,9 +139,9 @@ impl LogFile {
     }
 }
 
-fn open(path: &Path) -> io::Result<(File, u64)> {
+fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     use std::os::unix::fs::OpenOptionsExt as _;
-    let file = OpenOptions::new().create(true).append(true).mode(0o640).open(path)?;
+    let file = OpenOptions::new().create(true).append(true).mode(mode).open(path)?;
     let bytes = file.metadata()?.len();
     Ok((file, bytes))
 }
@@ -159,7 +188,7 @@ mod tests {
     }
 
     fn rotation(seconds: u64, bytes_max: u64, kept: i64) -> Rotation {
-        Rotation { after: Duration::from_secs(seconds), bytes_max, kept }
+        Rotation { after: Duration::from_secs(seconds), bytes_max, kept, mode: 0o640 }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //!
 //! Source: Consul 2.1 documentation, "Log parameters" and `agent/monitor`; transcripts/agent/node.
 
+pub mod audit;
 mod file;
 mod format;
 mod listener;

@@ -33,6 +33,7 @@ impl Sinks {
                 after: config.rotate_duration,
                 bytes_max: config.rotate_bytes.into(),
                 kept: config.rotate_files_max,
+                mode: 0o640,
             };
             let failed = |error| format!("Failed to setup logging: {path:?}: {error}");
             LogFile::open(path, rotation, now_ms()).map_err(failed)

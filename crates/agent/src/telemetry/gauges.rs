@@ -3,11 +3,11 @@
 //!
 //! Source: Consul 2.1 documentation, "Agent telemetry reference".
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use tokio::sync::watch;
 use tribune_api::connect::ENTRY_KINDS;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::Cluster;
@@ -21,6 +21,8 @@ use crate::host::{self, unix_time};
 use crate::http::endpoints::operator::usage;
 use crate::pool::LanPool;
 use crate::self_registration::CONSUL_VERSION;
+use crate::tls::AgentTls;
+use crate::tls::expiry::UsedCertificate;
 
 /// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
 /// newest one.
@@ -35,23 +37,20 @@ pub fn register_state(
     });
 }
 
-/// Adds the gauges that every agent has. `certificate_ends` has the end of the API's certificate in
-/// seconds since 1970.
+/// Adds the gauges that every agent has.
 pub fn register(
     registry: &Registry,
     config: Arc<RuntimeConfig>,
     cluster: Arc<dyn Cluster>,
     pool: Arc<LanPool>,
-    certificate_ends: watch::Receiver<Option<i64>>,
+    tls: Arc<AgentTls>,
 ) {
     let cpu = Mutex::new(host::CpuTimes::default());
     registry.compute(move |gauges| {
         let mut put = Put { gauges, datacenter: &config.node.datacenter };
         of_pool(&mut put, cluster.as_ref(), &pool);
         of_runtime(&mut put);
-        if let Some(ends) = *certificate_ends.borrow() {
-            put.plain("agent.tls.cert.expiry", seconds_until(ends));
-        }
+        of_certificates(&mut put, &tls);
         if config.telemetry.enable_host_metrics {
             let data_path = config.role.data_dir.as_deref().unwrap_or(Path::new("/"));
             of_host(&mut put, data_path, &cpu);
@@ -96,6 +95,24 @@ fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let (version, pre) = CONSUL_VERSION.split_once('-').unwrap_or((CONSUL_VERSION, ""));
     let labels = vec![("version", version.to_owned()), ("pre_release", pre.to_owned())];
     put.labelled("version", labels, 1.0);
+}
+
+fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
+    let all = tls.certificates();
+    let own = all.iter().filter(|used| !used.is_ca && used.usage != "load_balancer");
+    if let Some(ends) = own.map(|used| used.info.not_after_s).min() {
+        put.plain("agent.tls.cert.expiry", seconds_until(ends));
+    }
+    // A file may have several certificates with one name.
+    let mut ends = BTreeMap::new();
+    for UsedCertificate { usage, file, info, .. } in all {
+        let end = ends.entry((usage, file, info.subject)).or_insert(info.not_after_s);
+        *end = info.not_after_s.min(*end);
+    }
+    for ((usage, file, subject), end) in ends {
+        let labels = vec![("usage", usage.to_owned()), ("file", file), ("subject", subject)];
+        put.labelled("certificate.expiry", labels, seconds_until(end));
+    }
 }
 
 /// The closest equivalents of the gauges of Go's runtime. There is no garbage collector and no
@@ -145,7 +162,7 @@ fn of_state(put: &mut Put<'_>, view: &View) {
     put.local("state.peerings", None, 0.0);
     let with_ttl = view.sessions().iter().filter(|row| row.ttl_ms > 0).count();
     put.plain("session_ttl.active", count(with_ttl));
-    if let Some(root) = view.connect().roots().iter().find(|root| root.active) {
+    if let Some(root) = view.connect().active() {
         let ends = root.not_after_s;
         put.local("mesh.active-root-ca.expiry", None, seconds_until(ends));
         // The root signs certificates itself: there is no intermediate.

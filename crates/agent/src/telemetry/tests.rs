@@ -104,7 +104,7 @@ fn metrics_of_missing_features_are_zero() {
     let registry = Registry::new();
     let cluster = Arc::new(MemoryCluster::new());
     let (config_of_agent, pool) = (memory::config(""), memory::pool());
-    gauges::register(&registry, config_of_agent.clone(), cluster, pool, watch::channel(None).1);
+    gauges::register(&registry, config_of_agent.clone(), cluster, pool, Arc::default());
     gauges::register_state(&registry, config_of_agent, || tribune_state::Store::default().view());
     let text = Telemetry::new(registry, &config(), "machine").prometheus().unwrap();
     for line in [

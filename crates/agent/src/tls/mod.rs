@@ -1,66 +1,100 @@
-//! The TLS settings of the agent's own listeners, made from the configuration's files.
-//! Invariant: the settings work: a key that does not fit its certificate is refused here.
-//!
-//! Source: Consul 2.1 documentation, "TLS parameters", "Agent configuration reference" `tls`.
+//! The certificates of the running agent: it reads their files, gets and renews those that servers
+//! sign, and warns before any of them ends.
 
-mod expiry;
+pub mod auto_encrypt;
+pub mod expiry;
+pub mod https;
+pub mod rotation;
 #[cfg(test)]
 mod tests;
 
-use std::fmt::Display;
 use std::sync::Arc;
 
-use rustls::server::{ResolvesServerCertUsingSni, WebPkiClientVerifier};
-use rustls::{ALL_VERSIONS, RootCertStore, ServerConfig, SupportedProtocolVersion, version};
+use rustls::sign::CertifiedKey;
+use rustls::{ALL_VERSIONS, RootCertStore, SupportedProtocolVersion, version};
+use tokio::sync::watch;
 use tribune_client::tls::{TlsFiles, identity, roots};
-use tribune_config::{TlsListener, tls_provider};
+use tribune_config::{RuntimeConfig, tls_provider};
+use tribune_runtime::tls::{OwnCertificate, PortTls, PortTlsSettings, server_name};
 
-pub use self::expiry::warn_of_end;
+use self::expiry::UsedCertificate;
 use crate::Failure;
 
-/// The settings of a listener, and when its certificate expires.
-#[derive(Clone, Debug)]
-pub struct ServerTls {
-    pub config: Arc<ServerConfig>,
-    /// In seconds since 1970; none if the certificate does not say.
-    pub ends_unix_s: Option<i64>,
+#[derive(Debug, Default)]
+pub struct AgentTls {
+    /// For connections between agents.
+    pub port: watch::Sender<Arc<PortTls>>,
+    /// The certificate of `auto_encrypt`.
+    pub automatic: Arc<OwnCertificate>,
+    /// The certificates in the files of the configuration.
+    of_files: watch::Sender<Vec<UsedCertificate>>,
 }
 
-/// The settings of a listener; `name` is its block of the configuration, such as `https`. Without a
-/// certificate it listens and refuses every client, as Consul does: a reload may bring one.
-///
-/// # Errors
-/// If a file cannot be read, or the files do not fit together.
-pub fn server(listener: &TlsListener, name: &'static str) -> Result<ServerTls, Failure> {
-    let provider = Arc::new(tls_provider(listener, name)?);
-    let unfit = |error: &dyn Display| format!("TLS for {name}: {error}");
-    let files = TlsFiles {
-        ca_file: listener.ca_file.clone(),
-        ca_path: listener.ca_path.clone(),
-        cert_file: listener.cert_file.clone(),
-        key_file: listener.key_file.clone(),
-        server_name: None,
-    };
-    let builder = ServerConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_protocol_versions(versions(&listener.version_min));
-    let builder = builder.map_err(|error| unfit(&error))?;
-    let builder = if listener.verify_incoming {
-        let roots = roots(&files)?.unwrap_or_else(RootCertStore::empty);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
-        builder.with_client_cert_verifier(verifier.map_err(|error| unfit(&error))?)
-    } else {
-        builder.with_no_client_auth()
-    };
-    let (mut config, ends_unix_s) = match identity(&files)? {
-        None => (builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new())), None),
-        Some((chain, key)) => {
-            let ends_unix_s = chain.iter().filter_map(|link| expiry::not_after_unix_s(link)).min();
-            let config = builder.with_single_cert(chain, key);
-            (config.map_err(|error| unfit(&error))?, ends_unix_s)
+/// The content of the files, before it counts.
+pub struct PreparedTls(PortTls, Vec<UsedCertificate>);
+
+impl AgentTls {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// If they are of no use. That is only a warning if the agent has no TLS so far, and need not
+    /// have it: the files may be meant for something else.
+    pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
+        let is_required = config.rpc_tls.is_required(config.role.server);
+        let port = match self.port_of(config) {
+            Err(error) if !is_required && !self.port.borrow().has_files() => {
+                tracing::warn!(%error, "connections between agents have no TLS");
+                PortTls::default()
+            }
+            port => port?,
+        };
+        if let Some(why) = port.own_fault().filter(|_| config.role.server && is_required) {
+            tracing::warn!("other servers will refuse this one: {why}");
         }
-    };
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(ServerTls { config: Arc::new(config), ends_unix_s })
+        Ok(PreparedTls(port, expiry::of_files(config)))
+    }
+
+    /// Uses them for later connections, and ends those that they forbid.
+    pub fn replace(&self, PreparedTls(port, certificates): PreparedTls) {
+        self.port.send_replace(port.into());
+        self.of_files.send_replace(certificates);
+    }
+
+    /// Every certificate that this agent shows or trusts.
+    pub fn certificates(&self) -> Vec<UsedCertificate> {
+        let automatic = expiry::of_auto_encrypt(&self.automatic);
+        self.of_files.borrow().iter().cloned().chain(automatic).collect()
+    }
+
+    fn port_of(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
+        let (rpc, security) = (&config.rpc_tls, &config.security);
+        let (provider, files) =
+            (tls_provider(&rpc.files, "internal_rpc")?, TlsFiles::from(&rpc.files));
+        let gets_certificate = auto_encrypt::is_on(config);
+        let own = match identity(&files)?.filter(|_| !gets_certificate) {
+            Some((chain, key)) => {
+                let own = CertifiedKey::from_der(chain, key, &provider)?;
+                Arc::new(OwnCertificate(watch::Sender::new(Some(own.into()))))
+            }
+            None => self.automatic.clone(),
+        };
+        let roots = roots(&files)?;
+        if roots.as_ref().is_some_and(RootCertStore::is_empty) {
+            return Err("TLS for internal_rpc: ca_file and ca_path have no certificate".into());
+        }
+        Ok(PortTls::new(PortTlsSettings {
+            provider: provider.into(),
+            versions: versions(&rpc.files.version_min),
+            roots: roots.unwrap_or_else(RootCertStore::empty).into(),
+            own,
+            server_name: server_name(&config.node.datacenter, &config.dns.domain),
+            verifies_incoming: rpc.files.verify_incoming,
+            verifies_outgoing: rpc.verify_outgoing,
+            verifies_server_name: rpc.verify_server_hostname,
+            has_auto_encrypt: gets_certificate
+                || (config.role.server && security.signs_certificates),
+        })?)
+    }
 }
 
 /// There are no versions below 1.2, whatever the configuration allows.
@@ -72,3 +106,8 @@ fn versions(least: &str) -> &'static [&'static SupportedProtocolVersion] {
 }
 
 static NEWEST: &[&SupportedProtocolVersion] = &[&version::TLS13];
+
+/// The time in seconds since 1970.
+pub fn now_s() -> i64 {
+    i64::try_from(crate::host::unix_time().as_secs()).unwrap_or(i64::MAX)
+}

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use tribune_config::TlsListener;
 
 use super::*;
 
@@ -53,16 +54,23 @@ impl Drop for Files {
     }
 }
 
+fn server(listener: &TlsListener) -> Result<Arc<rustls::ServerConfig>, Failure> {
+    https::server(listener, "https", &Arc::default())
+}
+
 fn complaint(listener: &TlsListener) -> String {
-    server(listener, "https").unwrap_err().to_string()
+    server(listener).unwrap_err().to_string()
 }
 
 #[test]
 fn a_certificate_with_its_key_is_served_until_it_ends() {
     let files = Files::new("good");
-    let tls = server(&files.listener(), "https").unwrap();
+    server(&files.listener()).unwrap();
+    let (cert, key) = (files.0.join("cert.pem"), files.0.join("key.pem"));
+    let config =
+        crate::http::tests::memory::config(&format!("cert_file = {cert:?} key_file = {key:?}"));
     // 29 February 2040, 00:00:00.
-    assert_eq!(tls.ends_unix_s, Some(2_214_086_400));
+    assert_eq!(expiry::of_files(&config)[0].info.not_after_s, 2_214_086_400);
 }
 
 #[test]
@@ -71,9 +79,9 @@ fn clients_are_checked_against_a_file_or_a_folder_of_roots() {
     let listener = TlsListener { verify_incoming: true, ..files.listener() };
     assert!(complaint(&listener).starts_with("verify_incoming of tls.https needs ca_file"));
     let file = TlsListener { ca_file: Some(files.0.join("ca.pem")), ..listener.clone() };
-    assert!(server(&file, "https").is_ok());
+    assert!(server(&file).is_ok());
     let folder = TlsListener { ca_path: Some(files.0.join("cas")), ..listener };
-    assert!(server(&folder, "https").is_ok());
+    assert!(server(&folder).is_ok());
 }
 
 #[test]
@@ -83,7 +91,7 @@ fn invalid_tls_files_are_refused_with_their_names() {
     let none = TlsListener { cert_file: None, ..good.clone() };
     assert!(complaint(&none).starts_with("TLS for https needs cert_file and key_file"));
     let nothing = TlsListener { key_file: None, ..none.clone() };
-    assert_eq!(server(&nothing, "https").unwrap().ends_unix_s, None);
+    server(&nothing).unwrap();
     let missing = TlsListener { cert_file: Some(files.0.join("no.pem")), ..good.clone() };
     assert!(complaint(&missing).contains("no.pem"), "{}", complaint(&missing));
     let swapped = TlsListener { cert_file: good.key_file.clone(), ..good.clone() };

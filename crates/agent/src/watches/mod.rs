@@ -81,6 +81,7 @@ pub async fn fetch(
 ) -> Result<Fetched, Error> {
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
     let call = Call {
+        notes: Default::default(),
         method: Method::GET,
         rest: Vec::new(),
         query: query.to_owned(),

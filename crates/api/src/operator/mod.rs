@@ -3,6 +3,7 @@
 
 pub mod backup;
 pub mod feature;
+pub mod keys;
 
 use std::collections::BTreeMap;
 

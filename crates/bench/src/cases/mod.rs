@@ -10,6 +10,7 @@ mod dns;
 mod kv;
 mod mixed;
 mod run;
+mod tls;
 mod watch;
 
 use std::pin::Pin;
@@ -60,6 +61,8 @@ cases! { NAMED_CASES:
     "acl" => acl::cost,
     "backup" => backup::usual,
     "tenfold" => backup::tenfold,
+    "tls" => tls::cost,
+    "reconnect" => tls::reconnect,
     "mixed" => mixed::memory,
     "balancer-http" => balancer::http,
     "balancer-tcp" => balancer::tcp,

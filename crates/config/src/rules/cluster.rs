@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use super::asks;
+use super::certificates;
 use crate::error::Findings;
-use crate::runtime::{Host, JoinConfig, NetworkConfig, PlainText, RoleConfig, RuntimeConfig};
+use crate::runtime::{Host, JoinConfig, NetworkConfig, RoleConfig, RuntimeConfig};
 use crate::settings::Settings;
 
 pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &mut Findings) {
@@ -129,7 +129,7 @@ pub fn own_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings)
 /// without `server` is one of a client. To `validate` it is not, because another file or a flag may
 /// set `server`.
 pub fn refuse_unsupported(
-    config: &mut RuntimeConfig,
+    config: &RuntimeConfig,
     settings: &Settings,
     host: Host,
     findings: &mut Findings,
@@ -140,7 +140,7 @@ pub fn refuse_unsupported(
     let is_client = !config.role.server && (host.is_local || settings.is_set("server"));
     if is_client {
         refuse_clouds(settings, findings);
-        refuse_rpc_tls(settings, findings);
+        certificates::between_agents(config, settings, host.is_local, findings);
     }
     let expect = config.role.bootstrap_expect;
     let has_others = is_client || expect > 1 || !config.join.agents.is_empty();
@@ -166,11 +166,8 @@ pub fn refuse_unsupported(
         let is_single = config.dev || config.role.bootstrap || expect == 1;
         // Another file, or a flag, may say how many there are.
         let has_other = other.is_some_and(|other| other.is_known);
-        if has_other || expect > 1 || (host.is_local && !is_single) {
-            refuse_rpc_tls(settings, findings);
-        } else {
-            config.plain_text = plain_text(settings, findings);
-        }
+        let needs_others = has_other || expect > 1 || (host.is_local && !is_single);
+        certificates::between_agents(config, settings, needs_others, findings);
     }
 }
 
@@ -229,60 +226,6 @@ fn refuse_clouds(settings: &Settings, findings: &mut Findings) {
         ));
     }
 }
-
-/// The first setting that asks for TLS between agents, of those names.
-fn wanted_rpc_tls(settings: &Settings, names: &[&str]) -> Option<String> {
-    names.iter().find_map(|name| {
-        let rpc_key = format!("tls.internal_rpc.{name}");
-        let is_inherited = name.starts_with("verify_") && !settings.is_set(&rpc_key);
-        let default = format!("tls.defaults.{name}");
-        let key = if is_inherited && settings.is_set(&default) { default } else { rpc_key };
-        asks(&settings.get(&key)).then(|| settings.origin(&key))
-    })
-}
-
-/// Refuses TLS between agents, which would otherwise send everything as plain text.
-fn refuse_rpc_tls(settings: &Settings, findings: &mut Findings) {
-    if let Some(origin) = wanted_rpc_tls(settings, &RPC_TLS) {
-        findings.rule(format!(
-            "{origin}: this release has no TLS between agents, and would send everything as plain \
-             text. Remove it, or set verify_incoming, verify_outgoing and verify_server_hostname \
-             in tls.internal_rpc to false, and protect the server port by a private network"
-        ));
-    }
-}
-
-/// A single server needs no other agent. If it asks for TLS, it has no connections without it.
-fn plain_text(settings: &Settings, findings: &mut Findings) -> PlainText {
-    let incoming = wanted_rpc_tls(settings, &["verify_incoming"]);
-    let outgoing = wanted_rpc_tls(settings, &["verify_outgoing", "verify_server_hostname"]);
-    let begin = "this release has no TLS between agents, so";
-    if let Some(origin) = &incoming {
-        findings.warn(format!(
-            "{origin}: {begin} no client agent can use this server. To allow it, set \
-             tls.internal_rpc.verify_incoming = false, and protect port {} by a private network",
-            settings.get::<i64>("ports.server")
-        ));
-    }
-    if let Some(origin) = &outgoing {
-        findings.warn(format!(
-            "{origin}: {begin} this server connects to no others. To allow it, set verify_outgoing \
-             and verify_server_hostname in tls.internal_rpc to false"
-        ));
-    }
-    PlainText { accepts: incoming.is_none(), sends: outgoing.is_none() }
-}
-
-/// The settings that ask for TLS between servers.
-const RPC_TLS: [&str; 7] = [
-    "verify_incoming",
-    "verify_outgoing",
-    "verify_server_hostname",
-    "ca_file",
-    "ca_path",
-    "cert_file",
-    "key_file",
-];
 
 /// The address of an agent to join, with a port. The default is that of this agent.
 pub fn gossip_address(target: &str, network: &NetworkConfig) -> String {

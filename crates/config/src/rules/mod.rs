@@ -3,9 +3,12 @@
 //! Consul's where a recording shows them.
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
+pub(crate) mod audit;
 mod backup;
+pub(crate) mod certificates;
 mod cluster;
 pub mod feature_gates;
+pub(crate) mod hardened;
 pub mod telemetry;
 
 use std::collections::BTreeSet;
@@ -155,6 +158,7 @@ pub fn complete(
     {
         findings.rule(error.to_string());
     }
+    hardened::complete(config, findings);
     cluster::refuse_unsupported(config, settings, host, findings);
 }
 
@@ -189,7 +193,7 @@ fn editions(settings: &Settings, findings: &mut Findings) {
     {
         findings.rule("Network segments are not supported in this version of Consul");
     }
-    for key in ["audit.enabled", "license_path", "partition", "read_replica"] {
+    for key in ["license_path", "partition", "read_replica"] {
         if settings.is_set(key) {
             findings.warn(format!("{key:?} has no effect: it is a feature of Consul Enterprise"));
         }

@@ -26,9 +26,6 @@ pub const INTERNAL: &[Row] = keys! {
         : "Raft: time without followers before a leader steps down";
     "consul.server.health_interval" Duration "2s" dev("10ms")
         : "time between checks of the servers' health";
-    "audit.enabled" Bool "false" : "only in Consul Enterprise";
-    "audit.rpc_enabled" Bool "false" : "only in Consul Enterprise";
-    "audit.sink" Object "" : "only in Consul Enterprise";
     "global_registry.enabled" Bool "false" : "only in Consul Enterprise";
     "global_registry.address" Text "" : "only in Consul Enterprise";
     "global_registry.cluster_id" Text "" : "only in Consul Enterprise";

@@ -315,9 +315,9 @@ mod tests {
     fn flags_are_unique() {
         let mut flags: Vec<&str> = rows().filter_map(|row| row.flag).collect();
         flags.sort_unstable();
-        assert_eq!(flags.len(), 63, "68 with config-dir, config-file, config-format, dev and hcl");
+        assert_eq!(flags.len(), 64, "69 with config-dir, config-file, config-format, dev and hcl");
         flags.dedup();
-        assert_eq!(flags.len(), 63);
+        assert_eq!(flags.len(), 64);
     }
 
     #[test]

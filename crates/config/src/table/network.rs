@@ -94,12 +94,12 @@ settings! { JoinConfig "The agents to join, and gossip."
     label "gossip_label" Text "tribune"
         : "label of gossip messages; agents with another label are in another pool";
     "encrypt" Secret "" flag("encrypt") used guards : "key of gossip: 16 or 32 bytes in base64";
-    "encrypt_verify_incoming" Bool "true" idle("with a key, all gossip is encrypted")
+    verifies_incoming "encrypt_verify_incoming" Bool "true" reload guards
         : "refuse incoming gossip that is not encrypted";
-    "encrypt_verify_outgoing" Bool "true" idle("with a key, all gossip is encrypted")
+    verifies_outgoing "encrypt_verify_outgoing" Bool "true" reload guards
         : "encrypt outgoing gossip";
-    "disable_keyring_file" Bool "false" dev("true") flag("disable-keyring-file")
-        idle("no keys are written to disk")
+    disable_keyring_file "disable_keyring_file" Bool "false" dev("true")
+        flag("disable-keyring-file") guards
         : "do not keep gossip keys on disk";
     gossip_interval "gossip_lan.gossip_interval" Duration "200ms"
         : "time between gossip messages within the datacenter";

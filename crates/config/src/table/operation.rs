@@ -8,6 +8,8 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
     bootstrap_expect "bootstrap_expect" Count "0" flag("bootstrap-expect")
         : "servers to wait for before the first election";
     data_dir "data_dir" Path "" flag("data-dir") : "folder of all data on disk";
+    "paths_relative_to_file" Bool "false" used reload
+        : "relative paths in this file begin at its folder";
     pid_file "pid_file" Path "" flag("pid-file") : "file that holds the process id";
     "protocol" Int "2" flag("protocol") : "version of the cluster protocol";
     "raft_protocol" Int "3" flag("raft-protocol") : "version of the Raft protocol; only 3";

@@ -2,13 +2,13 @@
 
 use super::*;
 
-const NO_TLS: &str = "this release has no TLS between agents, and would send everything as plain \
-    text. Remove it, and protect the server port by a private network";
 const NO_AUTO_CONFIG: &str = "this release has no auto_config, and clients would start without the \
     keys and certificates of their servers. Remove it, and write the settings into their files";
 const NO_GRPC: &str = "there is no gRPC yet";
 
 settings! { SecurityConfig "Access control, TLS, the mesh's certificates and peers."
+    is_hardened "hardened" Bool "false" flag("hardened") guards
+        : "deny by default, and require TLS and encrypted gossip";
     acl_enabled "acl.enabled" Bool "false" guards : "check permissions of every request";
     acl_default_policy "acl.default_policy" Text "allow" one_of("allow, deny") guards
         : "the policy without a matching rule: allow or deny";
@@ -23,6 +23,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "acl.enable_token_replication" Bool "false" : "copy tokens from the primary datacenter";
     acl_token_persistence "acl.enable_token_persistence" Bool "false"
         : "keep tokens set by the API on disk";
+    acl_initial_file "acl.initial_file" Path ""
+        : "server: first policies and tokens of a new cluster; deleted once they are stored";
     "acl.tokens.initial_management" Secret "" used : "token with all rights, made by the leader";
     "acl.tokens.agent" Secret "" used reload : "token a client agent writes its node with";
     "acl.tokens.agent_recovery" Secret "" used reload
@@ -47,7 +49,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "groups of the key exchange, separated by commas";
     "tls.defaults.verify_incoming" Bool "false" used reload guards
         : "ask clients for a certificate";
-    "tls.defaults.verify_outgoing" Bool "false" used guards : "check certificates of servers";
+    "tls.defaults.verify_outgoing" Bool "false" used reload guards
+        : "check certificates of servers";
     "tls.internal_rpc.ca_file" Text "" used reload guards
         : "as in tls.defaults, for traffic within the cluster and for checks";
     "tls.internal_rpc.ca_path" Text "" used reload guards
@@ -56,17 +59,17 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "as in tls.defaults, for traffic within the cluster and for checks";
     "tls.internal_rpc.key_file" Text "" used reload guards
         : "as in tls.defaults, for traffic within the cluster and for checks";
-    "tls.internal_rpc.tls_min_version" Text "" reload idle("there is no TLS here")
+    "tls.internal_rpc.tls_min_version" Text "" used reload guards
         : "as in tls.defaults, for traffic within the cluster";
-    "tls.internal_rpc.tls_cipher_suites" Text "" reload idle("there is no TLS here")
+    "tls.internal_rpc.tls_cipher_suites" Text "" used reload guards
         : "as in tls.defaults, for traffic within the cluster";
-    "tls.internal_rpc.tls_ecdh_curves" Text "" reload idle("there is no TLS here")
+    "tls.internal_rpc.tls_ecdh_curves" Text "" used reload guards
         : "as in tls.defaults, for traffic within the cluster";
-    "tls.internal_rpc.verify_incoming" Bool "" used guards
+    "tls.internal_rpc.verify_incoming" Bool "" used reload guards
         : "as in tls.defaults, for traffic within the cluster";
-    "tls.internal_rpc.verify_outgoing" Bool "" used guards
+    "tls.internal_rpc.verify_outgoing" Bool "" used reload guards
         : "as in tls.defaults, for traffic within the cluster";
-    "tls.internal_rpc.verify_server_hostname" Bool "false" used guards
+    "tls.internal_rpc.verify_server_hostname" Bool "false" used reload guards
         : "a server's certificate must name it as a server of the datacenter";
     "tls.https.ca_file" Text "" used reload guards : "as in tls.defaults, for HTTPS";
     "tls.https.ca_path" Text "" used reload guards : "as in tls.defaults, for HTTPS";
@@ -91,10 +94,19 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "server_name" Text "" used guards
         : "default server name of checks, with enable_agent_tls_for_checks";
     "enable_agent_tls_for_checks" Bool "false" used guards : "checks use the agent's certificate";
-    "auto_encrypt.tls" Bool "false" refused(NO_TLS) : "client: get certificates from the servers";
-    "auto_encrypt.allow_tls" Bool "false" refused(NO_TLS) : "server: give clients certificates";
-    "auto_encrypt.dns_san" List "" : "further DNS names of the client's certificate";
-    "auto_encrypt.ip_san" List "" : "further addresses of the client's certificate";
+    gets_certificate "auto_encrypt.tls" Bool "false" guards
+        : "client: get certificates from the servers";
+    signs_certificates "auto_encrypt.allow_tls" Bool "false" guards
+        : "server: give clients certificates";
+    certificate_names "auto_encrypt.dns_san" List ""
+        : "further DNS names of the client's certificate";
+    certificate_addresses "auto_encrypt.ip_san" List ""
+        : "further addresses of the client's certificate";
+    "auto_encrypt.token" Secret "" used : "client: token that gets the certificate for a new node";
+    "audit.enabled" Bool "false" used guards : "log requests that change or refuse something";
+    "audit.reads" Bool "false" used guards : "log all reads too";
+    "audit.sink" Objects "" used : "the files of the audit log, by name";
+    "audit.rpc_enabled" Bool "false" : "log requests between agents too";
     "auto_config.enabled" Bool "false" refused(NO_AUTO_CONFIG)
         : "client: get the configuration from the servers";
     "auto_config.intro_token" Secret "" : "token the client introduces itself with";
@@ -130,7 +142,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     connect_enabled "connect.enabled" Bool "true" : "certificates and intentions of the mesh";
     "connect.ca_provider" Text "consul" one_of("consul, vault, aws-pca")
         : "who signs certificates: consul, vault or aws-pca";
-    "connect.ca_config" Object "" : "settings of the CA";
+    "connect.ca_config" Object "" used : "settings of the CA";
     "connect.enable_mesh_gateway_wan_federation" Bool "false"
         : "reach other datacenters through mesh gateways";
     "connect.enable_serverless_plugin" Bool "false" : "proxies may call functions";

@@ -86,60 +86,81 @@ fn refusal(role: &str, hcl: &str) -> String {
     loaded.map(|loaded| loaded.warnings).expect_err(hcl).to_string()
 }
 
+const FILES: &str = "ca_file = \"ca\" cert_file = \"cert\" key_file = \"key\"";
+
 #[test]
-fn agents_refuse_tls_among_them_in_every_spelling() {
-    for spelling in [
-        "verify_incoming = true",
-        "verify_incoming_rpc = true",
-        "verify_outgoing = true",
-        "verify_server_hostname = true",
-        "tls { defaults { verify_incoming = true } }",
-        "tls { defaults { verify_outgoing = true } }",
-        "tls { internal_rpc { verify_incoming = true } }",
-        "tls { internal_rpc { verify_outgoing = true } }",
-        "tls { internal_rpc { verify_server_hostname = true } }",
-        "tls { internal_rpc { ca_file = \"ca.pem\" } }",
+fn tls_between_agents_is_obeyed_in_every_spelling_and_needs_its_files() {
+    for (spelling, expected) in [
+        ("verify_incoming = true", [true, false, false]),
+        ("verify_incoming_rpc = true", [true, false, false]),
+        ("verify_outgoing = true", [false, true, false]),
+        ("verify_server_hostname = true", [false, true, true]),
+        ("tls { defaults { verify_incoming = true } }", [true, false, false]),
+        ("tls { defaults { verify_outgoing = true } }", [false, true, false]),
+        ("tls { internal_rpc { verify_incoming = true } }", [true, false, false]),
+        ("tls { internal_rpc { verify_outgoing = true } }", [false, true, false]),
+        ("tls { internal_rpc { verify_server_hostname = true } }", [false, true, true]),
     ] {
-        for role in [
-            "",
-            "server = false",
-            "server = true bootstrap_expect = 3",
-            "server = true",
-            "server = true bootstrap = true retry_join = [\"10.9.9.9\"]",
-        ] {
-            let refusal = refusal(role, spelling);
-            let key = spelling.replace(" { ", ".");
-            let key = key.split(' ').next().unwrap();
-            let start = format!("{key} at c.hcl:2:");
-            assert!(refusal.starts_with(&start), "{role} {spelling}: {refusal}");
-            assert!(refusal.contains("no TLS between agents"), "{refusal}");
-        }
+        let rpc = agent(&["-dev", "-hcl", FILES, "-hcl", spelling], &[]).unwrap().config.rpc_tls;
+        let found = [rpc.files.verify_incoming, rpc.verify_outgoing, rpc.verify_server_hostname];
+        assert_eq!(found, expected, "{spelling}");
+        let refusal = refusal("server = true bootstrap_expect = 3", spelling);
+        let key = spelling.replace(" { ", ".");
+        assert!(
+            refusal.starts_with(&format!("{} at c.hcl:2:", key.split(' ').next().unwrap())),
+            "{refusal}"
+        );
+        assert!(refusal.contains("needs ca_file"), "{refusal}");
+        // A single server needs no connections with others.
+        let alone = agent(&["-dev", "-hcl", spelling], &[]).unwrap();
+        assert!(alone.warnings.concat().contains("works alone"), "{spelling}");
+    }
+    assert!(refusal("", "auto_encrypt { tls = true }").contains("needs ca_file"));
+}
+
+#[test]
+fn hardened_closes_the_agent_and_refuses_what_would_open_it() {
+    let closed = format!("hardened = true {FILES} encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\"");
+    let config = agent(&["-dev", "-enable-script-checks", "-hcl", &closed], &[]).unwrap().config;
+    assert_eq!(crate::open_parts(&config, true), [""; 0]);
+    assert!(config.checks.enable_local_scripts);
+    assert_eq!(crate::open_parts(&agent(&["-dev"], &[]).unwrap().config, false).len(), 6);
+    for opening in [
+        "acl { enabled = false }",
+        "acl_default_policy = \"allow\"",
+        "acl { down_policy = \"allow\" }",
+        "verify_outgoing = false",
+        "verify_incoming_rpc = false",
+        "encrypt_verify_incoming = false",
+        "client_addr = \"0.0.0.0\"",
+    ] {
+        assert!(refusal(&closed, opening).contains("with hardened"), "{opening}");
+    }
+    assert!(refusal(FILES, "hardened = true").contains("needs a gossip key"));
+}
+
+#[test]
+fn a_mistake_in_the_audit_block_is_an_error() {
+    let block = |keys| format!("audit {{ enabled = true sink \"a\" {{ path = \"a\" {keys} }} }}");
+    let good = block("type = \"file\" mode = \"0640\" delivery_guarantee = \"enforced\"");
+    let sink = agent(&["-dev", "-hcl", &good], &[]).unwrap().config.audit.sinks.remove(0);
+    assert!(sink.is_enforced && sink.mode == 0o640);
+    for keys in
+        ["type = \"tcp\"", "mode = 600", "rotate_bytes = -1", "rotate_duration = \"1\"", "x = 1"]
+    {
+        assert!(refusal("", &block(keys)).starts_with("audit.sink \"a\": "), "{keys}");
     }
 }
 
-/// It needs no connections with others, so it has none without TLS.
 #[test]
-fn a_single_server_that_asks_for_tls_has_no_connections_without_it() {
-    let found = |hcl: &str| {
-        let file = format!("data_dir = \"data\" server = true bootstrap_expect = 1 {hcl}");
-        let loaded = agent(&["-config-file=c.hcl"], &[("c.hcl", &file)]).unwrap();
-        let plain_text = loaded.config.plain_text;
-        assert_eq!(
-            loaded.warnings.iter().any(|text| text.contains("no TLS between agents")),
-            !(plain_text.accepts && plain_text.sends)
-        );
-        (plain_text.accepts, plain_text.sends)
-    };
-    assert_eq!(found(""), (true, true));
-    assert_eq!(found("verify_incoming = true"), (false, true));
-    assert_eq!(found("verify_incoming_rpc = true"), (false, true));
-    assert_eq!(found("verify_incoming_https = true"), (true, true));
-    assert_eq!(found("verify_outgoing = true"), (true, false));
-    assert_eq!(found("verify_server_hostname = true"), (true, false));
-    assert_eq!(found("verify_incoming = false verify_outgoing = false"), (true, true));
-    let rpc =
-        "tls { defaults { verify_incoming = true } internal_rpc { verify_incoming = false } }";
-    assert_eq!(found(rpc), (true, true));
+fn a_file_can_let_its_paths_begin_at_its_folder() {
+    let own =
+        "paths_relative_to_file = true data_dir = \"data\" ca_file = \"/ca\" key_file = \"k\"";
+    let files = [("d/a.hcl", own), ("d/b.hcl", "cert_file = \"c\"")];
+    let config = agent(&["-config-file=d/a.hcl", "-config-file=d/b.hcl"], &files).unwrap().config;
+    let tls = config.rpc_tls.files;
+    let paths = [config.role.data_dir, tls.ca_file, tls.key_file, tls.cert_file];
+    assert_eq!(paths, ["d/data", "/ca", "d/k", "c"].map(|path| Some(path.into())));
 }
 
 #[test]

@@ -60,6 +60,10 @@ const VALUES: &[(&str, &str)] = &[
     ("serf_lan_allowed_cidrs", "serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]"),
     ("serf_wan_allowed_cidrs", "serf_wan_allowed_cidrs = [\"10.0.0.0/8\"]"),
     ("limits.request_limits.mode", "limits { request_limits { mode = \"enforcing\" } }"),
+    ("tls.internal_rpc.tls_min_version", "tls { internal_rpc { tls_min_version = \"TLSv1_3\" } }"),
+    ("connect.ca_config", "connect { ca_config { leaf_cert_ttl = \"1h\" } }"),
+    ("audit.sink", "audit { sink \"a\" { path = \"a\" } }"),
+    ("hardened", "hardened = true encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\""),
     ("ui_config.content_path", "ui_config { content_path = \"/pages/\" }"),
 ];
 
@@ -72,12 +76,11 @@ const REQUIRED: &[(&str, &str)] = &[
     ("backup.keep_for", BACKUP),
     ("backup.timeout", BACKUP),
     ("server_name", CHECK_TLS),
-    ("tls.internal_rpc.ca_file", CHECK_TLS),
-    ("tls.internal_rpc.ca_path", CHECK_TLS),
-    ("tls.internal_rpc.cert_file", CHECK_TLS),
-    ("tls.internal_rpc.key_file", CHECK_TLS),
+    ("audit.reads", AUDIT),
+    ("audit.sink", AUDIT),
 ];
 
+const AUDIT: &str = "audit { enabled = true }";
 const BACKUP: &str = "backup { directory = \"b\" }";
 const CHECK_TLS: &str = "enable_agent_tls_for_checks = true";
 
@@ -88,6 +91,9 @@ const WITHOUT_READER: &[&str] = &[
     // The rules use them.
     "server",
     "bootstrap_expect",
+    "paths_relative_to_file",
+    // The agent reads it by its key.
+    "auto_encrypt.token",
 ];
 
 /// Keys without an effect whose values the agent only shows.

@@ -68,7 +68,7 @@ fn a_short_message_does_not_become_a_large_one() {
     let mut message = vec![9];
     Writer::new(&mut message).map(1).text("Buf").bytes(&packed.unwrap());
     assert!(message.len() < 10_000);
-    let opened = wire::envelope::Envelope::new("", None).open_stream(&message, true);
+    let opened = wire::envelope::Envelope::new("", Keyring::default()).open_stream(&message, true);
     assert_eq!(opened, Err(WireError::Malformed("too large when decompressed")));
 }
 

@@ -1,6 +1,7 @@
 //! Pools in a simulated network: who learns what, and when.
 
 mod failures;
+mod keys;
 mod limits;
 mod scale;
 mod world;
@@ -126,7 +127,7 @@ fn a_node_contradicts_the_claim_that_it_failed() {
 }
 
 fn state_envelope() -> wire::envelope::Envelope {
-    wire::envelope::Envelope::new("tribune", None)
+    wire::envelope::Envelope::new("tribune", Keyring::default())
 }
 
 #[test]
@@ -539,7 +540,7 @@ fn other_pools_change_nothing() {
     ];
     let mut world = World::new(0);
     for (number, (label, key)) in pools.into_iter().enumerate() {
-        let config = PoolConfig { label: label.into(), key, ..config(number) };
+        let config = PoolConfig { label: label.into(), keyring: key.into(), ..config(number) };
         let pool = world.pool(config);
         world.add(pool, address(number));
     }
@@ -555,6 +556,7 @@ fn other_pools_change_nothing() {
     // Those who could know it learn the reason.
     let reason = |at: usize| world.nodes[at].joins[0].failures[0].1.clone();
     assert!(reason(3).contains("this agent has no key"), "{}", reason(3));
+    assert!(reason(2).contains("another gossip key"), "{}", reason(2));
     assert_eq!(reason(1), "closed");
 }
 
@@ -562,7 +564,7 @@ fn other_pools_change_nothing() {
 fn pools_with_a_key_work() {
     let mut world = World::new(0);
     for number in 0..3 {
-        let config = PoolConfig { key: GossipKey::new(&[7; 16]), ..config(number) };
+        let config = PoolConfig { keyring: GossipKey::new(&[7; 16]).into(), ..config(number) };
         let pool = world.pool(config);
         world.add(pool, address(number));
         world.join(number, 0);
@@ -579,7 +581,7 @@ fn an_event_reaches_each_other_node_once() {
         for number in 0..12 {
             // The largest event has the least room here.
             let (label, key) = ("x".repeat(LABEL_BYTES_MAX), GossipKey::new(&[7; 16]));
-            let pool = world.pool(PoolConfig { label, key, ..config(number) });
+            let pool = world.pool(PoolConfig { label, keyring: key.into(), ..config(number) });
             world.add(pool, address(number));
             world.join(number, 0);
         }

@@ -45,6 +45,9 @@ pub struct Node {
     pub joins: Vec<JoinResult>,
     pub knows_pool: bool,
     pub user_events: Vec<UserEvent>,
+    pub key_requests: Vec<(Asker, KeyRequest)>,
+    /// The members that have answered its requests.
+    pub key_answers: BTreeSet<NodeName>,
     pub has_left: bool,
     /// Until then the process does not run, but its packets wait.
     paused_until: Duration,
@@ -74,7 +77,7 @@ pub fn config(number: usize) -> PoolConfig {
         address: address(number),
         tags: Tags::new(&BTreeMap::from([("role".into(), "node".into())])).unwrap(),
         label: DEFAULT_LABEL.into(),
-        key: None,
+        keyring: Keyring::default(),
         tag_rules: TagRules::default(),
         allowed_networks: AllowedNetworks::default(),
         timing: Timing::default(),
@@ -157,6 +160,8 @@ impl World {
             joins: Vec::new(),
             knows_pool: false,
             user_events: Vec::new(),
+            key_requests: Vec::new(),
+            key_answers: BTreeSet::new(),
             has_left: false,
             paused_until: Duration::ZERO,
             deadline,
@@ -234,6 +239,8 @@ impl World {
             Effect::Event(event) => node.user_events.push(event),
             Effect::KnowsPool => node.knows_pool = true,
             Effect::EventSent(_) | Effect::NameHolder(_) => {}
+            Effect::KeyRequest(asker, request) => node.key_requests.push((asker, request)),
+            Effect::KeyAnswer { from, .. } => drop(node.key_answers.insert(from)),
             Effect::Left => node.has_left = true,
             Effect::Notice(notice) => node.notices.push(notice),
         }

@@ -5,6 +5,7 @@
 //! Invariant: bytes of another pool, or of a sender without the key, are refused as a whole.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use weezl::decode::Decoder;
@@ -12,15 +13,20 @@ use weezl::{BitOrder, LzwStatus};
 
 use super::msgpack::Reader;
 use super::{WireError, tag};
+use crate::keyring::Keyring;
 
-/// The key that all members share. It encrypts and authenticates every message.
-pub struct GossipKey(LessSafeKey);
+/// A key that all members share. It encrypts and authenticates messages.
+#[derive(Clone)]
+pub struct GossipKey {
+    cipher: Arc<LessSafeKey>,
+    bytes: Arc<[u8]>,
+}
 
-/// The label and the key of a pool.
+/// The label and the keys of a pool.
 #[derive(Debug)]
 pub struct Envelope {
     label: Vec<u8>,
-    key: Option<GossipKey>,
+    pub keyring: Keyring,
 }
 
 /// Bytes that differ for every message with the same key.
@@ -30,14 +36,20 @@ impl GossipKey {
     /// A key of 16 or 32 bytes, for AES-128 or AES-256; none for another length.
     pub fn new(bytes: &[u8]) -> Option<Self> {
         let algorithm = if bytes.len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
-        UnboundKey::new(algorithm, bytes).ok().map(|key| Self(LessSafeKey::new(key)))
+        let cipher = LessSafeKey::new(UnboundKey::new(algorithm, bytes).ok()?).into();
+        Some(Self { cipher, bytes: bytes.into() })
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// The version, the nonce, the ciphertext and its tag.
     fn seal(&self, plain: Vec<u8>, nonce: NonceBytes, extra: &[u8]) -> Vec<u8> {
         let mut sealed = plain;
         let nonce_value = Nonce::assume_unique_for_key(nonce);
-        let sealing = self.0.seal_in_place_append_tag(nonce_value, Aad::from(extra), &mut sealed);
+        let sealing =
+            self.cipher.seal_in_place_append_tag(nonce_value, Aad::from(extra), &mut sealed);
         assert!(sealing.is_ok(), "a message is shorter than the limit of AES-GCM, 64 GiB");
         sealed.splice(..0, [UNPADDED].into_iter().chain(nonce));
         sealed
@@ -48,7 +60,7 @@ impl GossipKey {
         let (nonce, rest) = rest.split_first_chunk().ok_or(WireError::Truncated)?;
         let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let opened = self.0.open_in_place(nonce, Aad::from(extra), &mut plain);
+        let opened = self.cipher.open_in_place(nonce, Aad::from(extra), &mut plain);
         let mut len = opened.map_err(|_| WireError::OtherKey)?.len();
         if version == PADDED {
             let padding = plain.get(..len).and_then(|plain| plain.last());
@@ -59,6 +71,14 @@ impl GossipKey {
     }
 }
 
+impl PartialEq for GossipKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for GossipKey {}
+
 impl std::fmt::Debug for GossipKey {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.write_str("GossipKey")
@@ -67,17 +87,17 @@ impl std::fmt::Debug for GossipKey {
 
 impl Envelope {
     /// An empty label is none. A longer label than 255 bytes cannot be written: it is cut.
-    pub fn new(label: &str, key: Option<GossipKey>) -> Self {
-        Self { label: label.bytes().take(LABEL_BYTES_MAX).collect(), key }
+    pub fn new(label: &str, keyring: Keyring) -> Self {
+        Self { label: label.bytes().take(LABEL_BYTES_MAX).collect(), keyring }
     }
 
     /// The bytes that a packet has besides its messages.
     pub fn packet_overhead_bytes(&self) -> usize {
-        self.label_header().len() + if self.key.is_some() { ENCRYPTION_BYTES } else { 0 }
+        self.label_header().len() + if self.keyring.keys.is_empty() { 0 } else { ENCRYPTION_BYTES }
     }
 
     pub fn seal_packet(&self, plain: Vec<u8>, nonce: NonceBytes) -> Vec<u8> {
-        let mut packet = match &self.key {
+        let mut packet = match self.keyring.outgoing() {
             Some(key) => key.seal(plain, nonce, &self.label),
             None => plain,
         };
@@ -89,18 +109,20 @@ impl Envelope {
     /// If the packet is of another pool, or damaged.
     pub fn open_packet<'a>(&self, packet: &'a [u8]) -> Result<Cow<'a, [u8]>, WireError> {
         let body = self.strip_label(packet)?;
-        let Some(key) = &self.key else {
-            return decompress(Cow::Borrowed(checked(body)?), PACKET_BYTES_MAX);
-        };
-        let plain = key.open(body, &self.label)?;
-        let plain = checked(&plain)?.to_vec();
-        decompress(Cow::Owned(plain), PACKET_BYTES_MAX)
+        match self.decrypt(body, &self.label) {
+            Ok(plain) => decompress(Cow::Owned(checked(&plain)?.to_vec()), PACKET_BYTES_MAX),
+            // A packet does not say whether it is encrypted.
+            Err(_) if self.keyring.accepts_plain_text() => {
+                decompress(Cow::Borrowed(checked(body)?), PACKET_BYTES_MAX)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Only the side that opens the connection writes the label; both authenticate it.
     pub fn seal_stream(&self, plain: Vec<u8>, nonce: NonceBytes, is_request: bool) -> Vec<u8> {
         let mut out = if is_request { self.label_header() } else { Vec::new() };
-        let Some(key) = &self.key else {
+        let Some(key) = self.keyring.outgoing() else {
             out.extend(plain);
             return out;
         };
@@ -121,19 +143,25 @@ impl Envelope {
         is_request: bool,
     ) -> Result<Cow<'a, [u8]>, WireError> {
         let body = if is_request { self.strip_label(message)? } else { message };
-        let is_encrypted = body.first() == Some(&tag::ENCRYPTED);
-        let plain = match &self.key {
-            None if is_encrypted => return Err(WireError::NoKey),
-            None => Cow::Borrowed(body),
-            // A node without a key cannot encrypt its complaint.
-            Some(_) if body.first() == Some(&tag::ERROR) => Cow::Borrowed(body),
-            Some(_) if !is_encrypted => return Err(WireError::NotEncrypted),
-            Some(key) => {
+        let plain = match body.first() {
+            Some(&tag::ENCRYPTED) => {
                 let (head, sealed) = body.split_at_checked(5).ok_or(WireError::Truncated)?;
-                Cow::Owned(key.open(sealed, &[head, &self.label].concat())?)
+                Cow::Owned(self.decrypt(sealed, &[head, &self.label].concat())?)
             }
+            // A node without a key cannot encrypt its complaint.
+            Some(&tag::ERROR) => Cow::Borrowed(body),
+            _ if self.keyring.accepts_plain_text() => Cow::Borrowed(body),
+            _ => return Err(WireError::NotEncrypted),
         };
         decompress(plain, STREAM_BYTES_MAX)
+    }
+
+    fn decrypt(&self, sealed: &[u8], extra: &[u8]) -> Result<Vec<u8>, WireError> {
+        let mut opened = Err(WireError::NoKey);
+        for key in &self.keyring.keys {
+            opened = opened.or_else(|_| key.open(sealed, extra));
+        }
+        opened
     }
 
     fn label_header(&self) -> Vec<u8> {

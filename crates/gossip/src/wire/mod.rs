@@ -8,6 +8,7 @@ pub mod envelope;
 pub mod message;
 pub mod msgpack;
 pub mod packet;
+pub mod query;
 pub mod serf;
 pub mod stream;
 #[cfg(test)]
@@ -28,7 +29,7 @@ pub enum WireError {
     NotEncrypted,
     #[error("the sender encrypts, but this agent has no key")]
     NoKey,
-    #[error("the sender has another key")]
+    #[error("the sender has another gossip key")]
     OtherKey,
 }
 

@@ -1,13 +1,12 @@
 //! The messages of serf's layer: who wants to join or leave, and what members tell each other when
 //! they exchange their whole state.
-//!
-//! Queries are only recognised, so that they can be passed on.
 
 use std::net::SocketAddr;
 
 use super::WireError;
 use super::message::optional_ip;
 use super::msgpack::{Reader, Writer};
+use super::query::{QueryMessage, QueryResponse};
 use super::stream::NODES_MAX;
 
 /// A time of a Lamport clock. The members, the events and the queries each have a clock.
@@ -19,17 +18,13 @@ pub enum SerfMessage<'a> {
     Leave(LeaveIntent<'a>),
     Join(JoinIntent<'a>),
     Event(EventMessage<'a>),
-    Query {
-        time: LamportTime,
-        is_passed_on: bool,
-    },
+    Query(QueryMessage<'a>),
     /// To be sent on to a member.
     Relay {
         to: SocketAddr,
         message: &'a [u8],
     },
-    /// An answer to a query. This agent has none, so it is not read.
-    QueryResponse,
+    QueryResponse(QueryResponse<'a>),
 }
 
 /// A member leaves, or an operator removes it.
@@ -75,18 +70,18 @@ impl<'a> SerfMessage<'a> {
         let reader = &mut Reader::new(rest);
         match kind {
             RELAY => return relay(reader),
-            QUERY_RESPONSE => return Ok(SerfMessage::QueryResponse),
-            LEAVE | JOIN | EVENT | QUERY => {}
+            QUERY => return QueryMessage::read(reader).map(SerfMessage::Query),
+            QUERY_RESPONSE => return QueryResponse::read(reader).map(SerfMessage::QueryResponse),
+            LEAVE | JOIN | EVENT => {}
             _ => return Err(WireError::UnknownType(kind)),
         }
-        let (mut time, mut node, mut prune, mut flags) = (0, "", false, 0u32);
+        let (mut time, mut node, mut prune) = (0, "", false);
         let (mut name, mut payload) = ("", &[][..]);
         reader.record(|key, value| {
             match key {
                 "LTime" => time = value.unsigned()?,
                 "Node" => node = value.text()?,
                 "Prune" => prune = value.boolean()?,
-                "Flags" => flags = value.unsigned()?,
                 "Name" if kind == EVENT => name = value.text()?,
                 "Payload" if kind == EVENT => payload = value.bytes()?,
                 _ => value.skip()?,
@@ -96,8 +91,7 @@ impl<'a> SerfMessage<'a> {
         Ok(match kind {
             LEAVE => SerfMessage::Leave(LeaveIntent { time, node, prune }),
             JOIN => SerfMessage::Join(JoinIntent { time, node }),
-            EVENT => SerfMessage::Event(EventMessage { time, name, payload }),
-            _ => SerfMessage::Query { time, is_passed_on: flags & NOT_PASSED_ON == 0 },
+            _ => SerfMessage::Event(EventMessage { time, name, payload }),
         })
     }
 }
@@ -215,9 +209,6 @@ const LEAVE: u8 = 0;
 const JOIN: u8 = 1;
 const STATE: u8 = 2;
 const EVENT: u8 = 3;
-const QUERY: u8 = 4;
-const QUERY_RESPONSE: u8 = 5;
-const RELAY: u8 = 9;
-
-/// The flag of a query that only its first receivers get.
-const NOT_PASSED_ON: u32 = 2;
+pub(super) const QUERY: u8 = 4;
+pub(crate) const QUERY_RESPONSE: u8 = 5;
+pub(super) const RELAY: u8 = 9;

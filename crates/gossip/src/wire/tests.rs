@@ -22,7 +22,7 @@ fn recorded(name: &str) -> Vec<u8> {
 
 fn envelope(label: &str, has_key: bool) -> Envelope {
     let bytes: Vec<u8> = (0..16).collect();
-    Envelope::new(label, has_key.then(|| GossipKey::new(&bytes).unwrap()))
+    Envelope::new(label, has_key.then(|| GossipKey::new(&bytes).unwrap()).into())
 }
 
 fn plain() -> Envelope {
@@ -105,11 +105,18 @@ fn messages_of_serf_are_recognised() {
         ("leave-intent", leave(3, false)),
         ("prune-intent", leave(4, true)),
         ("user-event", SerfMessage::Event(event)),
-        ("query", SerfMessage::Query { time: 1, is_passed_on: true }),
-        ("query-ack", SerfMessage::QueryResponse),
-        ("query-response", SerfMessage::QueryResponse),
         ("relay", SerfMessage::Relay { to: node(1), message: &response }),
     ];
+    for name in ["query", "query-ack", "query-response"] {
+        let bytes = recorded(name);
+        let packet = plain().open_packet(&bytes).unwrap();
+        let Message::User(user) = Message::decode(&packet).unwrap() else { panic!("{name}") };
+        match SerfMessage::decode(user).unwrap() {
+            SerfMessage::Query(query) => assert!(query.is_passed_on && query.asker.time == 1),
+            SerfMessage::QueryResponse(response) => assert_ne!(response.from, ""),
+            other => panic!("{name}: {other:?}"),
+        }
+    }
     for (name, expected) in cases {
         let bytes = recorded(name);
         let packet = plain().open_packet(&bytes).unwrap();
@@ -182,7 +189,7 @@ fn messages_of_other_pools_are_refused() {
     check("labelled-ping", "lab2", false, WireError::OtherLabel);
     check("ping", "", true, WireError::OtherKey);
     check("labelled-encrypted-ping", "lab", true, WireError::OtherLabel);
-    let other = Envelope::new("", GossipKey::new(&[1; 32]));
+    let other = Envelope::new("", GossipKey::new(&[1; 32]).into());
     assert_eq!(other.open_packet(&recorded("encrypted-ping")), Err(WireError::OtherKey));
     let stream = recorded("encrypted-push-pull");
     assert_eq!(plain().open_stream(&stream, true), Err(WireError::NoKey));

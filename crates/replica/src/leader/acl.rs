@@ -37,8 +37,7 @@ impl AclTasks {
     ) -> Vec<Command> {
         let mut commands = Vec::new();
         if !std::mem::replace(&mut self.has_built_ins, true) {
-            commands =
-                AclCommand::missing(tables, &settings.initial_management, &ids.uuid().to_string());
+            commands = AclCommand::missing(tables, settings, &ids.uuid().to_string());
         }
         if clock.now() >= self.expiry_due && tables.expired(clock.wall_ms).next().is_some() {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;

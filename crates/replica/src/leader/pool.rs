@@ -42,6 +42,8 @@ pub struct PoolMember {
     pub cluster: ClusterTag,
     /// What it says of its disk.
     pub disk: DiskHealth,
+    /// The day on which one of its certificates expires, if that is soon.
+    pub certificate_end: Option<String>,
 }
 
 /// Whether an agent is in the gossip pool.
@@ -216,7 +218,9 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
         id.is_empty() || member_id.is_empty() || id.eq_ignore_ascii_case(member_id)
     };
     match (member.status, node) {
-        (PoolStatus::Alive, Some(node)) if is_same(node) => set_health(view, node, true),
+        (PoolStatus::Alive, Some(node)) if is_same(node) => {
+            set_health(view, node, true, member.certificate_end.as_deref())
+        }
         (PoolStatus::Alive, earlier) => {
             // Another agent had this name. It is gone, because names in the pool are unique.
             let mut commands: Vec<_> = earlier.iter().map(|node| deregister(&node.node)).collect();
@@ -227,10 +231,10 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
                 datacenter: datacenter.to_owned(),
                 ..NodeRow::default()
             };
-            commands.push(register(node, true));
+            commands.push(register(node, true, member.certificate_end.as_deref()));
             commands
         }
-        (PoolStatus::Failed, Some(node)) if is_same(node) => set_health(view, node, false),
+        (PoolStatus::Failed, Some(node)) if is_same(node) => set_health(view, node, false, None),
         // A node without both was registered by hand.
         (PoolStatus::Left, Some(node))
             if node.id.is_empty() && health(view, &node.node).is_none() =>
@@ -251,7 +255,7 @@ fn remove(view: &View, name: &NodeName) -> Vec<CatalogCommand> {
     match health(view, name) {
         None => Vec::new(),
         Some(CheckStatus::Critical) => vec![deregister(name)],
-        Some(_) => set_health(view, node, false),
+        Some(_) => set_health(view, node, false, None),
     }
 }
 
@@ -259,17 +263,28 @@ fn health<'a>(view: &'a View, node: &NodeName) -> Option<&'a CheckStatus> {
     view.catalog().check(node, &SERF_HEALTH.into()).map(|check| &check.status)
 }
 
-fn set_health(view: &View, node: &NodeRow, is_alive: bool) -> Vec<CatalogCommand> {
+fn set_health(
+    view: &View,
+    node: &NodeRow,
+    is_alive: bool,
+    certificate_end: Option<&str>,
+) -> Vec<CatalogCommand> {
     let wanted = if is_alive { CheckStatus::Passing } else { CheckStatus::Critical };
-    if health(view, &node.node) == Some(&wanted) {
-        return Vec::new();
-    }
-    vec![register(node.clone(), is_alive)]
+    let is_current = view.catalog().check(&node.node, &SERF_HEALTH.into()).is_some_and(|check| {
+        let noted = check.output.split_once(CERTIFICATE_NOTE).map(|(_, day)| day);
+        check.status == wanted && noted == certificate_end
+    });
+    if is_current { Vec::new() } else { vec![register(node.clone(), is_alive, certificate_end)] }
 }
 
+/// Only the output says it: a warning would take all services of the node out of use.
+const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
+
 /// Registers a new node, or only the check of an existing one.
-fn register(node: NodeRow, is_alive: bool) -> CatalogCommand {
-    let checks = vec![serf_health(node.node.clone(), is_alive)];
+fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> CatalogCommand {
+    let mut check = serf_health(node.node.clone(), is_alive);
+    check.output.extend(certificate_end.into_iter().flat_map(|day| [CERTIFICATE_NOTE, day]));
+    let checks = vec![check];
     let register = Register { node, skip_node_update: true, service: None, checks };
     CatalogCommand::Register(Box::new(register))
 }
@@ -307,7 +322,7 @@ mod tests {
         fn register(&mut self, name: &str, has_agent: bool) {
             let node =
                 NodeRow { node: name.into(), address: "1.1.1.1".into(), ..NodeRow::default() };
-            let CatalogCommand::Register(mut register) = register(node, true) else { return };
+            let CatalogCommand::Register(mut register) = register(node, true, None) else { return };
             register.checks.retain(|_| has_agent);
             self.apply(Command::Catalog(CatalogCommand::Register(register)));
         }
@@ -317,6 +332,7 @@ mod tests {
             let name = NodeName::from(name);
             let (is_server, cluster, disk) = (false, ClusterTag::Unknown, DiskHealth::Good);
             let member = PoolMember {
+                certificate_end: None,
                 name: name.clone(),
                 node_id,
                 address,
@@ -429,7 +445,7 @@ mod tests {
             let name = format!("n{number}").as_str().into();
             let (address, datacenter) = ("1.1.1.1".to_owned(), "dc1".to_owned());
             let node = NodeRow { node: name, address, datacenter, ..NodeRow::default() };
-            let CatalogCommand::Register(mut register) = register(node, true) else { return };
+            let CatalogCommand::Register(mut register) = register(node, true, None) else { return };
             register.checks.clear();
             leader.apply(Command::Catalog(CatalogCommand::Register(register)));
         }

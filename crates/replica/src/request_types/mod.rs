@@ -5,6 +5,7 @@ mod error;
 pub(crate) mod priority;
 mod signal;
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ pub struct Write {
     pub source: Source,
     /// Admission checks its rights. The entry has only its accessor.
     pub caller: Caller,
+    /// The address of the client, for the limits of the server that gets it. It is not sent.
+    pub client: Option<IpAddr>,
 }
 
 impl Write {
@@ -98,6 +101,8 @@ pub struct Read {
     /// The component that reads. The agent's own reads keep services correct, so no limit of the
     /// configuration holds for them.
     pub source: Source,
+    /// As for a write.
+    pub client: Option<IpAddr>,
 }
 
 impl Read {

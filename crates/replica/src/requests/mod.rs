@@ -22,7 +22,7 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::{Answer, Caller, Event, Query, Rights, View};
 
 use self::answer_cache::{AnswerCache, CountedAnswer};
-pub use self::rate::{LimitMode, RateLimit, RateVerdict, RequestLimits};
+pub use self::rate::{LimitMode, RateLimit, RateVerdict, RequestLimits, RequestSender};
 pub use self::read::{ReadRequest, ReadStep, current_view, wait_time};
 use self::waiters::Waiters;
 use crate::effect::{RemoteQuery, Role, StateUpdate};

@@ -26,6 +26,7 @@ use crate::entropy::random_u64;
 use crate::export::Export;
 use crate::login::{Login, LoginOutcome};
 use crate::rpc::agent_message::{self, AgentRead, AgentWork, ExportStep, Reply};
+use crate::server_call::{CallOutcome, ServerCall};
 use crate::shared::{Rows, SharedAnswer};
 
 /// A longer answer is decoded on a thread for blocking work.
@@ -381,6 +382,26 @@ impl Cluster for ClientAgent {
                 _ => Err(ClusterError::UnknownRequest),
             }
         })
+    }
+
+    fn call(
+        &self,
+        call: ServerCall,
+        caller: Caller,
+    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+        Box::pin(async {
+            let work = agent_message::encode(&AgentWork::Call(caller, call));
+            check_rate(&self.shared, true)?;
+            admit(&self.shared, Priority::Write, work.len())?;
+            match request_reply(&self.shared, RequestKind::Read, work.into()).await?.as_ref() {
+                Reply::Called(outcome) => Ok(outcome.clone()),
+                _ => Err(ClusterError::UnknownRequest),
+            }
+        })
+    }
+
+    fn position(&self) -> u64 {
+        self.shared.state().contact.seen_at
     }
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {

@@ -6,9 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::BufReader;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::ConnectionId;
@@ -22,8 +20,9 @@ use crate::cluster::{ClusterError, Consistency, Contact};
 use crate::rpc::agent_message::{
     self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, Reply, Welcome,
 };
-use crate::rpc::{CLIENT_AGENTS, frame, set_options};
+use crate::rpc::{CERTIFICATES, CLIENT_AGENTS, OpenConnection, Stream, frame};
 use crate::shared::SharedAnswer;
+use crate::tls::built_in::CertificateRequest;
 
 /// The time in which a server must accept a connection and answer the introduction. Usually, the
 /// core gives up earlier.
@@ -106,12 +105,13 @@ pub(super) async fn run(
 ) {
     let opened = timeout(CONNECT_TIME_MAX, open(&shared, address)).await;
     let error = match opened.map_err(io::Error::from).flatten() {
-        Ok(stream) => {
-            shared.connected(id, address);
-            let (reader, writer) = stream.into_split();
+        Ok(OpenConnection { stream, session, .. }) => {
+            shared.connected(id, address, stream.certificates().is_some());
+            let (reader, writer) = tokio::io::split(stream);
             let ended = tokio::select! {
                 received = receive(&shared, id, reader) => received,
                 sent = send(outgoing, writer) => sent,
+                error = session.forbidden() => Err(error),
             };
             ended.err().unwrap_or_else(|| io::Error::other("the server closed it"))
         }
@@ -120,14 +120,14 @@ pub(super) async fn run(
     shared.ended(id, address, &error);
 }
 
-async fn open(shared: &Shared, address: SocketAddr) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(address).await?;
-    set_options(&stream)?;
-    shared.access.begin(&mut stream, CLIENT_AGENTS).await?;
-    let mut greeting = Vec::new();
-    frame::put_frame(&mut greeting, &agent_message::encode(&shared.greeting));
-    frame::write(&mut stream, &greeting).await?;
-    let welcome = read_frame(&mut stream).await?;
+async fn open(shared: &Shared, address: SocketAddr) -> io::Result<OpenConnection> {
+    let mut open = shared.access.dial(address, CLIENT_AGENTS).await.inspect_err(|why| {
+        if why.kind() == ErrorKind::PermissionDenied {
+            shared.known().refusal = Some(format!("cannot use the server {address}: {why}"));
+        }
+    })?;
+    frame::write_frame(&mut open.stream, &agent_message::encode(&shared.greeting)).await?;
+    let welcome = frame::read_frame(&mut open.stream).await?;
     let welcome: Welcome = agent_message::decode(&welcome).map_err(io::Error::other)?;
     if let Some(why) = welcome.refusal {
         tracing::error!(%address, "the server refuses this agent: {why}");
@@ -138,28 +138,61 @@ async fn open(shared: &Shared, address: SocketAddr) -> io::Result<TcpStream> {
     // know it yet.
     let knows_cluster = shared.own_cluster.borrow().id().is_some();
     if knows_cluster
-        && let Some(cluster) = cluster_of(&mut stream).await?
+        && let Some(cluster) = cluster_of(&mut open.stream).await?
         && !shared.own_cluster.borrow().may_use(cluster)
     {
         let why = format!("the server {address} does not have the data of this agent's cluster");
         shared.known().refusal = Some(why.clone());
         return Err(io::Error::other(why));
     }
-    Ok(stream)
+    Ok(open)
+}
+
+pub(super) async fn request_certificate(
+    shared: &Shared,
+    request: &CertificateRequest,
+) -> Result<String, String> {
+    let mut cluster = shared.own_cluster.clone();
+    let known = cluster.wait_for(|cluster| !cluster.servers.is_empty()).await;
+    let mut servers = Vec::from_iter(known.map_err(|why| why.to_string())?.servers.clone());
+    servers.sort_by_cached_key(|_| crate::entropy::random_u64());
+    let (mut refusal, mut failure) = (None, String::new());
+    for address in servers {
+        match ask_for_certificate(shared, address, request).await {
+            Ok(Ok(certificate)) => return Ok(certificate),
+            Ok(Err(why)) => refusal = Some(format!("the server {address} refuses: {why}")),
+            Err(error) => failure = format!("cannot use the server {address}: {error}"),
+        }
+    }
+    let why = refusal.unwrap_or(failure);
+    shared.known().refusal = Some(format!("this agent gets no certificate: {why}"));
+    Err(why)
+}
+
+/// The inner error is the server's reason.
+async fn ask_for_certificate(
+    shared: &Shared,
+    address: SocketAddr,
+    request: &CertificateRequest,
+) -> io::Result<Result<String, String>> {
+    let exchange = async {
+        let mut stream = shared.access.dial(address, CERTIFICATES).await?.stream;
+        frame::write_frame(&mut stream, &agent_message::encode(request)).await?;
+        agent_message::decode(&frame::read_frame(&mut stream).await?).map_err(io::Error::other)
+    };
+    timeout(CONNECT_TIME_MAX, exchange).await?
 }
 
 /// Asks a server to which cluster its data belongs. None if it does not say it.
-async fn cluster_of(stream: &mut TcpStream) -> io::Result<Option<Uuid>> {
+async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
     let system = query::system();
     let query = encode_query(&system.query, &Caller::Anonymous);
     let read = AgentRead { query, consistency: Consistency::Stale, after: 0, seen_at: 0 };
     let work = agent_message::encode(&AgentWork::Read(read)).into();
     let remaining_ms = whole_ms(CONNECT_TIME_MAX);
     let request = AgentRequest { number: 0, answered: 0, remaining_ms, work };
-    let mut framed = Vec::new();
-    frame::put_frame(&mut framed, &agent_message::encode(&request));
-    frame::write(stream, &framed).await?;
-    let content = read_frame(stream).await?;
+    frame::write_frame(stream, &agent_message::encode(&request)).await?;
+    let content = frame::read_frame(stream).await?;
     let (head, rows) =
         agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
     if head.content != Content::Rows {
@@ -169,12 +202,11 @@ async fn cluster_of(stream: &mut TcpStream) -> io::Result<Option<Uuid>> {
     Ok((system.rows)(&answer.body).map(|system| system.cluster_id))
 }
 
-async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let length = frame::read_length(stream).await?.ok_or(ErrorKind::UnexpectedEof)?;
-    frame::read_content(stream, length).await
-}
-
-async fn receive(shared: &Arc<Shared>, id: ConnectionId, reader: OwnedReadHalf) -> io::Result<()> {
+async fn receive(
+    shared: &Arc<Shared>,
+    id: ConnectionId,
+    reader: ReadHalf<Stream>,
+) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
     while let Some(length) = frame::read_length(&mut reader).await? {
         shared.receive(id, frame::read_content(&mut reader, length).await?)?;
@@ -184,7 +216,7 @@ async fn receive(shared: &Arc<Shared>, id: ConnectionId, reader: OwnedReadHalf) 
 
 async fn send(
     mut outgoing: mpsc::UnboundedReceiver<Vec<u8>>,
-    mut writer: OwnedWriteHalf,
+    mut writer: WriteHalf<Stream>,
 ) -> io::Result<()> {
     while let Some(mut bytes) = outgoing.recv().await {
         while bytes.len() < WRITE_BYTES

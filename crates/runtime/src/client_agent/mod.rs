@@ -46,6 +46,7 @@ use crate::rpc::PortAccess;
 use crate::rpc::agent_message::{
     self, ANSWER_BYTES_MAX, AgentWork, AnswerHead, Content, Greeting, Reply,
 };
+use crate::tls::built_in::CertificateRequest;
 
 /// The configuration of a client agent.
 #[derive(Debug)]
@@ -212,6 +213,17 @@ impl ClientAgent {
         self.shared.ending.cancel();
     }
 
+    /// Asks one server after the other for a certificate, once there are any.
+    ///
+    /// # Errors
+    /// Why none gives one.
+    pub async fn request_certificate(
+        &self,
+        request: &CertificateRequest,
+    ) -> Result<String, String> {
+        connection::request_certificate(&self.shared, request).await
+    }
+
     /// Waits until a server was reachable for the first time.
     pub async fn server_found(&self) {
         // The sender exists as long as this agent.
@@ -342,8 +354,8 @@ impl Shared {
     }
 
     /// A connection is open.
-    fn connected(self: &Arc<Shared>, id: ConnectionId, address: SocketAddr) {
-        tracing::info!(%address, "connected to a server");
+    fn connected(self: &Arc<Shared>, id: ConnectionId, address: SocketAddr, has_tls: bool) {
+        tracing::info!(%address, tls = has_tls.then_some(true), "connected to a server");
         self.known().refusal = None;
         let was_lost = std::mem::take(&mut self.state().is_loss_reported);
         send_work(&self.state(), id, u64::MAX, &AgentWork::KnowsTokens);

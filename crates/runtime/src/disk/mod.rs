@@ -5,6 +5,7 @@
 //! retried.
 
 mod lock;
+pub mod private_file;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};

@@ -9,7 +9,10 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
-use tribune_gossip::{Effect, Input, JoinId, JoinResult, MemberEvent, Pool, UserEvent};
+use tribune_gossip::{
+    Asker, Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent,
+    NodeName, Pool, UserEvent,
+};
 
 use super::log::Log;
 use super::{Members, streams};
@@ -21,8 +24,19 @@ pub(super) enum Request {
     Leave(oneshot::Sender<()>),
     /// [`Input::SendEvent`]. It is answered with the time of the event.
     SendEvent(Input, oneshot::Sender<u64>),
+    /// With the relay factor. The answers come until their receiver is dropped.
+    AskKeys(KeyRequest, u8, KeyAnswers),
     /// Any other input. It is answered after the step.
     Step(Input, oneshot::Sender<()>),
+}
+
+type KeyAnswers = mpsc::Sender<(NodeName, KeyAnswer)>;
+
+struct KeyQueries {
+    /// Those of this agent, by their ids.
+    sent: BTreeMap<u32, KeyAnswers>,
+    /// Those that this agent has to carry out.
+    received: mpsc::Sender<(Asker, KeyRequest)>,
 }
 
 /// A request of another agent by TCP. None closes the connection without an answer.
@@ -51,6 +65,7 @@ pub(super) struct Driver {
     joins: BTreeMap<JoinId, oneshot::Sender<JoinResult>>,
     leaving: Vec<oneshot::Sender<()>>,
     has_left: bool,
+    keys: KeyQueries,
     log: Log,
 }
 
@@ -66,6 +81,7 @@ impl Driver {
         events: broadcast::Sender<UserEvent>,
         name_holder: watch::Sender<Option<SocketAddr>>,
         knows_pool: watch::Sender<bool>,
+        key_requests: mpsc::Sender<(Asker, KeyRequest)>,
     ) -> io::Result<Self> {
         // The system may allow less.
         sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES)?;
@@ -84,12 +100,18 @@ impl Driver {
             joins: BTreeMap::new(),
             leaving: Vec::new(),
             has_left: false,
+            keys: KeyQueries { sent: BTreeMap::new(), received: key_requests },
             log: Log::default(),
         })
     }
 
     /// Runs until this agent has left the pool.
-    pub async fn run(mut self, listener: TcpListener, mut requests: mpsc::Receiver<Request>) {
+    pub async fn run(
+        mut self,
+        listener: TcpListener,
+        mut requests: mpsc::Receiver<Request>,
+        mut keyring: watch::Receiver<Keyring>,
+    ) {
         let (sender, mut stream_requests) = mpsc::channel(streams::CONNECTIONS_MAX);
         let mut server = JoinSet::new();
         server.spawn(streams::serve(listener, sender));
@@ -97,8 +119,13 @@ impl Driver {
         while !self.has_left {
             let deadline = self.began + self.pool.next_deadline();
             tokio::select! {
-                // Packets first: one may be the answer for which a deadline waits.
                 biased;
+                // New keys count before their change is confirmed.
+                Ok(()) = keyring.changed() => {
+                    let keyring = keyring.borrow_and_update().clone();
+                    self.step(Input::SetKeyring(keyring));
+                }
+                // Then packets: one may be the answer for which a deadline waits.
                 received = self.receiver.recv_from(&mut buffer) => match received {
                     Ok((len, from)) => {
                         let bytes = buffer.get(..len).unwrap_or_default().to_vec();
@@ -136,6 +163,12 @@ impl Driver {
             Request::SendEvent(input, answer) => {
                 self.event_answer = Some(answer);
                 self.step(input);
+            }
+            Request::AskKeys(request, relay_factor, answers) => {
+                let id = u32::from_be_bytes(crate::entropy::random_bytes()) >> 1;
+                self.keys.sent.retain(|_, answers| !answers.is_closed());
+                self.keys.sent.insert(id, answers);
+                self.step(Input::AskKeys { id, request, relay_factor });
             }
             Request::Step(input, answer) => {
                 self.step(input);
@@ -193,6 +226,11 @@ impl Driver {
                 if let Some(answer) = self.joins.remove(&id) {
                     let _ = answer.send(result);
                 }
+            }
+            // If too many wait, the operator learns that this agent did not answer.
+            Effect::KeyRequest(asker, request) => _ = self.keys.received.try_send((asker, request)),
+            Effect::KeyAnswer { id, from, answer } => {
+                _ = self.keys.sent.get(&id).map(|answers| answers.try_send((from, answer)));
             }
             Effect::KnowsPool => drop(self.knows_pool.send_replace(true)),
             Effect::NameHolder(holder) => drop(self.name_holder.send_replace(holder)),

@@ -5,6 +5,7 @@
 //! Invariant: a change is in [`Gossip::members`] before the request that made it is answered.
 
 mod driver;
+pub mod keys;
 pub mod known_agents;
 mod log;
 pub mod own_cluster;
@@ -16,6 +17,7 @@ pub(crate) mod tests;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 
@@ -23,20 +25,23 @@ use tokio::net::lookup_host;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 pub use tribune_gossip::{
-    AllowedNetworks, DEFAULT_LABEL, EVENT_BYTES_MAX, GossipKey, JoinResult, Member, MemberStatus,
-    Members, NodeDescription, NodeName, PoolConfig, TagRules, Tags, TagsError, Timing, UserEvent,
+    AllowedNetworks, DEFAULT_LABEL, EVENT_BYTES_MAX, GossipKey, JoinResult, KeyAction, Keyring,
+    Member, MemberStatus, Members, NodeDescription, NodeName, PoolConfig, RELAY_FACTOR_MAX,
+    TagRules, Tags, TagsError, Timing, UserEvent,
 };
 use tribune_gossip::{ConfigError, Input, Pool};
 pub use tribune_replica::disk_health::{DISK, DiskHealth};
 pub use tribune_replica::{agents, clusters};
 
 use self::driver::{Driver, Request};
+use self::keys::PoolKeys;
 use crate::entropy::random_bytes;
 
 /// This agent's part in the pool. It ends when this is dropped. The others then see this agent as
 /// failed, unless [`Gossip::leave`] was called before.
 #[derive(Debug)]
 pub struct Gossip {
+    pub keys: PoolKeys,
     port: u16,
     requests: mpsc::Sender<Request>,
     members: watch::Receiver<Members>,
@@ -98,12 +103,16 @@ impl GossipSockets {
 }
 
 impl Gossip {
-    /// Starts a pool with only this agent.
+    /// Starts a pool with only this agent. Changed keys are saved in `key_file`.
     ///
     /// # Errors
     /// If the configuration cannot be used, or the system has no thread or file descriptor left.
-    pub fn start(sockets: GossipSockets, config: PoolConfig) -> Result<Gossip, StartError> {
-        let port = config.address.port();
+    pub fn start(
+        sockets: GossipSockets,
+        config: PoolConfig,
+        key_file: Option<PathBuf>,
+    ) -> Result<Gossip, StartError> {
+        let (port, keyring) = (config.address.port(), watch::Sender::new(config.keyring.clone()));
         let pool = Pool::new(config, std::time::Duration::ZERO, random_bytes())?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
@@ -112,15 +121,27 @@ impl Gossip {
         let events = broadcast::Sender::new(EVENTS_WAITING_MAX);
         let (holder, name_holder) = watch::channel(None);
         let knows_pool = watch::Sender::new(false);
+        let keys = PoolKeys { requests: requests.clone(), members: members.clone(), keyring };
+        let (key_requests, own_key_requests) = mpsc::channel(REQUESTS_MAX);
+        runtime.spawn(keys::serve(keys.clone(), key_file, own_key_requests));
+        let keyring = keys.keyring.subscribe();
         let driver = {
             let _context = runtime.enter();
             let knowledge = knows_pool.clone();
-            Driver::new(pool, sockets.udp, publisher, events.clone(), holder, knowledge)?
+            Driver::new(
+                pool,
+                sockets.udp,
+                publisher,
+                events.clone(),
+                holder,
+                knowledge,
+                key_requests,
+            )?
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let thread = std::thread::Builder::new().name("gossip".to_owned()).spawn(move || {
-            let work = driver.run(sockets.tcp, inbox);
+            let work = driver.run(sockets.tcp, inbox, keyring);
             runtime.block_on(stopped.run_until_cancelled(work));
             // Connections are cancelled: nothing else is left.
             runtime.shutdown_background();
@@ -128,6 +149,7 @@ impl Gossip {
         let (stop, thread) = (Some(stop.drop_guard()), Some(thread));
         let join_failure = Mutex::default();
         Ok(Gossip {
+            keys,
             port,
             requests,
             members,

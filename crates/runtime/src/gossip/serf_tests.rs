@@ -79,8 +79,8 @@ impl Drop for Serf {
 fn start(name: &str, host: u8, key: Option<GossipKey>) -> (Gossip, String) {
     let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 7, host], 0))).unwrap();
     let address = sockets.address().unwrap();
-    let config = PoolConfig { label: String::new(), key, ..config(name, address) };
-    (Gossip::start(sockets, config).unwrap(), address.to_string())
+    let config = PoolConfig { label: String::new(), keyring: key.into(), ..config(name, address) };
+    (Gossip::start(sockets, config, None).unwrap(), address.to_string())
 }
 
 #[tokio::test]
@@ -145,6 +145,20 @@ async fn agents_of_serf_fail_leave_and_encrypt() {
     one.join(std::slice::from_ref(&serf.address)).await.unwrap();
     wait_for(&one, "serf", Some(MemberStatus::Alive)).await;
     serf.wait_for("one", "alive");
+    // Each side changes the keys of both.
+    let (new, new_text) = ([7; 16], "BwcHBwcHBwcHBwcHBwcHBw==");
+    serf.run(&["keys", &format!("-install={new_text}")]);
+    assert_eq!(one.keys.keyring.borrow().keys.len(), 2);
+    for (action, key) in
+        [(KeyAction::Use, &new[..]), (KeyAction::Use, &bytes), (KeyAction::Remove, &new)]
+    {
+        let key = tribune_state::Secret::new(key.to_vec());
+        let request = keys::KeyringRequest { action, key, relay_factor: 1, is_local_only: true };
+        let report = keys::carry_out(&[(false, &one.keys)], &request).await.remove(0);
+        assert_eq!((report.nodes, report.messages), (2, Default::default()), "{action:?}");
+    }
+    let list = serf.run(&["keys", "-list"]);
+    assert!(list.contains(key) && list.contains("[2/2]") && !list.contains(new_text), "{list}");
     serf.run(&["leave"]);
     wait_for(&one, "serf", Some(MemberStatus::Left)).await;
 

@@ -30,7 +30,7 @@ pub fn config(name: &str, address: SocketAddr) -> PoolConfig {
         address,
         tags: tags(&[("role", name)]),
         label: DEFAULT_LABEL.to_owned(),
-        key: None,
+        keyring: Keyring::default(),
         tag_rules: TagRules::default(),
         allowed_networks: AllowedNetworks::default(),
         timing: Timing::default(),
@@ -41,7 +41,7 @@ pub fn config(name: &str, address: SocketAddr) -> PoolConfig {
 fn start(name: &str, host: u8) -> (Gossip, String) {
     let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 6, host], 0))).unwrap();
     let address = sockets.address().unwrap();
-    (Gossip::start(sockets, config(name, address)).unwrap(), address.to_string())
+    (Gossip::start(sockets, config(name, address), None).unwrap(), address.to_string())
 }
 
 /// Waits until a member has a status; none if it is not listed.
@@ -86,7 +86,8 @@ async fn a_failed_join_says_why() {
     let (one, at_one) = start("one", 11);
     let sockets = GossipSockets::bind("127.0.6.12:0".parse().unwrap()).unwrap();
     let at_two = sockets.address().unwrap();
-    let _two = Gossip::start(sockets, PoolConfig { label: "x".into(), ..config("two", at_two) });
+    let _two =
+        Gossip::start(sockets, PoolConfig { label: "x".into(), ..config("two", at_two) }, None);
     let agents = ["127.0.6.13", "no such host", &at_two.to_string(), &at_one];
     let joined = one.join(&agents.map(str::to_owned)).await.unwrap();
     assert_eq!(joined.reached, []);

@@ -13,6 +13,7 @@ use tribune_state::{Caller, Command, Outcome};
 use crate::cluster::Status;
 use crate::export::ExportHead;
 use crate::login::{Login, LoginOutcome};
+use crate::server_call::{CallOutcome, ServerCall};
 
 /// The introduction of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +73,7 @@ pub(crate) enum AgentWork {
     /// A step of a backup with a token.
     ExportOf(Caller, u64, ExportStep),
     Login(Box<Login>),
+    Call(Caller, ServerCall),
 }
 
 /// A step of a backup.
@@ -141,6 +143,7 @@ pub(crate) enum Reply {
     /// Its next part; none if this server has no more.
     ExportPart(Option<Bytes>),
     Login(LoginOutcome),
+    Called(CallOutcome),
 }
 
 /// The maximum size of the content of one frame with a part of an answer. Others pass in between.

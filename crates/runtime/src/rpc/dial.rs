@@ -8,10 +8,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::access::Preamble;
-use super::listen::{read_introduction, set_options};
+use super::listen::read_introduction;
 use super::outbox::Outbox;
-use super::{Channel, PortAccess, Shared, frame};
+use super::{Channel, OpenConnection, PortAccess, Shared, frame};
 use crate::entropy::random_bytes;
 
 /// The time in which a server must accept a connection and introduce itself.
@@ -77,12 +76,13 @@ impl Dialler {
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
             let error = match introduce(&self.shared, address, self.channel).await {
-                Ok((id, stream)) if id == self.id => {
+                Ok((id, open)) if id == self.id => {
                     if is_reported {
-                        tracing::info!(address, "connected to a server");
+                        let tls = open.stream.certificates().map(|_| true);
+                        tracing::info!(address, tls, "connected to a server");
                     }
                     let began = Instant::now();
-                    let error = self.send(stream).await;
+                    let error = self.send(open).await;
                     if began.elapsed() > RETRY_DELAY_MAX {
                         retry = Retry::new(RETRY_DELAY_MAX);
                     }
@@ -102,11 +102,13 @@ impl Dialler {
     }
 
     /// Sends until the connection ends. Returns the reason.
-    async fn send(&self, stream: TcpStream) -> io::Error {
-        let stream = Arc::new(stream);
+    async fn send(&self, open: OpenConnection) -> io::Error {
+        let (socket, tls) = open.stream.into_parts();
+        let socket = Arc::new(socket);
         tokio::select! {
-            error = self.outbox.send(&stream) => error,
-            error = end(&stream) => error,
+            error = self.outbox.send(&socket, tls) => error,
+            error = end(&socket) => error,
+            error = open.session.forbidden() => error,
         }
     }
 }
@@ -128,16 +130,15 @@ pub(super) async fn introduce(
     shared: &Shared,
     address: &str,
     channel: Channel,
-) -> io::Result<(u64, TcpStream)> {
-    let mut greeting = Vec::new();
-    frame::put_frame(&mut greeting, &shared.introduction().await);
+) -> io::Result<(u64, OpenConnection)> {
+    let greeting = shared.introduction().await;
     let exchange = async {
-        let (mut stream, _) = connect(&shared.access, address, channel as u8).await?;
-        frame::write(&mut stream, &greeting).await?;
-        let received = read_introduction(shared, channel, &mut stream).await?;
+        let mut open = connect(&shared.access, address, channel as u8).await?;
+        frame::write_frame(&mut open.stream, &greeting).await?;
+        let received = read_introduction(shared, channel, &mut open.stream).await?;
         let id = received.message.from;
         shared.meet(received);
-        Ok((id, stream))
+        Ok((id, open))
     };
     timeout(HANDSHAKE_TIME_MAX, exchange).await?
 }
@@ -147,14 +148,8 @@ pub(super) async fn connect(
     access: &PortAccess,
     address: &str,
     purpose: u8,
-) -> io::Result<(TcpStream, Preamble)> {
-    let connecting = async {
-        let mut stream = TcpStream::connect(address).await?;
-        set_options(&stream)?;
-        let preamble = access.begin(&mut stream, purpose).await?;
-        Ok((stream, preamble))
-    };
-    timeout(HANDSHAKE_TIME_MAX, connecting).await?
+) -> io::Result<OpenConnection> {
+    timeout(HANDSHAKE_TIME_MAX, access.dial(address, purpose)).await?
 }
 
 /// The delays between attempts to reach an address.
@@ -174,7 +169,7 @@ impl Retry {
     /// Reports an address that has not answered for long, once. Returns the time to wait.
     pub fn failed(&mut self, address: &str, error: &io::Error, is_reported: bool) -> Duration {
         tracing::debug!(address, %error, "cannot reach a server");
-        // A wrong key has been reported.
+        // A refusal has been reported.
         let is_reported = is_reported && error.kind() != ErrorKind::PermissionDenied;
         if is_reported && self.report_at.is_some_and(|at| Instant::now() >= at) {
             self.report_at = None;

@@ -73,7 +73,29 @@ pub(crate) async fn write(into: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) ->
             _ => return Err(ErrorKind::WriteZero.into()),
         }
     }
-    Ok(())
+    timeout(WRITE_STALL_MAX, into.flush()).await?
+}
+
+/// Writes one frame.
+///
+/// # Errors
+/// As [`write()`].
+pub(crate) async fn write_frame(
+    into: &mut (impl AsyncWrite + Unpin),
+    content: &[u8],
+) -> io::Result<()> {
+    let mut frame = Vec::new();
+    put_frame(&mut frame, content);
+    write(into, &frame).await
+}
+
+/// Reads one frame that must come.
+///
+/// # Errors
+/// If the connection ended or failed.
+pub(crate) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let length = read_length(from).await?.ok_or(ErrorKind::UnexpectedEof)?;
+    read_content(from, length).await
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The connections that other servers dial, and on which this server receives.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,23 +14,27 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribune_replica::{MessageError, ServerMessage};
 
-use super::access::{Ends, Preamble};
-use super::agent_message::{self, Greeting};
 use super::dial::HANDSHAKE_TIME_MAX;
-use super::frame::{self, put_frame, read_content, read_length};
+use super::frame::{self, read_content, read_length};
 use super::snapshot::{self, SNAPSHOTS};
 use super::{
-    CLIENT_AGENTS, Channel, ClientConnection, MESSAGE_FIXED_BYTES, ReceivedMessage, Shared,
+    CERTIFICATES, CLIENT_AGENTS, Channel, ClientConnection, FirstMessage, MESSAGE_FIXED_BYTES,
+    OpenConnection, ReceivedMessage, Shared, Stream, agent_message,
 };
 use crate::server::replica_thread::ReplicaJob;
 
-/// The most connections at a time, several for each server of the cluster. Further ones wait until
-/// one ends.
-const CONNECTIONS_MAX: usize = 128;
+/// The most connections at a time: those of servers, and new ones. A further one is closed.
+const PORT_CONNECTIONS_MAX: usize = 4096;
+/// The most of them from one address.
+pub(super) const ADDRESS_CONNECTIONS_MAX: usize = 1024;
+/// The most handshakes at a time. They share a thread with consensus, which must not wait long.
+const HANDSHAKES_MAX: usize = 128;
+/// The most of them with one address, so that it cannot keep others waiting.
+const ADDRESS_HANDSHAKES_MAX: usize = 16;
 /// A pause after a failure to accept, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The most bytes of the introduction of a client agent: two names.
-const GREETING_BYTES_MAX: usize = 4 << 10;
+/// The most bytes of the first message of a client agent: names, tokens and a public key.
+const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
 /// A connection is silent for this long before the system asks whether the other end still exists.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 /// The time between these questions.
@@ -38,45 +44,79 @@ const KEEPALIVE_PROBES: u32 = 3;
 
 /// Accepts connections.
 pub(super) async fn serve(shared: &Arc<Shared>, listener: &TcpListener) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut connections = JoinSet::new();
-    while let Ok(slot) = slots.clone().acquire_owned().await {
-        while connections.try_join_next().is_some() {}
-        match listener.accept().await {
-            Ok((stream, address)) => {
-                let shared = shared.clone();
-                connections.spawn(async move {
-                    if let Err(error) = receive(&shared, stream).await {
-                        tracing::debug!(%address, %error, "closed a connection to the server port");
-                    }
-                    drop(slot);
-                });
-            }
+    let (mut connections, handshakes) = (JoinSet::new(), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
+    // Each connection holds the semaphore of its address.
+    let mut of_addresses = BTreeMap::<IpAddr, Arc<Semaphore>>::new();
+    loop {
+        let (socket, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a connection to the server port");
                 sleep(ACCEPT_PAUSE).await;
+                continue;
             }
+        };
+        while connections.try_join_next().is_some() {}
+        of_addresses.retain(|_, turns| Arc::strong_count(turns) > 1);
+        let new = || Arc::new(Semaphore::new(ADDRESS_HANDSHAKES_MAX));
+        let of_address = of_addresses.entry(address.ip()).or_insert_with(new);
+        if connections.len() >= PORT_CONNECTIONS_MAX
+            || Arc::strong_count(of_address) > ADDRESS_CONNECTIONS_MAX
+        {
+            tracing::debug!(%address, "too many connections to the server port");
+            continue;
+        }
+        let (shared, turns) = (shared.clone(), [of_address.clone(), handshakes.clone()]);
+        connections.spawn(async move {
+            if let Err(error) = receive(&shared, socket, address, &turns).await {
+                tracing::debug!(%address, %error, "closed a connection to the server port");
+            }
+        });
+    }
+}
+
+/// Serves a connection until it ends, or passes it on.
+async fn receive(
+    shared: &Shared,
+    socket: TcpStream,
+    address: SocketAddr,
+    [of_address, of_all]: &[Arc<Semaphore>; 2],
+) -> io::Result<()> {
+    set_options(&socket)?;
+    let handshake = async {
+        // A silent peer needs no turn.
+        socket.peek(&mut [0]).await?;
+        let _turns = (of_address.acquire().await, of_all.acquire().await);
+        let mut open = shared.access.accept(socket).await?;
+        greet(shared, &mut open).await.map(|work| (open, work))
+    };
+    let (open, work) = timeout(HANDSHAKE_TIME_MAX, handshake).await??;
+    let OpenConnection { mut stream, session, is_proven, .. } = open;
+    match work {
+        Work::Messages(channel) => tokio::select! {
+            ended = receive_messages(shared, channel, stream, address) => ended,
+            error = session.forbidden() => Err(error),
+        },
+        Work::Snapshots => tokio::select! {
+            ended = snapshot::serve(shared, &mut stream, is_proven) => ended,
+            error = session.forbidden() => Err(error),
+        },
+        // The agent tries another server if this one has no time.
+        Work::Agent(first) => {
+            let passed = shared.agents.try_send(ClientConnection { stream, session, first });
+            passed
+                .map_err(|_| io::Error::other("too many client agents wait, or this server stops"))
         }
     }
 }
 
-/// Receives messages until the connection ends.
-async fn receive(shared: &Shared, stream: TcpStream) -> io::Result<()> {
-    set_options(&stream)?;
+async fn receive_messages(
+    shared: &Shared,
+    channel: Channel,
+    stream: Stream,
+    address: SocketAddr,
+) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    let channel = match timeout(HANDSHAKE_TIME_MAX, greet(shared, &mut stream)).await?? {
-        Purpose::Messages(channel) => channel,
-        Purpose::Snapshots { is_proven } => {
-            return snapshot::serve(shared, &mut stream, is_proven).await;
-        }
-        Purpose::Agent(greeting) => {
-            let stream = stream.into_inner().into_std()?;
-            // The agent tries another server if this one has no time.
-            return shared.agents.try_send(ClientConnection { stream, greeting }).map_err(|_| {
-                io::Error::other("too many client agents wait, or this server stops")
-            });
-        }
-    };
     let mut is_reported = false;
     while let Some(length) = read_length(&mut stream).await? {
         match read_message(shared, channel, &mut stream, length).await? {
@@ -88,7 +128,6 @@ async fn receive(shared: &Shared, stream: TcpStream) -> io::Result<()> {
             Err(error) if is_reported => tracing::debug!(%error, "ignored a message of a server"),
             Err(error) => {
                 is_reported = true;
-                let address = stream.get_ref().peer_addr()?;
                 tracing::warn!(
                     %address,
                     %error,
@@ -101,55 +140,41 @@ async fn receive(shared: &Shared, stream: TcpStream) -> io::Result<()> {
 }
 
 /// What a connection is for.
-enum Purpose {
+enum Work {
     Messages(Channel),
-    Snapshots {
-        /// False for a server of the first version.
-        is_proven: bool,
-    },
-    Agent(Greeting),
+    Snapshots,
+    Agent(FirstMessage),
 }
 
-/// Reads the begin of a connection and answers the introduction of a server. A connection for
-/// snapshots needs none.
-async fn greet(shared: &Shared, stream: &mut BufReader<TcpStream>) -> io::Result<Purpose> {
-    let socket = stream.get_ref();
-    let ends = Ends { peer: socket.peer_addr()?.ip(), own: socket.local_addr()?.ip() };
-    let Preamble { purpose, is_proven } = shared.access.accept(stream, ends).await?;
-    let plain_text = shared.plain_text;
-    if !plain_text.accepts || (purpose != CLIENT_AGENTS && !plain_text.allows_servers()) {
-        let text = "the configuration of this server asks for TLS between agents";
-        let advice = "there is none yet: set verify_incoming, verify_outgoing and \
-                      verify_server_hostname in tls.internal_rpc to false, and protect this port \
-                      by a private network";
-        shared.access.report(ends.peer, text, advice);
-        return Err(invalid(text.to_owned()));
-    }
+/// Reads the first message of a connection, and answers that of a server. A connection for
+/// snapshots has none.
+async fn greet(shared: &Shared, open: &mut OpenConnection) -> io::Result<Work> {
     shared.metrics.accepted.incr();
-    let channel = match purpose {
+    let stream = &mut open.stream;
+    let channel = match open.purpose {
         1 => Channel::Consensus,
         2 => Channel::Requests,
-        SNAPSHOTS => return Ok(Purpose::Snapshots { is_proven }),
-        CLIENT_AGENTS => return Ok(Purpose::Agent(read_greeting(stream).await?)),
+        SNAPSHOTS => return Ok(Work::Snapshots),
+        CLIENT_AGENTS => return Ok(Work::Agent(FirstMessage::Greeting(read_first(stream).await?))),
+        CERTIFICATES => {
+            return Ok(Work::Agent(FirstMessage::CertificateRequest(read_first(stream).await?)));
+        }
         other => return Err(invalid(format!("unknown purpose {other}"))),
     };
     if channel == Channel::Consensus {
         shared.metrics.accepted_consensus.incr();
     }
     let received = read_introduction(shared, channel, stream).await?;
-    let mut answer = Vec::new();
-    put_frame(&mut answer, &shared.introduction().await);
-    frame::write(stream, &answer).await?;
+    frame::write_frame(stream, &shared.introduction().await).await?;
     shared.meet(received);
-    Ok(Purpose::Messages(channel))
+    Ok(Work::Messages(channel))
 }
 
-/// Reads the introduction of a client agent, which sends nothing more before it has an answer.
-async fn read_greeting(stream: &mut BufReader<TcpStream>) -> io::Result<Greeting> {
-    let length = read_length(stream).await?.filter(|length| *length <= GREETING_BYTES_MAX);
+/// Reads the first message of a client agent.
+async fn read_first<T: serde::de::DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
+    let length = read_length(stream).await?.filter(|length| *length <= FIRST_MESSAGE_BYTES_MAX);
     let content = read_content(stream, length.ok_or(ErrorKind::InvalidData)?).await?;
-    let greeting = agent_message::decode(&content).map_err(|error| invalid(error.to_string()))?;
-    if stream.buffer().is_empty() { Ok(greeting) } else { Err(ErrorKind::InvalidData.into()) }
+    agent_message::decode(&content).map_err(|error| invalid(error.to_string()))
 }
 
 /// Reads the first message of the other server.
@@ -183,7 +208,7 @@ fn invalid(text: String) -> io::Error {
 }
 
 /// Sends small messages at once, and notices a peer that is gone.
-pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;

@@ -3,8 +3,8 @@
 //!
 //! A server sends on the connections that it dialled and receives on those that it accepted. Each
 //! pair has one for consensus and one for everything else, so that a large request does not delay a
-//! heartbeat. A connection begins with [`PROTOCOL`], the proofs of both ends ([`PortAccess`]), its
-//! [`Channel`] and an introduction, which the acceptor answers with its own.
+//! heartbeat. A connection begins with TLS or without, [`PROTOCOL`], its [`Channel`], the proofs of
+//! both ends ([`PortAccess`]) and an introduction, which the acceptor answers with its own.
 //! Invariant: no call of [`Connections`] waits for another server.
 
 mod access;
@@ -15,6 +15,7 @@ mod listen;
 mod outbox;
 mod pool;
 mod snapshot;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -27,24 +28,25 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
-pub use tribune_agent_core::PlainText;
 use tribune_replica::{MessageBody, ServerMessage};
 use tribune_storage::Disk;
 
 pub use self::access::PortAccess;
-pub(crate) use self::access::ReportedAddresses;
 #[cfg(test)]
 pub(crate) use self::access::tests::access_with_old;
+pub(crate) use self::access::{OpenConnection, ReportedAddresses, Session};
 use self::agent_message::Greeting;
 use self::dial::Peer;
-pub(crate) use self::listen::set_options;
+use self::listen::set_options;
 use self::outbox::Outbox;
 use self::snapshot::SharedDisk;
 pub(crate) use self::snapshot::{FetchError, FetchedSnapshot, RemoteSnapshot};
+pub(crate) use self::stream::Stream;
 use crate::gossip::Members;
 use crate::metrics::{Counter, Registry};
 use crate::server::jobs::JobSender;
 use crate::server::replica_thread::ReplicaJob;
+use crate::tls::built_in::CertificateRequest;
 
 /// The first byte of a connection of this protocol. Consul's own protocols have 0 to 9, TLS has 22.
 pub(crate) const PROTOCOL: u8 = 0xA7;
@@ -63,17 +65,33 @@ const QUERY_THREADS_MAX: usize = 2;
 /// The memory of a received message besides its bytes. It bounds the number of short ones.
 const MESSAGE_FIXED_BYTES: usize = 1 << 10;
 
+/// The connections that the system holds until they are accepted. After a restart, all client
+/// agents come at once.
+const BACKLOG: i32 = 4096;
+
 /// How long the end of the connections waits for blocking work, such as a look-up of a name.
 const STOP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The purpose of a connection of a client agent, where servers have their channel.
 pub(crate) const CLIENT_AGENTS: u8 = 4;
 
-/// A connection of a client agent, which waits for a [`agent_message::Welcome`].
+/// The purpose of a connection on which a client agent asks for its certificate.
+pub(crate) const CERTIFICATES: u8 = 6;
+
+/// A connection of a client agent, which waits for the answer to its first message.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
-    pub stream: std::net::TcpStream,
-    pub greeting: Greeting,
+    pub stream: Stream,
+    pub session: Session,
+    pub first: FirstMessage,
+}
+
+#[derive(Debug)]
+pub(crate) enum FirstMessage {
+    /// The answer is a [`agent_message::Welcome`].
+    Greeting(Greeting),
+    /// The answer is a certificate in PEM form, or a reason. Then the connection ends.
+    CertificateRequest(Box<CertificateRequest>),
 }
 
 /// The maximum number of client agents that wait until this server has time for them. Others must
@@ -93,7 +111,6 @@ pub struct RpcConfig {
     pub datacenter: String,
     /// Decides who may use the port.
     pub access: Arc<PortAccess>,
-    pub plain_text: PlainText,
 }
 
 /// The messages that a connection carries: its purpose.
@@ -152,7 +169,6 @@ struct Shared {
     peers: Mutex<BTreeMap<u64, Peer>>,
     consensus_inbox: Arc<Semaphore>,
     requests_inbox: Arc<Semaphore>,
-    plain_text: PlainText,
     /// Limits the bytes of the queries of other servers that wait for their answers.
     queries: Arc<Semaphore>,
     /// Limits the threads that answer them.
@@ -185,8 +201,9 @@ impl Connections {
         disk: Option<Box<dyn Disk>>,
     ) -> std::io::Result<Connections> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let RpcConfig { listener, members, knows_pool, datacenter, plain_text, access } = config;
+        let RpcConfig { listener, members, knows_pool, datacenter, access } = config;
         listener.set_nonblocking(true)?;
+        rustix::net::listen(&listener, BACKLOG)?;
         let listener = {
             let _context = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
@@ -201,7 +218,6 @@ impl Connections {
             peers: Mutex::default(),
             consensus_inbox: Arc::new(Semaphore::new(INBOX_BYTES_MAX)),
             requests_inbox: Arc::new(Semaphore::new(INBOX_BYTES_MAX)),
-            plain_text,
             queries: Arc::new(Semaphore::new(QUERIES_BYTES_MAX)),
             query_threads: Semaphore::new(QUERY_THREADS_MAX),
             disk: disk.map(|disk| Arc::new(std::sync::Mutex::new(disk))),

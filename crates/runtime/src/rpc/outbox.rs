@@ -3,7 +3,7 @@
 //! Invariants: adding never waits for the other server. At most [`QUEUE_BYTES_MAX`] are queued.
 //! Without a connection nothing is queued, so that no old message delays a new one later.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BytesMut};
@@ -31,6 +31,8 @@ pub(super) struct Outbox {
 #[derive(Debug, Default)]
 struct Queue {
     connection: Option<Arc<TcpStream>>,
+    /// Encrypts, and holds the part that the system has not taken yet.
+    tls: Option<rustls::Connection>,
     frames: BytesMut,
 }
 
@@ -53,19 +55,24 @@ impl Outbox {
     pub fn flush(&self) {
         let mut queue = self.queue();
         // The task reports errors.
-        if queue.write().is_err() || !queue.frames.is_empty() {
+        if queue.write().is_err() || !queue.is_empty() {
             drop(queue);
             self.rest.notify_one();
         }
     }
 
     /// Accepts frames for a connection, and sends them until it fails. Returns the reason.
-    pub async fn send(&self, connection: &Arc<TcpStream>) -> io::Error {
-        self.queue().connection = Some(connection.clone());
+    pub async fn send(
+        &self,
+        connection: &Arc<TcpStream>,
+        mut tls: Option<rustls::Connection>,
+    ) -> io::Error {
+        tls.iter_mut().for_each(|tls| tls.set_buffer_limit(None));
+        *self.queue() = Queue { connection: Some(connection.clone()), tls, ..Queue::default() };
         let _connected = ConnectedOutbox(self);
         loop {
             self.rest.notified().await;
-            while !self.queue().frames.is_empty() {
+            while !self.queue().is_empty() {
                 let writable = timeout(WRITE_STALL_MAX, connection.writable()).await;
                 let written = writable.map_err(io::Error::from).flatten();
                 if let Err(error) = written.and_then(|()| self.queue().write()) {
@@ -77,20 +84,48 @@ impl Outbox {
 }
 
 impl Queue {
+    fn is_empty(&self) -> bool {
+        self.frames.is_empty() && !self.tls.as_ref().is_some_and(|tls| tls.wants_write())
+    }
+
     /// Sends one part, if the system takes it at once.
     fn write(&mut self) -> io::Result<()> {
-        let Some(connection) = self.connection.as_ref().filter(|_| !self.frames.is_empty()) else {
+        let Some(connection) = self.connection.as_ref().filter(|_| !self.is_empty()) else {
             return Ok(());
         };
         let part = self.frames.get(..WRITE_BYTES_MAX).unwrap_or(&self.frames);
-        match connection.try_write(part) {
-            Ok(written) => self.frames.advance(written),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-        }
+        let written = match &mut self.tls {
+            None => connection.try_write(part).map(|written| self.frames.advance(written)),
+            Some(tls) => {
+                if !tls.wants_write() {
+                    let encrypted = tls.writer().write(part)?;
+                    self.frames.advance(encrypted);
+                }
+                tls.write_tls(&mut WithoutWait(connection)).map(drop)
+            }
+        };
+        written
+            .or_else(|error| (error.kind() == ErrorKind::WouldBlock).then_some(()).ok_or(error))?;
         if self.frames.is_empty() && self.frames.capacity() > WRITE_BYTES_MAX {
             self.frames = BytesMut::new();
         }
+        Ok(())
+    }
+}
+
+/// Writes what the system takes at once.
+struct WithoutWait<'a>(&'a TcpStream);
+
+impl Write for WithoutWait<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.0.try_write_vectored(parts)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -127,7 +162,7 @@ mod tests {
             assert!(outbox.push(b"small"));
             outbox.flush();
         };
-        let (error, ()) = tokio::join!(outbox.send(&stream), add);
+        let (error, ()) = tokio::join!(outbox.send(&stream, None), add);
         assert_eq!(error.kind(), ErrorKind::TimedOut);
         assert!(!outbox.push(b"late"));
         assert_eq!(outbox.queue().frames.capacity(), 0);

@@ -35,7 +35,9 @@ pub(super) async fn follow_pool(
             (agents::servers(&members, datacenter), agents::agents(&members, datacenter))
         };
         shared.replica.send(ReplicaJob::Input(Input::Pool { agents, is_complete }));
-        let servers = if shared.plain_text.allows_servers() { servers } else { BTreeSet::new() };
+        // A single server needs no certificate that other servers would accept.
+        let is_single = servers.len() == 1 && shared.access.needs_tls();
+        let servers = if is_single { BTreeSet::new() } else { servers };
         shared.keep_found(&servers);
         introductions.retain(|address, _| servers.contains(address));
         for address in servers {

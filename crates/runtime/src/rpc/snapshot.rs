@@ -12,17 +12,15 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::snapshot_file::read_part;
 use tribune_storage::{Disk, SnapshotDownload, SnapshotError, SnapshotPart, SnapshotReader};
 
-use super::Shared;
-use super::access::Preamble;
 use super::dial::{RETRY_DELAY_MAX, Retry, connect};
 use super::frame::{self, read_content, read_length};
+use super::{OpenConnection, Shared};
 
 /// The purpose of a connection that copies snapshots, where others have their channel.
 pub(super) const SNAPSHOTS: u8 = 3;
@@ -95,9 +93,7 @@ pub(super) async fn serve(
             Err(SnapshotError::NotFound { .. }) => {}
             Err(error) => return Err(io::Error::other(error)),
         }
-        let mut answer = Vec::new();
-        frame::put_frame(&mut answer, &content);
-        frame::write(stream, &answer).await?;
+        frame::write_frame(stream, &content).await?;
     }
     Ok(())
 }
@@ -181,12 +177,12 @@ fn add_part(
 /// Asks for the part at an offset. Connects if there is no connection.
 async fn request_part(
     shared: &Shared,
-    connection: &mut Option<(TcpStream, Preamble)>,
+    connection: &mut Option<OpenConnection>,
     snapshot: RemoteSnapshot,
     offset: u64,
 ) -> Result<SnapshotPart, FetchError> {
     let RemoteSnapshot { from, index, term } = snapshot;
-    let (stream, preamble) = match connection {
+    let OpenConnection { stream, is_proven, .. } = match connection {
         Some(connection) => connection,
         None => {
             let address = shared.peers().get(&from).map(|peer| peer.address.clone());
@@ -199,13 +195,10 @@ async fn request_part(
         request.put_u64_le(number);
     }
     // A server of the first version does not ask who this one is.
-    request.truncate(if preamble.is_proven { REQUEST_BYTES } else { OLD_REQUEST_BYTES });
-    let mut frame = Vec::new();
-    frame::put_frame(&mut frame, &request);
+    request.truncate(if *is_proven { REQUEST_BYTES } else { OLD_REQUEST_BYTES });
     let exchange = async {
-        frame::write(stream, &frame).await?;
-        let length = read_length(stream).await?.ok_or(ErrorKind::UnexpectedEof)?;
-        read_content(stream, length).await
+        frame::write_frame(stream, &request).await?;
+        frame::read_frame(stream).await
     };
     let mut bytes = timeout(PART_TIME_MAX, exchange).await.map_err(io::Error::from)??;
     if bytes.is_empty() {

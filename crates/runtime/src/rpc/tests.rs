@@ -8,6 +8,7 @@ use tribune_replica::{Input, RaftMessage};
 use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::{LogEntry, SnapshotError, snapshot_file};
 
+use super::access::tests::{TestCa, with_tls};
 use super::*;
 use crate::disk::FileDisk;
 use crate::gossip::tests::member;
@@ -34,8 +35,7 @@ fn start_on(
     others: &[SocketAddr],
     disk: Option<Box<dyn Disk>>,
 ) -> TestServer {
-    let plain_text = PlainText { accepts: true, sends: true };
-    start_with(id, listener, others, disk, plain_text, access_with_old(&[]))
+    start_with(id, listener, others, disk, access_with_old(&[]))
 }
 
 fn start_with(
@@ -43,7 +43,6 @@ fn start_with(
     listener: TcpListener,
     others: &[SocketAddr],
     disk: Option<Box<dyn Disk>>,
-    plain_text: PlainText,
     access: Arc<PortAccess>,
 ) -> TestServer {
     let address = listener.local_addr().unwrap();
@@ -55,7 +54,7 @@ fn start_with(
     let (_, members) = watch::channel(members.collect());
     let datacenter = "dc1".to_owned();
     let (_, knows_pool) = watch::channel(false);
-    let config = RpcConfig { listener, members, knows_pool, datacenter, plain_text, access };
+    let config = RpcConfig { listener, members, knows_pool, datacenter, access };
     let ((sender, inbox), registry) = (queue(), Registry::new());
     let (agents, _) = mpsc::channel(1);
     let connections = Connections::start(id, config, sender, agents, &registry, disk).unwrap();
@@ -168,8 +167,7 @@ fn messages_to_a_server_that_reads_nothing_are_dropped() {
     let silent = listener(2);
     // It speaks the first version, which needs no proofs.
     let access = access_with_old(&[silent.local_addr().unwrap()]);
-    let plain_text = PlainText { accepts: true, sends: true };
-    let one = start_with(1, listener(1), &[], None, plain_text, access);
+    let one = start_with(1, listener(1), &[], None, access);
     one.connections.connect(&[(2, silent.local_addr().unwrap().to_string())]);
     let mut accepted = Vec::new();
     for _ in 0..2 {
@@ -284,9 +282,8 @@ fn a_server_of_the_first_version_is_asked_for_a_snapshot_in_its_own_way() {
     let address = old.local_addr().unwrap();
     let folder = std::env::temp_dir().join(format!("tribune-old-{}", std::process::id()));
     let disk = Box::new(FileDisk::open(&folder).unwrap());
-    let plain_text = PlainText { accepts: true, sends: true };
     let access = access_with_old(&[address]);
-    let one = start_with(1, listener(1), &[], Some(disk), plain_text, access);
+    let one = start_with(1, listener(1), &[], Some(disk), access);
     one.connections.connect(&[(2, address.to_string())]);
     let (sender, fetched) = std::sync::mpsc::channel();
     let snapshot = RemoteSnapshot { from: 2, index: 7, term: 3 };
@@ -313,24 +310,41 @@ fn a_server_of_the_first_version_is_asked_for_a_snapshot_in_its_own_way() {
 }
 
 #[test]
-fn connections_that_must_have_tls_are_closed_at_once() {
-    let none = PlainText { accepts: false, sends: true };
-    let only_agents = PlainText { accepts: true, sends: false };
-    for (host, plain_text, channels) in
-        [(51, none, &[1, 2, 3, 4][..]), (52, only_agents, &[1, 2, 3])]
-    {
-        let other = listener(53);
-        let others = [other.local_addr().unwrap()];
-        let access = access_with_old(&[]);
-        let server = start_with(1, listener(host), &others, None, plain_text, access);
-        for channel in channels {
-            let mut stream = TcpStream::connect(server.address).unwrap();
-            stream.set_read_timeout(Some(TIME_MAX)).unwrap();
-            stream.write_all(&[PROTOCOL, *channel]).unwrap();
-            assert_eq!(stream.read(&mut [0]).unwrap(), 0, "{plain_text:?} {channel}");
-        }
-        // It has seen the pool by now, and connects to no server there.
-        other.set_nonblocking(true).unwrap();
-        assert!(other.accept().is_err());
+fn long_messages_arrive_in_order_over_tls() {
+    let ca = TestCa::new();
+    let start =
+        |id| start_with(id, listener(1), &[], None, with_tls(ca.strict("server.dc1.consul")));
+    let (one, two) = (start(1), start(2));
+    one.connections.connect(&[(2, two.address.to_string())]);
+    one.reach(&two);
+    // More than the system takes at once.
+    for index in 2..22 {
+        one.connections.send(&[message(1, 2, index, 1 << 20), message(1, 2, 1, 0)]);
     }
+    let received = std::iter::from_fn(|| two.receive(TIME_MAX)).map(|(_, index)| index);
+    assert!(received.filter(|index| *index > 1).take(20).eq(2..22));
+}
+
+#[test]
+fn an_address_with_too_many_connections_does_not_keep_others_out() {
+    use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let (one, two) = (start(1, listener(1), &[]), start(2, listener(2), &[]));
+    let open = |_| {
+        let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+        bind(&socket, &SocketAddr::from(([127, 0, 0, 54], 0))).unwrap();
+        connect(&socket, &two.address).unwrap();
+        TcpStream::from(socket)
+    };
+    // Each one begins a handshake, and stalls.
+    let mut stalled = Vec::from_iter((0..listen::ADDRESS_CONNECTIONS_MAX).map(open));
+    stalled.iter_mut().for_each(|stream| stream.write_all(&[PROTOCOL]).unwrap());
+    assert_eq!(open(0).read(&mut [0]).unwrap(), 0);
+    one.connections.connect(&[(2, two.address.to_string())]);
+    one.reach(&two);
+    let last = stalled.last_mut().unwrap();
+    last.set_nonblocking(true).unwrap();
+    assert_eq!(last.read(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 }

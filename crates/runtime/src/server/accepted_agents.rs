@@ -2,17 +2,21 @@
 //! learns the reason, and tries another server.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tribune_state::ids::is_same_datacenter;
 
-use super::Server;
-use super::client_agents::{AGENTS_MAX, AgentsMemory, serve_agent, welcome};
-use crate::rpc::{ClientConnection, ReportedAddresses};
+use super::client_agents::{AGENTS_MAX, AgentsMemory, serve_agent};
+use super::{Server, calls};
+use crate::rpc::agent_message::{self, Greeting, Welcome};
+use crate::rpc::{ClientConnection, FirstMessage, ReportedAddresses, Session, frame};
+use crate::tls::{PeerRole, built_in};
 
 /// The connections of client agents that were accepted.
 #[derive(Debug)]
@@ -21,13 +25,14 @@ pub struct ClientConnections(pub(super) mpsc::Receiver<ClientConnection>);
 impl ClientConnections {
     /// Serves the client agents until `shutdown`.
     pub async fn serve(mut self, server: Server, shutdown: CancellationToken) {
-        let (memory, open) = (AgentsMemory::new(), OpenConnections::default());
-        let (mut agents, mut reported) = (JoinSet::new(), ReportedAddresses::default());
+        let (memory, open) = (AgentsMemory::new(), ConnectionCounts::default());
+        let (mut agents, reports) = (JoinSet::new(), Reports::default());
         while let Some(Some(connection)) = shutdown.run_until_cancelled(self.0.recv()).await {
             while agents.try_join_next().is_some() {}
-            let Ok(address) = connection.stream.peer_addr().map(|peer| peer.ip()) else { continue };
+            let Ok(address) = connection.stream.socket().peer_addr() else { continue };
+            let address = address.ip();
             let limit = server.agents_per_address_max();
-            let place = OpenConnection::new(&open, address, limit).ok_or_else(|| {
+            let place = CountedConnection::new(&open, address, limit).ok_or_else(|| {
                 format!(
                     "{limit} agents with its address use this server. If many share one address, \
                      raise limits.rpc_max_conns_per_client on the servers"
@@ -39,52 +44,118 @@ impl ClientConnections {
                     Err(format!("this server serves {AGENTS_MAX} agents already. Add servers"))
                 }
             });
-            let place = match place {
-                Ok(place) => place,
-                Err(why) => {
-                    if reported.is_due(address) {
-                        tracing::warn!(%address, "refused a client agent: {why}");
+            let (server, memory, reports) = (server.clone(), memory.clone(), reports.clone());
+            let visit = Visit { server, memory, reports, address };
+            match place {
+                Ok(place) => drop(agents.spawn(async move {
+                    if let Err(error) = visit.serve(connection).await {
+                        tracing::debug!(%address, %error, "lost the connection of a client agent");
                     }
-                    // A new connection takes these few bytes at once.
-                    let _ = (&connection.stream).write_all(&welcome(Some(why)));
-                    continue;
-                }
-            };
-            let (server, memory) = (server.clone(), memory.clone());
-            agents.spawn(async move {
-                let node = connection.greeting.node.clone();
-                if let Err(error) = serve_agent(server, memory, connection).await {
-                    tracing::debug!(node, %error, "lost the connection of a client agent");
-                }
-                drop(place);
-            });
+                    drop(place);
+                })),
+                // A new connection takes these few bytes at once.
+                Err(why) => drop(visit.refuse(connection, why).now_or_never()),
+            }
         }
     }
 }
 
-/// The number of connections of each address.
-type OpenConnections = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
+type Reports = Arc<Mutex<ReportedAddresses>>;
 
-/// Counts as a connection of an address until it is dropped.
-struct OpenConnection {
-    open: OpenConnections,
+/// The connection of one agent, until it is welcomed or has its answer.
+struct Visit {
+    server: Server,
+    memory: AgentsMemory,
+    reports: Reports,
     address: IpAddr,
 }
 
-impl OpenConnection {
+impl Visit {
+    async fn serve(self, mut connection: ClientConnection) -> io::Result<()> {
+        connection.stream.move_here()?;
+        let greeting = match &connection.first {
+            FirstMessage::Greeting(greeting) => greeting,
+            FirstMessage::CertificateRequest(request) => {
+                let certificate = match calls::sign(&self.server, request).await {
+                    Ok(certificate) => certificate,
+                    Err(why) => return self.refuse(connection, why).await,
+                };
+                let (node, address) = (&request.node, self.address);
+                tracing::info!(node, %address, "signed the certificate of a client agent");
+                let answer = agent_message::encode(&Ok::<_, String>(certificate));
+                return frame::write_frame(&mut connection.stream, &answer).await;
+            }
+        };
+        if let Some(why) = self.refusal(greeting, &connection.session) {
+            return self.refuse(connection, why).await;
+        }
+        let (process, ClientConnection { mut stream, session, .. }) =
+            (greeting.process, connection);
+        frame::write_frame(&mut stream, &agent_message::encode(&Welcome { refusal: None })).await?;
+        tokio::select! {
+            ended = serve_agent(self.server, self.memory, stream, process) => ended,
+            error = session.forbidden() => Err(error),
+        }
+    }
+
+    fn refusal(
+        &self,
+        Greeting { node, datacenter, .. }: &Greeting,
+        session: &Session,
+    ) -> Option<String> {
+        let own_datacenter = &self.server.profile.datacenter;
+        match &session.admitted {
+            _ if !is_same_datacenter(datacenter, own_datacenter) => Some(format!(
+                "its datacenter is {datacenter:?}, that of the server {own_datacenter:?}"
+            )),
+            Some((_, PeerRole::Node(certificate))) if !built_in::is_of_node(certificate, node) => {
+                Some(format!("its certificate is not for the node {node:?}"))
+            }
+            _ => None,
+        }
+    }
+
+    async fn refuse(&self, mut connection: ClientConnection, why: String) -> io::Result<()> {
+        let (node, answer) = match &connection.first {
+            FirstMessage::Greeting(greeting) => {
+                (&greeting.node, agent_message::encode(&Welcome { refusal: Some(why.clone()) }))
+            }
+            FirstMessage::CertificateRequest(request) => {
+                (&request.node, agent_message::encode(&Err::<String, _>(&why)))
+            }
+        };
+        let address = self.address;
+        let reports = || self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        if why != calls::NOT_REGISTERED && reports().is_due(address, &why) {
+            tracing::warn!(node, %address, "refused a client agent: {why}");
+        }
+        frame::write_frame(&mut connection.stream, &answer).await
+    }
+}
+
+/// The number of connections of each address.
+type ConnectionCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
+
+/// Counts as a connection of an address until it is dropped.
+struct CountedConnection {
+    open: ConnectionCounts,
+    address: IpAddr,
+}
+
+impl CountedConnection {
     /// None if the address has this number of connections.
-    fn new(open: &OpenConnections, address: IpAddr, max: usize) -> Option<OpenConnection> {
+    fn new(open: &ConnectionCounts, address: IpAddr, max: usize) -> Option<CountedConnection> {
         let mut counts = open.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(address).or_default();
         if *count >= max {
             return None;
         }
         *count += 1;
-        Some(OpenConnection { open: open.clone(), address })
+        Some(CountedConnection { open: open.clone(), address })
     }
 }
 
-impl Drop for OpenConnection {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
         let mut counts = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let left = counts.get(&self.address).map_or(0, |count| count.saturating_sub(1));

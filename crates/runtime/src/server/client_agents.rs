@@ -7,14 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, BufReader};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::error::Elapsed;
@@ -23,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 use tribune_replica::requests::answer_cache::rows_bytes;
 use tribune_replica::requests::{Priority, ServerAccess};
 use tribune_state::codec::decode_query;
-use tribune_state::ids::is_same_datacenter;
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Index, Outcome, Query, Source};
 
@@ -32,9 +30,9 @@ use super::access::known_rights;
 use super::exports::AgentExports;
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait, Write};
 use crate::rpc::agent_message::{
-    self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply, Welcome,
+    self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply,
 };
-use crate::rpc::{ClientConnection, frame};
+use crate::rpc::{Stream, frame};
 use crate::shared::SharedAnswer;
 
 /// The maximum number of client agents of one server. Others must use another one.
@@ -120,6 +118,7 @@ impl AgentsMemory {
 struct Agent {
     server: Server,
     process: u64,
+    address: IpAddr,
     memory: AgentsMemory,
     /// The memory for its requests without an answer, in bytes.
     requests: Arc<Semaphore>,
@@ -166,39 +165,21 @@ struct AgentConnection {
     running: BTreeMap<u64, AbortHandle>,
 }
 
-/// The bytes of the answer to the introduction of an agent.
-pub(super) fn welcome(refusal: Option<String>) -> Vec<u8> {
-    let mut framed = Vec::new();
-    frame::put_frame(&mut framed, &agent_message::encode(&Welcome { refusal }));
-    framed
-}
-
-/// Serves an agent until its connection ends.
+/// Serves an agent that was welcomed until its connection ends. `process` is from its greeting.
 pub(super) async fn serve_agent(
     server: Server,
     memory: AgentsMemory,
-    connection: ClientConnection,
+    stream: Stream,
+    process: u64,
 ) -> io::Result<()> {
-    let ClientConnection { stream, greeting } = connection;
-    let mut stream = TcpStream::from_std(stream)?;
-    let own_datacenter = &server.profile.datacenter;
-    let refusal = (!is_same_datacenter(&greeting.datacenter, own_datacenter)).then(|| {
-        format!(
-            "its datacenter is {:?}, that of the server {own_datacenter:?}",
-            greeting.datacenter
-        )
-    });
-    frame::write(&mut stream, &welcome(refusal.clone())).await?;
-    if let Some(why) = refusal {
-        tracing::warn!(node = greeting.node, "refused a client agent: {why}");
-        return Ok(());
-    }
-    let (reader, writer) = stream.into_split();
+    let address = stream.socket().peer_addr()?.ip();
+    let (reader, writer) = tokio::io::split(stream);
     let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
     let stopping = CancellationToken::new();
     let agent = Agent {
         server,
-        process: greeting.process,
+        process,
+        address,
         memory,
         requests: Arc::new(Semaphore::new(AGENT_BYTES_MAX)),
         long_answer: Semaphore::new(1),
@@ -218,7 +199,7 @@ pub(super) async fn serve_agent(
 
 async fn send_frames(
     mut frames: mpsc::Receiver<Vec<u8>>,
-    mut writer: OwnedWriteHalf,
+    mut writer: WriteHalf<Stream>,
 ) -> io::Result<()> {
     while let Some(mut bytes) = frames.recv().await {
         // One write for many short answers.
@@ -234,7 +215,7 @@ async fn send_frames(
 
 impl AgentConnection {
     /// Starts the requests until the connection ends.
-    async fn receive(&mut self, reader: OwnedReadHalf) -> io::Result<()> {
+    async fn receive(&mut self, reader: ReadHalf<Stream>) -> io::Result<()> {
         let mut reader = BufReader::new(reader);
         while let Some(length) = frame::read_length(&mut reader).await? {
             let content = self.agent.memory.read(&mut reader, length);
@@ -308,10 +289,15 @@ impl Answering {
                 let outcome = timeout(remaining, self.agent.server.login(*login)).await;
                 self.finish(outcome, Reply::Login).await;
             }
+            AgentWork::Call(caller, call) => {
+                let call = self.agent.server.call(call, caller.of_client_agent());
+                self.finish(timeout(remaining, call).await, Reply::Called).await;
+            }
             AgentWork::Read(read) => self.read(read, Source::Http, remaining, memory).await,
             AgentWork::OwnRead(read) => self.read(read, Source::Agent, remaining, memory).await,
             AgentWork::Write(command, mut write) => {
                 write.caller = write.caller.of_client_agent();
+                write.client = Some(self.agent.address);
                 let write = self.write(command, write, origin, memory);
                 self.finish(timeout(remaining, write).await, Reply::Written).await;
             }
@@ -341,7 +327,8 @@ impl Answering {
         };
         let (after, caller) = (Index(after), caller.of_client_agent());
         let wait = (after.0 > 0).then_some(Wait { index: after, max: remaining });
-        let read = Read { consistency, wait, source, ..Read::of(&caller) };
+        let client = Some(self.agent.address);
+        let read = Read { consistency, wait, source, client, ..Read::of(&caller) };
         // Other rights give another answer at the same index.
         let rights = || wait.and_then(|_| known_rights(&self.agent.server, &caller));
         let before = rights();

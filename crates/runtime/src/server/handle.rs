@@ -1,6 +1,7 @@
 //! The handle of a server for the HTTP API and DNS. It never blocks a thread.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,8 +10,8 @@ use tokio::sync::{oneshot, watch};
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{
-    Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, ServerAccess, Wakeup,
-    check_datacenter, current_view,
+    Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
+    Wakeup, check_datacenter, current_view,
 };
 use tribune_replica::{Input, Role};
 use tribune_state::stamp::Origin;
@@ -30,6 +31,7 @@ use crate::entropy::random_u64;
 use crate::export::Export;
 use crate::login::{Authenticator, Login, LoginOutcome};
 use crate::metrics::server::RequestMetrics;
+use crate::server_call::{CallOutcome, ServerCall};
 use crate::shared::SharedAnswer;
 
 /// A server that stops waits no longer than this for another one to lead.
@@ -57,6 +59,7 @@ pub(crate) struct Profile {
     pub raft_id: u64,
     /// Identifies this start of the server.
     pub process: u64,
+    pub calls: super::CallSettings,
 }
 
 /// A read that stops waiting when its client disconnects.
@@ -73,10 +76,20 @@ impl Drop for ActiveRead<'_> {
 
 impl Server {
     /// Counts a request against the limits of the configuration.
-    fn check_rate(&self, is_write: bool) -> Result<(), ClusterError> {
+    fn check_rate(
+        &self,
+        is_write: bool,
+        caller: &Caller,
+        address: Option<IpAddr>,
+    ) -> Result<(), ClusterError> {
         let Some(limits) = &*self.shared.limits.load() else { return Ok(()) };
         let now = self.shared.now();
-        let verdict = limits.lock().unwrap_or_else(PoisonError::into_inner).check(is_write, now);
+        let rights = access::known_rights(self, caller);
+        let rights = rights.filter(|rights| rights.caller().is_some_and(|it| !it.is_anonymous()));
+        let accessor = rights.map(|rights| rights.accessor().to_owned());
+        let sender = RequestSender { accessor, address };
+        let verdict =
+            limits.lock().unwrap_or_else(PoisonError::into_inner).check(is_write, sender, now);
         if verdict == RateVerdict::Within {
             return Ok(());
         }
@@ -88,10 +101,10 @@ impl Server {
     }
 
     /// The same for a write. What keeps services and locks correct has no limit.
-    fn check_write_rate(&self, command: &Command, source: Source) -> Result<(), ClusterError> {
-        match Priority::of_write(command, source) {
+    fn check_write_rate(&self, command: &Command, write: &Write) -> Result<(), ClusterError> {
+        match Priority::of_write(command, write.source) {
             Priority::Essential => Ok(()),
-            _ => self.check_rate(true),
+            _ => self.check_rate(true, &write.caller, write.client),
         }
     }
 
@@ -131,7 +144,7 @@ impl Server {
     async fn ask_inner(&self, query: Query, read: Read) -> Result<Arc<SharedAnswer>, ClusterError> {
         check_datacenter(read.datacenter.as_deref(), &self.profile.datacenter)?;
         if read.source != Source::Agent {
-            self.check_rate(false)?;
+            self.check_rate(false, &read.caller, read.client)?;
         }
         let shared = &*self.shared;
         let priority = Priority::of_read(&query, &read);
@@ -192,7 +205,7 @@ impl Server {
         let (priority, (responder, answer)) =
             (Priority::of_write(&command, write.source), oneshot::channel());
         let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
-            .and_then(|()| self.check_write_rate(&command, write.source))
+            .and_then(|()| self.check_write_rate(&command, &write))
             .and_then(|()| {
                 self.jobs.request(ReplicaJob::Write(command, write, origin, responder), priority)
             });
@@ -367,6 +380,18 @@ impl Cluster for Server {
             let authenticator = self.shared.authenticator.get();
             authenticator.ok_or(ClusterError::UnknownRequest)?.login(self, login).await
         })
+    }
+
+    fn call(
+        &self,
+        call: ServerCall,
+        caller: Caller,
+    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+        Box::pin(super::calls::call(self, call, caller))
+    }
+
+    fn position(&self) -> u64 {
+        self.shared.view().at().0
     }
 
     fn leave(&self) -> Pending<'_, ()> {

@@ -4,6 +4,7 @@
 
 mod accepted_agents;
 mod access;
+mod calls;
 mod client_agents;
 mod data_dir;
 mod disk_thread;
@@ -21,6 +22,7 @@ mod start;
 pub(crate) mod tests;
 
 pub use self::accepted_agents::ClientConnections;
+pub use self::calls::{CallSettings, NEW_NODE_POLICY};
 pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};
 pub use self::handle::Server;
 pub use self::identity::{Identity, IdentityError};

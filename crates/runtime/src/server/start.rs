@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tribune_replica::boot::{self, BootError};
 use tribune_replica::clusters::ClusterId;
+use tribune_replica::requests::ServerAccess as _;
 use tribune_replica::{Fatal, Hello, Replica, ReplicaConfig, requests};
 use tribune_state::NodeName;
 use tribune_state::catalog::Register;
@@ -35,6 +36,7 @@ use crate::rpc::{AGENTS_WAITING_MAX, Connections, RpcConfig};
 
 /// The configuration of a server.
 pub struct ServerConfig {
+    pub calls: super::CallSettings,
     /// The identity of the data directory.
     pub identity: Identity,
     /// The address for other servers.
@@ -229,7 +231,8 @@ pub fn start<D: Disk + Clone + 'static>(
     let registry = &config.metrics;
     let (agents, accepted) = mpsc::channel(AGENTS_WAITING_MAX);
     let files = disk.as_ref().map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
-    let datacenter = config.rpc.datacenter.clone();
+    let (datacenter, state) = (config.rpc.datacenter.clone(), shared.clone());
+    config.rpc.access.state.get_or_init(|| Box::new(move || state.view()));
     let body = ReplicaThread {
         connections: Connections::start(id, config.rpc, sender.clone(), agents, registry, files)?,
         replica,
@@ -252,8 +255,8 @@ pub fn start<D: Disk + Clone + 'static>(
         }
         let _ = end.send(result);
     })?;
-    let profile =
-        Arc::new(Profile { datacenter, rpc_address: config.rpc_address, raft_id: id, process });
+    let ServerConfig { rpc_address, calls, .. } = config;
+    let profile = Arc::new(Profile { datacenter, rpc_address, raft_id: id, process, calls });
     let server = Server { shared, jobs: sender.clone(), profile, metrics: metrics.requests };
     register_gauges(&server, &config.metrics);
     let agents = Some(ClientConnections(accepted));

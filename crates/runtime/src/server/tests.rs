@@ -31,9 +31,9 @@ pub(crate) fn config() -> ServerConfig {
             members: tokio::sync::watch::channel(crate::gossip::Members::new()).1,
             knows_pool: tokio::sync::watch::channel(false).1,
             datacenter: "dc1".into(),
-            plain_text: crate::rpc::PlainText { accepts: true, sends: true },
             access: access_with_old(&[]),
         },
+        calls: Default::default(),
         bootstrap_expect: 1,
         joins: false,
         remembered_cluster: None,
@@ -87,7 +87,7 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
         let address = sockets.address().expect("an address");
         let tags = gossip::tests::tags(&[("role", role), ("dc", "dc1")]);
         let config = PoolConfig { tags, ..gossip::tests::config(name, address) };
-        (Gossip::start(sockets, config).expect("starts"), address.to_string())
+        (Gossip::start(sockets, config, None).expect("starts"), address.to_string())
     };
     let ((own_member, address), (client, _)) =
         (agent("node1", "consul", 41), agent("c1", "node", 42));

@@ -245,7 +245,11 @@ fn carry_out(world: &mut World, machine: Machine, effect: Effect) -> RuleResult 
         Effect::Left => crate::server::agents::left(world, machine),
         // No program sends events here.
         Effect::Event(_) | Effect::EventSent(_) => {}
-        Effect::Notice(_) | Effect::Answer(_) | Effect::NameHolder(_) => {}
+        Effect::Notice(_)
+        | Effect::KeyRequest(..)
+        | Effect::KeyAnswer { .. }
+        | Effect::Answer(_)
+        | Effect::NameHolder(_) => {}
         Effect::KnowsPool => update_soon(world, machine),
     }
     Ok(())

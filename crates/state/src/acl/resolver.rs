@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::rights::TokenRights;
 use super::rows::digest;
 use super::{
-    ANONYMOUS_ID, AclKind, AclTables, Authorizer, Caller, Denial, Rights, TokenRules, UsageCounts,
-    templates,
+    ANONYMOUS_ID, AclKind, AclRow, AclTables, Authorizer, Caller, Denial, Rights, TokenRules,
+    UsageCounts, templates,
 };
 use crate::cache::Cache;
 use crate::level::LEVEL_ACL;
@@ -29,6 +29,8 @@ pub struct AclSettings {
     pub datacenter: String,
     /// The leader makes a token with this secret and all rights.
     pub initial_management: Caller,
+    /// The first leader of a new cluster writes these policies and tokens.
+    pub initial_rows: Vec<AclRow>,
 }
 
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::templates::{self, MANAGEMENT_ID, READ_ONLY_ID};
 use super::{
-    ANONYMOUS_ID, AclKind, AclRow, AclTables, Caller, Credential, Details, Grant, TokenDetails,
-    validate,
+    ANONYMOUS_ID, AclKind, AclRow, AclSettings, AclTables, Caller, Credential, Details, Grant,
+    TokenDetails, validate,
 };
 use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal};
@@ -30,7 +30,7 @@ pub enum AclCommand {
     },
     /// Allows one more bootstrap, if the last one had this index.
     AllowBootstrap(Index),
-    /// Writes a row that every cluster has, unless it exists.
+    /// Writes a row that a server has made, unless it exists.
     BuiltIn(Box<AclRow>),
     RemoveExpired,
 }
@@ -38,9 +38,12 @@ pub enum AclCommand {
 impl AclCommand {
     /// The commands for the built-in rows that are missing. The anonymous token comes last: it
     /// marks the tables as complete.
-    pub fn missing(tables: &AclTables, initial_management: &Caller, accessor: &str) -> Vec<Self> {
+    pub fn missing(tables: &AclTables, settings: &AclSettings, accessor: &str) -> Vec<Self> {
         let mut rows = Vec::from(templates::built_in());
-        if let Caller::Token(secret) = initial_management {
+        if !tables.is_initialized() {
+            rows.extend(settings.initial_rows.iter().cloned());
+        }
+        if let Caller::Token(secret) = &settings.initial_management {
             rows.push(management_token(accessor, secret, "Initial Management Token"));
         }
         let anonymous =

@@ -66,12 +66,20 @@ impl From<&CaRoot> for PublicCaRoot {
     }
 }
 
-/// One write of the roots.
+/// One write of the roots. Its outcome says whether they changed. Variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConnectCommand {
     /// Sets the first root, if there is none yet.
     InitialRoot(Box<CaRoot>),
+    /// Makes a new root the one that signs, if the root with the id `replaces` signs now. The
+    /// earlier ones stay trusted.
+    Rotate { root: Box<CaRoot>, replaces: String },
+    /// Removes the root with this id, unless it signs.
+    Retire(String),
 }
+
+/// The most roots that are trusted at a time.
+pub const ROOTS_MAX: usize = 16;
 
 /// The table of roots.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +89,12 @@ pub struct ConnectTables {
 }
 
 impl ConnectTables {
-    /// Every root.
+    /// The root that signs.
+    pub fn active(&self) -> Option<&Arc<CaRoot>> {
+        self.roots.iter().find(|root| root.active)
+    }
+
+    /// Every root, the oldest first.
     pub fn roots(&self) -> &[Arc<CaRoot>] {
         &self.roots
     }
@@ -93,14 +106,33 @@ impl ConnectTables {
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcome {
-    let ConnectCommand::InitialRoot(root) = command;
     let Writer { tables, index, events } = writer;
-    let is_first = tables.connect.roots.is_empty();
-    if is_first {
-        let root = CaRoot { create_index: *index, modify_index: *index, ..*root.clone() };
-        tables.connect.roots.push(Arc::new(root));
-        tables.connect.index = *index;
+    let (connect, index) = (&mut tables.connect, *index);
+    let (count, active) = (connect.roots.len(), connect.active().map(|root| root.id.clone()));
+    match command {
+        ConnectCommand::InitialRoot(root) if count == 0 => add(connect, root, index),
+        ConnectCommand::Rotate { root, replaces }
+            if active.as_ref() == Some(replaces) && count < ROOTS_MAX =>
+        {
+            add(connect, root, index);
+        }
+        ConnectCommand::Retire(id) => connect.roots.retain(|root| root.active || root.id != *id),
+        ConnectCommand::InitialRoot(_) | ConnectCommand::Rotate { .. } => {}
+    }
+    let has_changed = connect.roots.len() != count;
+    if has_changed {
+        connect.index = index;
         events.push(Event::ConnectRoots);
     }
-    Outcome::Flag(is_first)
+    Outcome::Flag(has_changed)
+}
+
+/// The root that signed until now needs no key any more.
+fn add(connect: &mut ConnectTables, root: &CaRoot, index: Index) {
+    for old in connect.roots.iter_mut().filter(|old| old.active).map(Arc::make_mut) {
+        (old.active, old.signing_key, old.modify_index) =
+            (false, Secret::new(String::new()), index);
+    }
+    let root = CaRoot { create_index: index, modify_index: index, ..root.clone() };
+    connect.roots.push(Arc::new(root));
 }

@@ -25,6 +25,7 @@ mod package;
 mod recover;
 mod reload;
 mod rtt;
+mod security;
 mod services;
 mod session;
 mod snapshot;

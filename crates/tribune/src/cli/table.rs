@@ -3,8 +3,8 @@
 use super::base::Command;
 use super::{
     acl, agent, catalog, debug, demo, event, force_leave, info, join, kv, lb, leave, lock, maint,
-    members, monitor, operator, package, recover, reload, rtt, services, session, snapshot,
-    validate, version, watch, why,
+    members, monitor, operator, package, recover, reload, rtt, security, services, session,
+    snapshot, validate, version, watch, why,
 };
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -62,7 +62,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     force_leave::COMMAND,
     info::COMMAND,
     join::COMMAND,
-    operator::keygen::COMMAND,
+    security::keygen::COMMAND,
+    security::keyring::COMMAND,
     kv::COMMAND,
     kv::delete::COMMAND,
     kv::export::COMMAND,
@@ -84,6 +85,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     operator::autopilot::SET_CONFIG,
     operator::autopilot::STATE,
     operator::backup::COMMAND,
+    operator::certificates::COMMAND,
     operator::feature::COMMAND,
     operator::feature::GET,
     operator::feature::LIST,
@@ -106,12 +108,18 @@ pub(crate) const COMMANDS: &[Command] = &[
     session::info::COMMAND,
     session::list::COMMAND,
     session::renew::COMMAND,
+    security::setup::COMMAND,
     snapshot::COMMAND,
     snapshot::inspect::DECODE,
     snapshot::diff::COMMAND,
     snapshot::inspect::COMMAND,
     snapshot::restore::COMMAND,
     snapshot::save::COMMAND,
+    security::tls::COMMAND,
+    security::tls::CA,
+    security::tls::CA_CREATE,
+    security::tls::CERT,
+    security::tls::CERT_CREATE,
     validate::COMMAND,
     version::COMMAND,
     watch::COMMAND,

@@ -12,13 +12,11 @@ const MISSING: &[&str] = &[
     "connect",
     "exec",
     "intention",
-    "keyring",
     "operator utilization",
     "peering",
     "resource",
     "services export",
     "services exported-services",
-    "tls",
     "troubleshoot",
 ];
 

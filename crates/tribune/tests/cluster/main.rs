@@ -14,6 +14,7 @@ mod backup;
 mod balancer;
 mod commands;
 mod disk;
+mod encryption;
 mod end;
 mod full;
 mod golden;

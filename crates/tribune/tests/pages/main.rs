@@ -52,6 +52,8 @@ pages! {
     readme "../../README"
     registering_services "registering-services"
     rust "rust"
+    security "security/README"
+    security_audit "security/audit"
     watching "watching"
     when_servers_fail "when-servers-fail"
     why "why"

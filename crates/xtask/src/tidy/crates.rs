@@ -150,7 +150,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("client", &["api", "balancer"]),
     ("tribune", &["agent", "archive", "balancer", "config", "client", "api"]),
-    ("bench", &["state", "testkit"]),
+    ("bench", &["runtime", "state", "testkit"]),
     ("xtask", &["testkit"]),
     ("sim", &["api", "state", "storage", "gossip", "replica", "agent-core"]),
 ];

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use tribune_api::connect::CaRoots;
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_runtime::cluster::Read;
+use tribune_runtime::tls::built_in::cluster_of;
 use tribune_state::{Caller, Query, query};
 
 use crate::http::endpoints::convert;
@@ -67,11 +66,4 @@ pub async fn read(api: &Api, options: &Options) -> Result<(Meta, CaRoots), HttpE
         roots: rows.iter().map(|row| convert::ca_root(row)).collect(),
     };
     Ok((meta, roots))
-}
-
-/// The cluster that made a root. After a restore it may be another one.
-fn cluster_of(root: &str) -> Option<uuid::Uuid> {
-    let certificate = CertificateDer::from_pem_slice(root.as_bytes()).ok()?;
-    let text = String::from_utf8_lossy(&certificate);
-    text.split_once("spiffe://")?.1.split_once('.')?.0.parse().ok()
 }

@@ -39,6 +39,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let ops: Vec<wire::TxnOp> = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("Failed to parse body: {error}")))?;
     check_sizes(&ops, api.config.limits.kv_value_bytes_max)?;
+    for (verb, kind, name) in ops.iter().filter(|_| api.operation.audit.is_on()).filter_map(subject)
+    {
+        call.notes.name(&format!("{verb:.32} {kind}"), name);
+    }
     options::own_datacenter(&call.params, &api.config)?;
     let plan = Plan::of(ops, &api.config.node.datacenter);
     if !plan.refused.is_empty() {
@@ -62,7 +66,28 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         handle.make_answer(&transfer, bytes, work).await
     };
     // A tree may have many rows: even counting their bytes can take long.
-    if reads_trees { handle.operation.run_long(run).await? } else { run.await }
+    let reply = if reads_trees { handle.operation.run_long(run).await? } else { run.await }?;
+    if reply.status == StatusCode::CONFLICT && is_denied(&reply.body) {
+        call.notes.denied();
+    }
+    Ok(reply)
+}
+
+/// The verb of an operation, and the kind and the name of its row.
+fn subject(op: &wire::TxnOp) -> Option<(&str, &'static str, &str)> {
+    Some(match op {
+        wire::TxnOp { kv: Some(op), .. } => (&op.verb, "key", &op.key),
+        wire::TxnOp { node: Some(op), .. } => (&op.verb, "node", &op.node.node),
+        wire::TxnOp { service: Some(op), .. } => (&op.verb, "service", &op.service.id),
+        wire::TxnOp { check: Some(op), .. } => (&op.verb, "check", &op.check.check_id),
+        _ => return None,
+    })
+}
+
+/// Servers send the errors of operations only as texts.
+fn is_denied(body: &[u8]) -> bool {
+    let errors = serde_json::from_slice::<wire::TxnAnswer>(body).ok().and_then(|it| it.errors);
+    errors.iter().flatten().any(|error| error.what.starts_with("Permission denied"))
 }
 
 /// About how many bytes of keys and values the answer will have.

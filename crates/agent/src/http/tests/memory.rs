@@ -227,6 +227,7 @@ impl Prober for AlwaysPassing {
 pub async fn send(api: &Arc<Api>, method: Method, target: &str, body: &[u8]) -> Reply {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let call = Call {
+        notes: Default::default(),
         caller: Default::default(),
         method,
         rest: Vec::new(),

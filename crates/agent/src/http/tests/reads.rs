@@ -450,6 +450,7 @@ async fn a_long_answer_counts_until_its_client_has_read_it() {
 #[test]
 fn long_requests_are_recognised_by_route_and_parameters() {
     let call = |query: &str| Call {
+        notes: Default::default(),
         caller: Default::default(),
         method: Method::GET,
         rest: Vec::new(),

@@ -14,12 +14,12 @@ use tribune_state::{Body, Command, Index, Outcome, Query, Source};
 use uuid::Uuid;
 
 use super::*;
-use crate::ca;
 use crate::cluster::{Cluster, ClusterLimits, Consistency, LimitMode, Read, Wait, Write};
 use crate::disk::FileDisk;
 use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old, frame};
 use crate::server::tests::{config, get, put, value};
 use crate::server::{self, Server, ServerConfig, ServerControl};
+use crate::tls::built_in;
 
 const SERVER_WAIT: Duration = Duration::from_millis(500);
 
@@ -325,7 +325,8 @@ async fn without_a_server_only_stale_reads_of_known_data_are_answered() {
 async fn a_server_that_lost_its_data_gets_no_request() {
     let (listener, [lost, new]) = (listener(), [1, 2].map(Uuid::from_u128));
     let address = listener.local_addr().expect("an address");
-    let first = Some((new, ca::first_root(new).expect("a certificate")));
+    let first =
+        Some((new, built_in::new_root(new, Duration::from_secs(60)).expect("a certificate")));
     let new_cluster = crate::server::NewCluster { first, ..Default::default() };
     let server = TestServer::start_with(ServerConfig { new_cluster, ..config() }, listener);
     server.server.await_writable().await.expect("a leader");

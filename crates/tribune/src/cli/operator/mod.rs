@@ -2,8 +2,8 @@
 
 pub(crate) mod autopilot;
 pub(crate) mod backup;
+pub(crate) mod certificates;
 pub(crate) mod feature;
-pub(crate) mod keygen;
 pub(crate) mod list_peers;
 pub(crate) mod raft;
 pub(crate) mod usage;

@@ -10,7 +10,7 @@ mod hosts;
 mod increments;
 mod join;
 mod locks;
-mod network;
+pub mod network;
 mod recover;
 mod register;
 mod restore;

@@ -11,9 +11,11 @@ use tribune_state::{Caller, Outcome};
 
 use super::{BODY_BYTES_MAX, find, id_of, not_found, propose, rows, written};
 use crate::access::new_id;
+use crate::http::audit::AuditNotes;
 use crate::http::error::undecodable;
 use crate::http::options::{self};
 use crate::http::wire::body::{RequestBody, too_large};
+use crate::http::wire::params::Params;
 use crate::http::{Api, Call, HttpError, Reply};
 use crate::login::{Method, check_rule};
 
@@ -38,7 +40,7 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
         row.id = new_id();
     }
     let command = AclCommand::Create(parsed(&api, &call.caller, row).await?);
-    Ok(Reply::json(&written(propose(&api, command, write).await?), api.layout(&call.params)))
+    Ok(noted(&api, (&call.notes, &call.params), propose(&api, command, write).await?))
 }
 
 pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Reply, HttpError> {
@@ -63,7 +65,7 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
         row.name.clone_from(&id);
     }
     let command = AclCommand::Update(parsed(&api, &call.caller, AclRow { id, ..row }).await?);
-    Ok(Reply::json(&written(propose(&api, command, write).await?), api.layout(&call.params)))
+    Ok(noted(&api, (&call.notes, &call.params), propose(&api, command, write).await?))
 }
 
 async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
@@ -82,7 +84,7 @@ async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
         row.description = sent.description;
     }
     let outcome = propose(api, AclCommand::Create(Box::new(row)), write).await?;
-    Ok(Reply::json(&written(outcome), api.layout(&call.params)))
+    Ok(noted(api, (&call.notes, &call.params), outcome))
 }
 
 pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
@@ -94,13 +96,26 @@ pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
     {
         id = found.first().map_or(id, |token| token.id.clone());
     }
-    match propose(&api, AclCommand::Delete(kind, id), options::write(&call, &api.config)?).await? {
-        Outcome::Flag(true) => Ok(Reply::json(&true, api.layout(&call.params))),
+    match propose(&api, AclCommand::Delete(kind, id.clone()), options::write(&call, &api.config)?)
+        .await?
+    {
+        Outcome::Flag(true) => {
+            call.notes.name(kind.noun(), &id);
+            Ok(Reply::json(&true, api.layout(&call.params)))
+        }
         _ => Err(HttpError::new(
             StatusCode::NOT_FOUND,
             format!("Cannot find {} to delete", kind.noun()),
         )),
     }
+}
+
+/// The reply with a written row. Only a stored id is sure to be no secret.
+fn noted(api: &Api, (notes, params): (&AuditNotes, &Params), outcome: Outcome) -> Reply {
+    if let Outcome::Acl(row) = &outcome {
+        notes.name(row.kind().noun(), format!("{} {}", row.id, row.name).trim_end());
+    }
+    Reply::json(&written(outcome), api.layout(params))
 }
 
 async fn sent_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpError> {

@@ -117,6 +117,7 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let local = local(&api, &call)?;
     let replace = matches!(call.params.find("replace-existing-checks"), Some("" | "true"));
     let mut definition: ServiceDefinition = json_body(call.body, BODY_BYTES_MAX).await?;
+    call.notes.name("service", &definition.name);
     definition.token = sync_token(&api, &call.caller, &definition.token).expose().to_owned();
     let (name, tags) = (definition.name.clone(), definition.tags.clone());
     let definition = Box::new(definition);
@@ -150,6 +151,7 @@ pub async fn deregister_service(api: Arc<Api>, call: Call) -> Result<Reply, Http
 pub async fn register_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let mut check: CheckRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
+    call.notes.name("check", &check.name);
     check.token = sync_token(&api, &call.caller, &check.token).expose().to_owned();
     change(&api, &call.caller, local, Request::RegisterCheck(Box::new(check))).await
 }

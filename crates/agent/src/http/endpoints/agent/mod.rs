@@ -159,7 +159,7 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     put("runtime", "cpu_count", cpus.clone());
     put("runtime", "max_procs", cpus);
     put("runtime", "os", std::env::consts::OS.to_owned());
-    let encrypted = !api.config.encrypt.expose().is_empty();
+    let encrypted = api.operation.pool.has_key() || !api.config.encrypt.expose().is_empty();
     for (pool, members) in [("serf_lan", members), ("serf_wan", &api.operation.wan_pool.members())]
     {
         let with = |status| members.iter().filter(|member| member.status == status).count();

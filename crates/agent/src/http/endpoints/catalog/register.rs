@@ -3,6 +3,7 @@
 //! Invariant: a registration that reaches the cluster names a node, and every service in it has a
 //! name. Mistakes are reported in Consul's order: datacenter, node, address, service, checks.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tribune_api::catalog::{
@@ -27,6 +28,8 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     let layout = api.layout(&call.params);
     let body: CatalogRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
+    call.notes.name("node", &body.node);
+    body.service.iter().for_each(|service| call.notes.name("service", &service.service));
     own_datacenter(&body.datacenter, &api)?;
     let sent_service = body.service.as_ref();
     let meta = sent_service
@@ -40,7 +43,13 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let checks = refuse_strange_checks(has_service, &command);
         return Err(HttpError::internal(checks.err().map_or(meta, |why| why.to_string())));
     }
-    propose(&api, call.caller, CatalogCommand::Register(Box::new(command)), layout).await
+    propose(
+        &api,
+        (call.caller, call.transfer.client),
+        CatalogCommand::Register(Box::new(command)),
+        layout,
+    )
+    .await
 }
 
 fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {
@@ -92,6 +101,9 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let request: CatalogDeregistration = json_body(call.body, BODY_BYTES_MAX).await?;
     own_datacenter(&request.datacenter, &api)?;
+    call.notes.name("node", &request.node);
+    call.notes.name("service", &request.service_id);
+    call.notes.name("check", &request.check_id);
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
     }
@@ -102,16 +114,17 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         service_id: named(request.service_id).map(Into::into),
         check_id: named(request.check_id).map(Into::into),
     };
-    propose(&api, call.caller, CatalogCommand::Deregister(command), layout).await
+    propose(&api, (call.caller, call.transfer.client), CatalogCommand::Deregister(command), layout)
+        .await
 }
 
 async fn propose(
     api: &Api,
-    caller: Caller,
+    (caller, client): (Caller, IpAddr),
     command: CatalogCommand,
     layout: Layout,
 ) -> Result<Reply, HttpError> {
-    let write = Write { caller, ..Source::Http.into() };
+    let write = Write { caller, client: Some(client), ..Source::Http.into() };
     match api.cluster.propose(Command::Catalog(command), write).await? {
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         _ => Ok(Reply::json(&true, layout)),

@@ -1,7 +1,9 @@
 //! `/v1/operator/`: the servers of the cluster, for its operators.
 
 pub mod autopilot;
+pub mod certificates;
 pub mod feature;
+pub mod keyring;
 pub mod snapshot;
 pub mod usage;
 

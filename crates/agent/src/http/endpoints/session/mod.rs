@@ -42,6 +42,7 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = to_command(request, api.config.limits.session_ttl_min)?;
     match registering::propose(&api, command, write).await? {
         Outcome::SessionCreated(id) => {
+            call.notes.name("session", &id.to_string());
             Ok(Reply::json(&SessionCreated { id: id.to_string() }, layout))
         }
         Outcome::Refused(why) => Err(refused(&why)),

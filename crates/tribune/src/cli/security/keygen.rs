@@ -25,11 +25,16 @@ share.
 
 /// Source: transcripts/cli/event.txt.
 fn run(console: &mut Console, _: &Parsed) -> Result<(), Failure> {
+    console.line(&new_key()?);
+    Ok(())
+}
+
+/// In base64.
+pub(super) fn new_key() -> Result<String, Failure> {
     let mut key = [0; KEY_BYTES];
     let read = File::open(RANDOM).and_then(|mut file| file.read_exact(&mut key));
     read.map_err(|error| Failure::text(format!("Error reading random data: {RANDOM}: {error}")))?;
-    console.line(&STANDARD.encode(key));
-    Ok(())
+    Ok(STANDARD.encode(key))
 }
 
 /// For AES-256.

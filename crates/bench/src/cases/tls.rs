@@ -1,0 +1,155 @@
+//! What TLS between agents costs: requests through a client agent to three servers, and a thousand
+//! client agents that connect at once.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tribune_runtime::client_agent::{ClientAgent, ClientAgentConfig};
+use tribune_runtime::cluster::Read;
+use tribune_runtime::gossip::clusters::OwnCluster;
+use tribune_runtime::metrics::Registry;
+use tribune_runtime::tls::{PortTls, PortTlsSettings};
+use tribune_runtime::{Cluster as _, PortAccess};
+use tribune_state::{Caller, Query};
+use tribune_testkit::{Agent, AgentCommand, WAIT_MAX, command};
+
+use crate::Options;
+use crate::load::{self, Request, Until};
+use crate::report::Report;
+
+const AGENTS: usize = 1000;
+
+/// Writes a CA and two certificates. Returns the settings of a server and of a client agent.
+fn certificates(program: &Path, folder: &Path) -> Result<[String; 2]> {
+    for words in ["ca create", "cert create -server", "cert create -client"] {
+        command(program).arg("tls").args(words.split(' ')).current_dir(folder).output()?;
+    }
+    Ok(["server", "client"].map(|role| {
+        let (ca, own) =
+            (folder.join("consul-agent-ca.pem"), folder.join(format!("dc1-{role}-consul-0")));
+        format!(
+            "tls {{ internal_rpc {{ ca_file = {ca:?} cert_file = \"{0}.pem\" \
+             key_file = \"{0}-key.pem\" verify_incoming = true verify_server_hostname = true }} }}",
+            own.display()
+        )
+    }))
+}
+
+/// Three servers, and last a client agent.
+fn start(
+    program: &Path,
+    folder: &Path,
+    [of_server, of_client]: &[String; 2],
+) -> Result<Vec<Agent>> {
+    let servers = AgentCommand::cluster(program, folder, 3);
+    let client = AgentCommand::client(program, "client", &folder.join("client"), &servers);
+    let all = servers.into_iter().map(|it| it.config(of_server)).chain([client.config(of_client)]);
+    let mut agents = all.map(|it| it.arg("-log-level=warn").spawn()).collect::<Result<Vec<_>>>()?;
+    agents.iter_mut().try_for_each(|agent| agent.first_write().map(drop))?;
+    Ok(agents)
+}
+
+pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
+    let (folder, program) = (tempfile::tempdir()?, &options.program);
+    let with_tls =
+        start(program, &folder.path().join("tls"), &certificates(program, folder.path())?)?;
+    let plain = start(program, &folder.path().join("plain"), &Default::default())?;
+    for (what, method, bytes, end) in
+        [("puts", "PUT", 256, ""), ("stale reads", "GET", 0, "?stale")]
+    {
+        let request = move |number: usize| {
+            let path = format!("/v1/kv/key/{}{end}", number % 1000);
+            Request { method, path, body: vec![b'a'; bytes] }
+        };
+        let rate = async |agents: &[Agent]| {
+            let until = Until::Sent(options.size(20_000));
+            load::run(agents[3].http, 64, until, request).await.map(|load| load.rate)
+        };
+        let (first, with) = (rate(&plain).await?, rate(&with_tls).await? + rate(&with_tls).await?);
+        report.note(format!("{what} over TLS"), "/s", with / 2.0);
+        report.note(
+            format!("{what} over TLS, of the rate without"),
+            "x",
+            with / (first + rate(&plain).await?),
+        );
+    }
+    Ok(())
+}
+
+/// The agents are the shipped code, in this process and without gossip. Their server restarts.
+pub async fn reconnect(options: &Options, report: &mut Report) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [of_server, _] = certificates(&options.program, folder.path())?;
+    let server = AgentCommand::server(&options.program, &folder.path().join("data"));
+    let server = server.arg("-log-level=warn").config(&of_server);
+    let (tls, mut cluster) =
+        (watch::Sender::new(client_tls(folder.path())?), OwnCluster::default());
+    cluster.servers.insert(server.rpc());
+    let (cluster, mut tasks) = (watch::Sender::new(cluster), JoinSet::new());
+    let agent = |number| {
+        let (keyring, members) = (watch::Sender::default(), watch::Sender::default());
+        let config = ClientAgentConfig {
+            datacenter: "dc1".to_owned(),
+            node: format!("client{number}"),
+            server_wait: WAIT_MAX,
+            access: PortAccess::new(
+                keyring.subscribe(),
+                tls.subscribe(),
+                members.subscribe(),
+                "dc1",
+            ),
+            metrics: Registry::new(),
+            rights: Default::default(),
+        };
+        let (agent, run) = ClientAgent::start(config, cluster.subscribe());
+        tasks.spawn(run);
+        agent
+    };
+    let agents: Vec<_> = (0..options.size(AGENTS)).map(agent).collect();
+    let mut took = Duration::ZERO;
+    for _start in ["first", "again"] {
+        let (began, _running) = (Instant::now(), server.spawn()?);
+        let read = |agent: &ClientAgent| {
+            let agent = agent.clone();
+            async move { agent.ask(Query::System, Read::of(&Caller::Anonymous)).await.map(drop) }
+        };
+        if let Some(Err(error)) = JoinSet::from_iter(agents.iter().map(read))
+            .join_all()
+            .await
+            .into_iter()
+            .find(Result::is_err)
+        {
+            bail!("an agent got no answer: {error}");
+        }
+        took = began.elapsed();
+    }
+    report.note(
+        "from the start of a server until 1,000 agents have an answer",
+        "s",
+        took.as_secs_f64(),
+    );
+    Ok(())
+}
+
+fn client_tls(folder: &Path) -> Result<Arc<PortTls>> {
+    let mut settings = PortTlsSettings::default();
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(folder.join("consul-agent-ca.pem"))?)?;
+    let chain = vec![CertificateDer::from_pem_file(folder.join("dc1-client-consul-0.pem"))?];
+    let key = PrivateKeyDer::from_pem_file(folder.join("dc1-client-consul-0-key.pem"))?;
+    settings
+        .own
+        .0
+        .send_replace(Some(CertifiedKey::from_der(chain, key, &settings.provider)?.into()));
+    (settings.roots, settings.verifies_outgoing, settings.verifies_server_name) =
+        (roots.into(), true, true);
+    Ok(PortTls::new(settings)?.into())
+}

@@ -1,0 +1,110 @@
+//! The block `audit`. A mistake in it is an error: it would show only when the log is needed.
+//!
+//! Source: Consul 2.1 documentation, "Log parameters".
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Map, Value as Json};
+use tribune_api::duration::GoDuration;
+
+use crate::error::Findings;
+use crate::settings::Settings;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuditConfig {
+    /// Empty if there is no audit log.
+    pub sinks: Vec<AuditSink>,
+    pub has_reads: bool,
+}
+
+/// One file of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditSink {
+    pub path: PathBuf,
+    pub mode: u32,
+    /// True to refuse requests while their lines cannot be written.
+    pub is_enforced: bool,
+    /// These three are as for the agent's log.
+    pub rotate_duration: Duration,
+    pub rotate_bytes: u64,
+    pub rotate_files_max: i64,
+}
+
+pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
+    if !settings.get::<bool>("audit.enabled") {
+        return AuditConfig::default();
+    }
+    let blocks: Vec<Json> = settings.get("audit.sink");
+    let mut named: Vec<_> = blocks.iter().filter_map(Json::as_object).flatten().collect();
+    let default = (&"default".to_owned(), &Json::Object(Map::new()));
+    if named.is_empty() {
+        named.push(default);
+    }
+    let data_dir = settings.get::<Option<PathBuf>>("data_dir").filter(|_| !settings.is_dev());
+    let mut sinks: Vec<AuditSink> = Vec::new();
+    for (name, keys) in named {
+        match sink(keys, data_dir.as_ref().map(|dir| dir.join("audit/audit.json"))) {
+            Ok(sink) if sinks.iter().any(|other| other.path == sink.path) => {
+                findings.rule(format!("audit.sink {name:?}: another sink has its path"));
+            }
+            Ok(sink) => sinks.push(sink),
+            // Another file or a flag may set the data directory.
+            Err(None) if !settings.is_dev() => {}
+            Err(why) => {
+                let why = why.unwrap_or("it needs a path".to_owned());
+                findings.rule(format!("audit.sink {name:?}: {why}"));
+            }
+        }
+    }
+    AuditConfig { sinks, has_reads: settings.get("audit.reads") }
+}
+
+/// The error is none if there is no path.
+fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, Option<String>> {
+    let mut sink = AuditSink {
+        path: PathBuf::new(),
+        mode: 0o600,
+        is_enforced: false,
+        rotate_duration: Duration::from_hours(24),
+        rotate_bytes: 0,
+        rotate_files_max: 0,
+    };
+    // In JSON, a block may be a list of one object.
+    let keys = keys.get(0).unwrap_or(keys).as_object();
+    for (key, value) in keys.ok_or("write it as sink \"NAME\" { path = \"FILE\" }".to_owned())? {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let must_be = |what: &str| format!("{key} cannot be {value}. Must be {what}");
+        match (key.to_lowercase().as_str(), text.as_str()) {
+            ("name", _) | ("type", "file") | ("format", "json") => {}
+            ("type", _) => return Err(must_be("\"file\"").into()),
+            ("format", _) => return Err(must_be("\"json\"").into()),
+            ("path", _) if value.is_string() && !text.is_empty() => path = Some(text.into()),
+            ("path", _) => return Err(must_be("the name of a file").into()),
+            ("delivery_guarantee", "best-effort" | "enforced") => {
+                sink.is_enforced = text == "enforced"
+            }
+            ("delivery_guarantee", _) => {
+                return Err(must_be("\"best-effort\" or \"enforced\"").into());
+            }
+            ("mode", _) => {
+                let mode = u32::from_str_radix(&text, 8)
+                    .ok()
+                    .filter(|mode| *mode <= 0o777 && value.is_string());
+                sink.mode = mode.ok_or(must_be("a text such as \"0600\""))?;
+            }
+            ("rotate_duration", _) => {
+                let time = text.parse::<GoDuration>().ok().filter(|time| time.0 >= 0);
+                sink.rotate_duration = time.ok_or(must_be("a time such as \"24h\""))?.to_std();
+            }
+            ("rotate_bytes", _) => {
+                sink.rotate_bytes = text.parse().map_err(|_| must_be("0 or more"))?
+            }
+            ("rotate_max_files", _) => {
+                sink.rotate_files_max = text.parse().map_err(|_| must_be("a whole number"))?;
+            }
+            _ => return Err(format!("invalid config key {key}").into()),
+        }
+    }
+    Ok(AuditSink { path: path.ok_or(None)?, ..sink })
+}

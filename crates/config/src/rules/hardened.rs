@@ -1,0 +1,84 @@
+//! `hardened`: it turns on the settings that close an agent, and refuses those that open it.
+
+use serde_json::{Value as Json, json};
+
+use crate::error::Findings;
+use crate::runtime::{ListenAddress, RuntimeConfig};
+use crate::settings::Settings;
+use crate::tls::rpc_key;
+
+/// Sets the values that `hardened` stands for.
+pub fn require(settings: &mut Settings, findings: &mut Findings) {
+    if !settings.get::<bool>("hardened") {
+        return;
+    }
+    let origin = settings.origin("hardened");
+    for (key, value) in [
+        ("acl.enabled", json!(true)),
+        ("acl.default_policy", json!("deny")),
+        ("encrypt_verify_incoming", json!(true)),
+        ("encrypt_verify_outgoing", json!(true)),
+        ("tls.internal_rpc.verify_incoming", json!(true)),
+        ("tls.internal_rpc.verify_outgoing", json!(true)),
+        ("tls.internal_rpc.verify_server_hostname", json!(true)),
+    ] {
+        let name = key.strip_prefix("tls.internal_rpc.");
+        // The default of `verify_incoming` may be meant for HTTPS.
+        let deciding = name
+            .filter(|name| *name == "verify_outgoing")
+            .map_or(key.to_owned(), |name| rpc_key(settings, name));
+        if !settings.is_set(&deciding) {
+            settings.set_from(key, value, origin.clone());
+        } else if settings.get::<Json>(&deciding) != value {
+            findings
+                .rule(format!("{}: with hardened it must be {value}", settings.origin(&deciding)));
+        }
+    }
+    if settings.get("enable_script_checks") {
+        let origin = settings.origin("enable_script_checks");
+        findings.warn(format!("{origin}: with hardened, only checks of files may run programs"));
+        settings.replace("enable_script_checks", false.into());
+        settings.replace("enable_local_script_checks", true.into());
+    }
+}
+
+/// Refuses what no other value can close.
+pub(super) fn complete(config: &RuntimeConfig, findings: &mut Findings) {
+    if !config.security.is_hardened {
+        return;
+    }
+    if config.encrypt.expose().is_empty() && !config.dev {
+        findings.rule("hardened needs a gossip key in encrypt: make one with `tribune keygen`");
+    }
+    if config.security.acl_down_policy == "allow" {
+        findings.rule("with hardened, acl.down_policy cannot be \"allow\"");
+    }
+    if let Some(address) = config.network.http.iter().find(|address| is_public(address)) {
+        findings.rule(format!(
+            "with hardened, HTTP without TLS cannot listen on {address}: set addresses.http to \
+             127.0.0.1, and use ports.https"
+        ));
+    }
+}
+
+fn is_public(address: &ListenAddress) -> bool {
+    matches!(address, ListenAddress::Tcp(address) if !address.ip().is_loopback())
+}
+
+/// What `hardened` would close, in a few words each. `has_gossip_key` includes saved keys.
+pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static str> {
+    let (security, rpc, join) = (&config.security, &config.rpc_tls, &config.join);
+    let denies = security.acl_enabled && security.acl_default_policy == "deny";
+    let is_encrypted = has_gossip_key && join.verifies_incoming && join.verifies_outgoing;
+    let parts = [
+        (!denies || security.acl_down_policy == "allow", "requests without a token"),
+        (config.role.server && !rpc.files.verify_incoming, "agents without a certificate"),
+        (!rpc.verify_server_hostname, "servers without a server's certificate"),
+        (!is_encrypted, "gossip without encryption"),
+        (config.network.http.iter().any(is_public), "HTTP without TLS from other hosts"),
+        (config.checks.enable_scripts, "script checks from the API"),
+        (!security.is_hardened, "tokens in URLs"),
+        (!security.is_hardened, "checks of link-local addresses and redirects to other hosts"),
+    ];
+    parts.into_iter().filter(|(is_open, _)| *is_open).map(|(_, text)| text).collect()
+}

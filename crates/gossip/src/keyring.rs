@@ -1,0 +1,124 @@
+//! The keys of a pool. Members cannot all change a key at the same moment. So each one encrypts
+//! with its primary key and decrypts with any of its keys, and a change has three steps: install
+//! the new key everywhere, use it everywhere, remove the old one.
+//!
+//! Source: Consul 2.1 documentation, "Gossip encryption"; recordings of Consul 1.8.7 for the texts.
+
+use crate::wire::envelope::GossipKey;
+
+/// The most keys. Their list must fit into the answer to a query.
+pub const KEYS_MAX: usize = 12;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Keyring {
+    /// The primary key comes first. Without any, nothing is encrypted.
+    pub keys: Vec<GossipKey>,
+    /// False to accept messages that are not encrypted.
+    pub verifies_incoming: bool,
+    /// False to send messages without encryption.
+    pub verifies_outgoing: bool,
+}
+
+/// What an operator wants of the keys of all members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyAction {
+    List,
+    Install,
+    Use,
+    Remove,
+}
+
+/// Why a member does not carry out a [`KeyAction`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    #[error("Keyring is empty (encryption not enabled)")]
+    Empty,
+    #[error("No keyring to modify (encryption not enabled)")]
+    NothingToModify,
+    #[error("set encrypt_verify_incoming and encrypt_verify_outgoing to true first")]
+    PartlyEncrypted,
+    #[error("key size must be 16 or 32 bytes")]
+    Size,
+    #[error("Requested key is not in the keyring")]
+    NotInstalled,
+    #[error("Removing the primary key is not allowed")]
+    IsPrimary,
+    #[error("the keyring has {KEYS_MAX} keys: remove one first")]
+    Full,
+}
+
+impl Keyring {
+    /// The key for the messages of this member.
+    pub fn outgoing(&self) -> Option<&GossipKey> {
+        self.keys.first().filter(|_| self.verifies_outgoing)
+    }
+
+    pub fn accepts_plain_text(&self) -> bool {
+        self.keys.is_empty() || !self.verifies_incoming
+    }
+
+    /// True if all messages in both directions are encrypted. Only then may keys travel in them.
+    pub fn is_strict(&self) -> bool {
+        !self.accepts_plain_text() && self.verifies_outgoing
+    }
+
+    /// The keys after an action.
+    ///
+    /// # Errors
+    /// If the action is not possible.
+    pub fn keys_after(&self, action: KeyAction, key: &[u8]) -> Result<Vec<GossipKey>, KeyError> {
+        let mut keys = self.keys.clone();
+        match (action, keys.iter().position(|known| known.bytes() == key)) {
+            (KeyAction::List, _) if keys.is_empty() => return Err(KeyError::Empty),
+            _ if keys.is_empty() => return Err(KeyError::NothingToModify),
+            _ if !self.is_strict() => return Err(KeyError::PartlyEncrypted),
+            (KeyAction::List, _) | (KeyAction::Install, Some(_)) | (KeyAction::Remove, None) => {}
+            (KeyAction::Install, None) if keys.len() >= KEYS_MAX => return Err(KeyError::Full),
+            (KeyAction::Install, None) => keys.push(GossipKey::new(key).ok_or(KeyError::Size)?),
+            (KeyAction::Use, None) => return Err(KeyError::NotInstalled),
+            (KeyAction::Use, Some(at)) => keys.swap(0, at),
+            (KeyAction::Remove, Some(0)) => return Err(KeyError::IsPrimary),
+            (KeyAction::Remove, Some(at)) => drop(keys.remove(at)),
+        }
+        Ok(keys)
+    }
+}
+
+impl Default for Keyring {
+    fn default() -> Keyring {
+        Keyring::from(None)
+    }
+}
+
+impl From<Option<GossipKey>> for Keyring {
+    fn from(key: Option<GossipKey>) -> Keyring {
+        Keyring { keys: Vec::from_iter(key), verifies_incoming: true, verifies_outgoing: true }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KeyAction::{Install, List, Remove, Use};
+    use super::*;
+
+    /// Each key is 16 times its number.
+    fn after(keys: &[u8], action: KeyAction, key: u8) -> Result<Vec<u8>, KeyError> {
+        let keys = keys.iter().filter_map(|number| GossipKey::new(&[*number; 16])).collect();
+        let keys = Keyring { keys, ..Keyring::default() }.keys_after(action, &[key; 16])?;
+        Ok(keys.iter().map(|key| key.bytes()[0]).collect())
+    }
+
+    #[test]
+    fn a_key_is_installed_before_its_use_and_replaced_before_its_removal() {
+        assert_eq!(after(&[1], Install, 2), Ok(vec![1, 2]));
+        assert_eq!(after(&[1, 2], Install, 2), Ok(vec![1, 2]));
+        assert_eq!(after(&[1, 2], Use, 2), Ok(vec![2, 1]));
+        assert_eq!(after(&[2, 1], Remove, 1), Ok(vec![2]));
+        assert_eq!(after(&[2], Remove, 1), Ok(vec![2]));
+        assert_eq!(after(&[1], Use, 2), Err(KeyError::NotInstalled));
+        assert_eq!(after(&[1, 2], Remove, 1), Err(KeyError::IsPrimary));
+        assert_eq!(after(&[], List, 0), Err(KeyError::Empty));
+        assert_eq!(after(&[], Install, 1), Err(KeyError::NothingToModify));
+        assert_eq!(after(&Vec::from_iter(1..=12), Install, 13), Err(KeyError::Full));
+    }
+}

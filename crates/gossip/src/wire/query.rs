@@ -1,0 +1,259 @@
+//! Serf's queries and their responses. Only those about keys are understood.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use super::WireError;
+use super::message::optional_ip;
+use super::msgpack::{Reader, Writer};
+use super::serf::{LamportTime, QUERY, QUERY_RESPONSE, RELAY};
+use crate::keyring::KeyAction;
+
+/// How long the sender of a request waits for answers.
+pub const KEY_QUERY_TIME_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryMessage<'a> {
+    pub asker: Asker,
+    pub is_passed_on: bool,
+    /// True if it is only for some members.
+    pub has_filters: bool,
+    pub name: &'a str,
+    pub payload: &'a [u8],
+}
+
+/// Where the answer to a query goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Asker {
+    pub(crate) time: LamportTime,
+    pub(crate) id: u32,
+    pub(crate) address: Option<SocketAddr>,
+    /// So many other members send the answer too.
+    pub(crate) relay_factor: u8,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueryResponse<'a> {
+    pub id: u32,
+    pub from: &'a str,
+    pub payload: &'a [u8],
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct KeyRequest {
+    pub action: KeyAction,
+    /// Empty for a list.
+    pub key: Vec<u8>,
+}
+
+/// The keys are in base64.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct KeyAnswer {
+    pub failure: Option<String>,
+    pub keys: Vec<String>,
+    pub primary_key: String,
+}
+
+impl<'a> QueryMessage<'a> {
+    pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
+        let mut asker = Asker { time: 0, id: 0, address: None, relay_factor: 0 };
+        let (mut ip, mut port, mut flags, mut filters) = (None, 0, 0u32, 0);
+        let (mut name, mut payload) = ("", &[][..]);
+        reader.record(|key, value| {
+            match key {
+                "LTime" => asker.time = value.unsigned()?,
+                "ID" => asker.id = value.unsigned()?,
+                "RelayFactor" => asker.relay_factor = value.unsigned()?,
+                "Addr" => ip = optional_ip(value.bytes()?)?,
+                "Port" => port = value.unsigned()?,
+                "Flags" => flags = value.unsigned()?,
+                "Name" => name = value.text()?,
+                "Payload" => payload = value.bytes()?,
+                "Filters" => {
+                    filters = value.array()?;
+                    (0..filters).try_for_each(|_| value.skip())?;
+                }
+                _ => value.skip()?,
+            }
+            Ok(())
+        })?;
+        asker.address = ip.map(|ip| SocketAddr::new(ip, port));
+        let (is_passed_on, has_filters) = (flags & NOT_PASSED_ON == 0, filters > 0);
+        Ok(QueryMessage { asker, is_passed_on, has_filters, name, payload })
+    }
+}
+
+impl<'a> QueryResponse<'a> {
+    pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
+        let mut response = QueryResponse::default();
+        reader.record(|key, value| {
+            match key {
+                "ID" => response.id = value.unsigned()?,
+                "From" => response.from = value.text()?,
+                "Payload" => response.payload = value.bytes()?,
+                _ => value.skip()?,
+            }
+            Ok(())
+        })?;
+        Ok(response)
+    }
+}
+
+impl KeyRequest {
+    /// None for another query.
+    pub(crate) fn of(query: &QueryMessage<'_>) -> Option<KeyRequest> {
+        let (action, _) = NAMES.into_iter().find(|(_, name)| *name == query.name)?;
+        let record = query.payload.strip_prefix(&[KEY_REQUEST]).filter(|_| !query.has_filters)?;
+        let mut key = Vec::new();
+        let read = Reader::new(record).record(|name, value| match name {
+            "Key" => value.bytes().map(|bytes| key = bytes.to_vec()),
+            _ => value.skip(),
+        });
+        read.ok().map(|()| KeyRequest { action, key })
+    }
+
+    /// The whole query of the node `source`.
+    pub(crate) fn encode(&self, asker: &Asker, source: &str) -> Vec<u8> {
+        let mut payload = vec![KEY_REQUEST];
+        Writer::new(&mut payload).map(1).text("Key").bytes(&self.key);
+        let name = NAMES.into_iter().find(|(action, _)| *action == self.action);
+        let (ip, port) = asker.address.map(|to| (octets(to.ip()), to.port())).unwrap_or_default();
+        let mut out = vec![QUERY];
+        let writer = &mut Writer::new(&mut out);
+        writer.map(9).text("Addr").bytes(&ip).text("ID").unsigned(asker.id);
+        writer.text("LTime").unsigned(asker.time);
+        writer.text("Name").text(name.map_or("", |(_, name)| name)).text("Payload").bytes(&payload);
+        writer.text("Port").unsigned(port).text("RelayFactor").unsigned(asker.relay_factor);
+        writer.text("SourceNode").text(source);
+        writer.text("Timeout").unsigned(KEY_QUERY_TIME_MAX.as_secs() * 1_000_000_000);
+        out
+    }
+}
+
+impl KeyAnswer {
+    /// Reads the payload of a response.
+    pub(crate) fn decode(payload: &[u8]) -> Result<KeyAnswer, WireError> {
+        let record = payload.strip_prefix(&[KEY_RESPONSE]);
+        let (mut answer, mut is_success, mut message) = (KeyAnswer::default(), false, "");
+        Reader::new(record.ok_or(WireError::Malformed("no keys"))?).record(|key, value| {
+            match key {
+                "Result" => is_success = value.boolean()?,
+                "Message" => message = value.text()?,
+                "PrimaryKey" => value.text()?.clone_into(&mut answer.primary_key),
+                "Keys" => {
+                    for _ in 0..value.array()? {
+                        answer.keys.push(value.text()?.to_owned());
+                    }
+                }
+                _ => value.skip()?,
+            }
+            Ok(())
+        })?;
+        Ok(KeyAnswer { failure: (!is_success).then(|| message.to_owned()), ..answer })
+    }
+
+    /// The whole response of the node `from`.
+    pub(crate) fn encode(&self, asker: &Asker, from: &str) -> Vec<u8> {
+        let mut payload = vec![KEY_RESPONSE];
+        let writer = &mut Writer::new(&mut payload);
+        writer.map(4).text("Keys").array(self.keys.len());
+        for key in &self.keys {
+            writer.text(key);
+        }
+        writer.text("Message").text(self.failure.as_deref().unwrap_or_default());
+        writer.text("PrimaryKey").text(&self.primary_key);
+        writer.text("Result").boolean(self.failure.is_none());
+        let mut out = vec![QUERY_RESPONSE];
+        let writer = &mut Writer::new(&mut out);
+        writer.map(4).text("From").text(from).text("ID").unsigned(asker.id);
+        writer.text("LTime").unsigned(asker.time).text("Payload").bytes(&payload);
+        out
+    }
+}
+
+/// Without the key.
+impl fmt::Debug for KeyRequest {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.action.fmt(out)
+    }
+}
+
+/// Without the keys.
+impl fmt::Debug for KeyAnswer {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.failure.fmt(out)
+    }
+}
+
+/// A response that another member sends on.
+pub(crate) fn relayed(to: SocketAddr, response: &[u8]) -> Vec<u8> {
+    let mut out = vec![RELAY];
+    let writer = &mut Writer::new(&mut out);
+    writer.map(1).text("DestAddr").map(2).text("IP").bytes(&octets(to.ip()));
+    writer.text("Port").unsigned(to.port());
+    out.extend_from_slice(response);
+    out
+}
+
+fn octets(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    }
+}
+
+const NAMES: [(KeyAction, &str); 4] = [
+    (KeyAction::List, "_serf_list-keys"),
+    (KeyAction::Install, "_serf_install-key"),
+    (KeyAction::Use, "_serf_use-key"),
+    (KeyAction::Remove, "_serf_remove-key"),
+];
+const KEY_REQUEST: u8 = 7;
+const KEY_RESPONSE: u8 = 8;
+/// The flag of a query that only its first receivers get.
+const NOT_PASSED_ON: u32 = 2;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::wire::serf::SerfMessage;
+
+    fn read_request(bytes: &[u8]) -> Option<(Asker, KeyRequest)> {
+        let SerfMessage::Query(query) = SerfMessage::decode(bytes).ok()? else { return None };
+        Some((query.asker, KeyRequest::of(&query)?))
+    }
+
+    fn read_answer(bytes: &[u8]) -> Option<KeyAnswer> {
+        let SerfMessage::QueryResponse(response) = SerfMessage::decode(bytes).ok()? else {
+            return None;
+        };
+        KeyAnswer::decode(response.payload).ok()
+    }
+
+    proptest! {
+        #[test]
+        fn requests_and_answers_are_read_back_and_damage_does_no_harm(
+            (time, id, relay_factor) in any::<(u64, u32, u8)>(),
+            action in 0..4usize,
+            key: Vec<u8>,
+            keys in prop::collection::vec(".{0,44}", 0..20),
+            failure: Option<String>,
+            (at, byte) in any::<(prop::sample::Index, u8)>(),
+        ) {
+            let address = Some(SocketAddr::from(([10, 0, 0, 1], 8301)));
+            let asker = Asker { time, id, address, relay_factor };
+            let request = KeyRequest { action: NAMES[action].0, key };
+            let answer = KeyAnswer { failure, keys, primary_key: "p".to_owned() };
+            let sent = [request.encode(&asker, "a"), answer.encode(&asker, "b")];
+            prop_assert_eq!(read_request(&sent[0]), Some((asker, request)));
+            prop_assert_eq!(read_answer(&sent[1]), Some(answer));
+            for mut bytes in sent {
+                *at.get_mut(&mut bytes) = byte;
+                let _ = (read_request(&bytes), read_answer(&bytes));
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Carries out the calls of operators, and signs the certificates of client agents.
+//!
+//! A machine that is set up from a shared folder has a token that may only add a node. Its agent
+//! chooses a secret, and the first request makes that the token of its node. The accessor follows
+//! from the name of the node, so that a name is given only once.
+
+use ring::digest;
+use tribune_gossip::KeyAction;
+use tribune_state::acl::{
+    Access, AclCommand, AclKind, AclQuery, AclRow, Details, Grant, Resource, TokenDetails, is_uuid,
+};
+use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
+use tribune_state::ids::is_same_datacenter;
+use tribune_state::{Caller, Command, NodeName, Outcome, query};
+
+use super::{Server, access};
+use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write};
+use crate::gossip::keys::{self, PoolKeys};
+use crate::server_call::{CallOutcome, ServerCall};
+use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
+
+/// A token with the policy of this name may get the certificate for a new node.
+pub const NEW_NODE_POLICY: &str = "tribune-new-node";
+
+/// Usual in the first moment of a new agent.
+pub(super) const NOT_REGISTERED: &str = "its node is not in the catalog yet";
+
+/// What a server needs for calls.
+#[derive(Clone, Debug, Default)]
+pub struct CallSettings {
+    pub lan_keys: Option<PoolKeys>,
+    pub wan_keys: Option<PoolKeys>,
+    pub lifetimes: Lifetimes,
+}
+
+pub(super) async fn call(
+    server: &Server,
+    call: ServerCall,
+    caller: Caller,
+) -> Result<CallOutcome, ClusterError> {
+    let settings = &server.profile.calls;
+    let rights = access::rights(server, caller, Consistency::Stale).await?;
+    match call {
+        ServerCall::Keyring(request) => {
+            let is_list = request.action == KeyAction::List;
+            let access = if is_list { Access::Read } else { Access::Write };
+            rights.require(Resource::Keyring.need(access, ""))?;
+            let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
+            let pools = wan
+                .map(|keys| (true, keys))
+                .chain(settings.lan_keys.iter().map(|keys| (false, keys)));
+            Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), &request).await))
+        }
+        ServerCall::RotateRoot => {
+            rights.require(Resource::Operator.write(""))?;
+            rotate_root(server).await
+        }
+    }
+}
+
+async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
+    let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
+    let active = roots.iter().find(|root| root.active).ok_or(ClusterError::NoLeader)?;
+    if roots.len() >= ROOTS_MAX {
+        return Ok(CallOutcome::Failed(format!(
+            "the CA has {ROOTS_MAX} roots: wait until one is removed"
+        )));
+    }
+    let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
+    let root = match built_in::new_root(cluster, server.profile.calls.lifetimes.root) {
+        Ok(root) => Box::new(root),
+        Err(error) => return Ok(CallOutcome::Failed(error.to_string())),
+    };
+    let command = Command::Connect(ConnectCommand::Rotate { root, replaces: active.id.clone() });
+    if let Outcome::Refused(why) = server.propose(command, Write::of_server()).await? {
+        return Ok(CallOutcome::Failed(format!("all servers need this version: {why}")));
+    }
+    tracing::info!(replaced = active.id, "the built-in CA has a new root");
+    Ok(CallOutcome::Done)
+}
+
+/// The certificate of a client agent.
+///
+/// # Errors
+/// The reason, for the logs of both.
+pub(super) async fn sign(server: &Server, request: &CertificateRequest) -> Result<String, String> {
+    let CertificateRequest { node, datacenter, caller, new_node, .. } = request;
+    let own_datacenter = &server.profile.datacenter;
+    if !is_same_datacenter(datacenter, own_datacenter) {
+        return Err(format!(
+            "its datacenter is {datacenter:?}, that of the server {own_datacenter:?}"
+        ));
+    }
+    let caller = caller.clone().of_client_agent();
+    let rights = || access::rights(server, caller.clone(), Consistency::Default);
+    let rights = match (rights().await, new_node) {
+        (Err(ClusterError::Denied(_)), Some((token, id))) => {
+            add_node(server, request, &token.clone().of_client_agent(), id).await?;
+            rights().await
+        }
+        (rights, _) => rights,
+    };
+    let allowed = rights.and_then(|rights| Ok(rights.require(Resource::Node.write(node))?));
+    allowed.map_err(|why| match why {
+        ClusterError::Denied(_) => format!("{why}; acl.tokens.agent needs node:write for {node:?}"),
+        _ => why.to_string(),
+    })?;
+    let view = server.view();
+    if view.servers().any(|row| row.name.folded() == NodeName::from(&**node).folded()) {
+        return Err(format!("{node:?} is the name of a server; give the agent another node_name"));
+    }
+    let root = view.connect().active().ok_or("the built-in CA has no root yet")?;
+    built_in::sign(root, request, server.profile.calls.lifetimes.leaf)
+}
+
+/// Makes the secret of a request the token of its node, if the name is new.
+async fn add_node(
+    server: &Server,
+    CertificateRequest { node, caller, .. }: &CertificateRequest,
+    token: &Caller,
+    node_id: &str,
+) -> Result<(), String> {
+    let (cluster, datacenter): (&dyn Cluster, _) = (server, server.profile.datacenter.clone());
+    let own = cluster.read(query::acl(AclQuery::OwnToken), Read::of(token)).await;
+    let own = own.map_err(|why| format!("auto_encrypt.token: {why}"))?;
+    let may_add = own.iter().flat_map(AclRow::grants).any(|grant| {
+        matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if name == NEW_NODE_POLICY)
+    });
+    if !may_add || !is_uuid(caller.expose()) {
+        return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}"));
+    }
+    let found = cluster.read(query::node(NodeName::from(&**node)), Read::of(&Caller::Server)).await;
+    // The leader registers an agent that joins the pool. Only the agent adds metadata.
+    let is_new = match &*found.map_err(|why| why.to_string())? {
+        None => return Err(NOT_REGISTERED.to_owned()),
+        Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
+    };
+    let accessor = accessor_of(node);
+    let grants = vec![
+        Grant::Node { name: node.clone(), datacenter },
+        Grant::Template { template: "builtin/dns".to_owned(), name: None, datacenters: Vec::new() },
+    ];
+    let details =
+        TokenDetails { secret: caller.expose().into(), grants, ..TokenDetails::default() };
+    let description = format!("Agent token of the node {node}");
+    let row = AclRow { description, ..AclRow::new(&accessor, Details::Token(details)) };
+    if is_new {
+        let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
+        match cluster.propose(command, Write::of_server()).await.map_err(|why| why.to_string())? {
+            Outcome::Acl(_) => return Ok(()),
+            Outcome::Refused(why) => return Err(why.to_string()),
+            _ => {}
+        }
+    }
+    Err(format!(
+        "the node name {node:?} is not new; choose another one, or set acl.tokens.agent to a \
+         token with node:write for it. If this machine replaces one that was set up in the same \
+         way, run `tribune acl token delete -accessor-id={accessor}`"
+    ))
+}
+
+fn accessor_of(node: &str) -> String {
+    let name = format!("tribune node {}", node.to_lowercase());
+    let hash = digest::digest(&digest::SHA256, name.as_bytes());
+    let bytes = hash.as_ref().first_chunk().copied().unwrap_or_default();
+    uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string()
+}

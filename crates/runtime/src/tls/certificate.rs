@@ -1,0 +1,83 @@
+//! What a certificate says, and the certificate that an agent shows. Nothing here verifies one.
+
+use std::sync::Arc;
+
+use rustls::SignatureScheme;
+use rustls::client::ResolvesClientCert;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tokio::sync::watch;
+use x509_parser::extensions::GeneralName;
+use x509_parser::x509::X509Name;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateInfo {
+    /// The common name, or the whole name without one.
+    pub subject: String,
+    pub issuer: String,
+    /// In hexadecimal pairs.
+    pub serial: String,
+    /// In seconds since 1970.
+    pub not_before_s: i64,
+    pub not_after_s: i64,
+    pub uris: Vec<String>,
+}
+
+impl CertificateInfo {
+    /// None if the bytes are no certificate.
+    pub fn parse(der: &[u8]) -> Option<CertificateInfo> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let names = certificate.subject_alternative_name().ok().flatten();
+        let names = names.iter().flat_map(|names| &names.value.general_names);
+        let uris = names.filter_map(|name| match name {
+            GeneralName::URI(uri) => Some((*uri).to_owned()),
+            _ => None,
+        });
+        Some(CertificateInfo {
+            subject: common_name(certificate.subject()),
+            issuer: common_name(certificate.issuer()),
+            serial: certificate.raw_serial_as_string(),
+            not_before_s: certificate.validity().not_before.timestamp(),
+            not_after_s: certificate.validity().not_after.timestamp(),
+            uris: uris.collect(),
+        })
+    }
+
+    /// The certificates in a text, up to the first damage.
+    pub fn parse_pem(pem: &[u8]) -> Vec<CertificateInfo> {
+        CertificateDer::pem_slice_iter(pem).map_while(|der| Self::parse(&der.ok()?)).collect()
+    }
+}
+
+fn common_name(name: &X509Name<'_>) -> String {
+    let common = name.iter_common_name().find_map(|part| part.as_str().ok());
+    common.map_or_else(|| name.to_string(), str::to_owned)
+}
+
+/// The name that makes a certificate that of a server.
+pub fn server_name(datacenter: &str, domain: &str) -> String {
+    format!("server.{datacenter}.{}", domain.trim_matches('.'))
+}
+
+/// The certificate of this agent with its key, if it has one. A new one counts for later
+/// connections.
+#[derive(Debug, Default)]
+pub struct OwnCertificate(pub watch::Sender<Option<Arc<CertifiedKey>>>);
+
+impl ResolvesServerCert for OwnCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.0.borrow().clone()
+    }
+}
+
+impl ResolvesClientCert for OwnCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.0.borrow().clone()
+    }
+
+    fn has_certs(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+}

@@ -1,0 +1,14 @@
+//! Certificates, and TLS between agents. The settings come from the agent, which reads the files.
+
+mod authority;
+pub mod built_in;
+mod certificate;
+mod fault;
+mod port;
+mod verifiers;
+
+pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
+pub use self::certificate::{CertificateInfo, OwnCertificate, server_name};
+pub(crate) use self::fault::TlsFault;
+pub(crate) use self::port::{PeerRole, Purpose};
+pub use self::port::{PortTls, PortTlsSettings};

@@ -1,0 +1,266 @@
+//! `setup`: the folders of a cluster with access control, TLS and encrypted gossip.
+//!
+//! Invariants: the key of the CA is in no folder of an agent. A later run changes no configuration
+//! that exists. The plan is written last, so a first run that fails can be repeated.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tribune_agent::certificates::{Authority, CertificateInfo, PemPair, RootSpec, server_name};
+use tribune_agent::private_file;
+use uuid::Uuid;
+
+use super::keygen::new_key;
+use super::setup_files::{CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder};
+use super::tls::{agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
+use crate::cli::base::output::table;
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+pub(crate) const COMMAND: Command = Command {
+    name: "setup",
+    synopsis: "Prepares an encrypted cluster with access control",
+    arguments: "-servers=ADDRESS,... -out=DIR [options]",
+    help: "
+Writes a folder for each server and one for all client agents. Agents that start
+with them form a cluster with access control, TLS and encrypted gossip.
+
+    $ {program} setup -servers=10.0.0.1,10.0.0.2,10.0.0.3 -out=cluster
+
+Run it again with the same -out to add a server, or to renew the certificates
+that expire within 60 days.
+",
+    flags: &[
+        Flag::list("servers", "Addresses or host names of the servers, separated by commas."),
+        Flag::text("out", "Folder to write into. It keeps the key of the CA."),
+        Flag::text("datacenter", "Datacenter; dc1 by default."),
+        Flag::text("domain", "Domain of the cluster; consul by default."),
+        Flag::uint("days", "Days for which the certificates of servers are valid; 365 by default."),
+    ],
+    api: Api::None,
+    run: Run::Flags(run),
+};
+
+const PLAN: &str = "ca/setup.json";
+const CA_CERTIFICATE: &str = "ca/ca.pem";
+const CA_KEY: &str = "ca/ca-key.pem";
+const CLIENTS: &str = "clients";
+const CA_VALID: Duration = Duration::from_hours(24 * 3650);
+/// Twice the time of an agent's first warning.
+const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let out = flags.text("out").filter(|out| !out.is_empty() && flags.words.is_empty());
+    let out = Folder(
+        out.ok_or_else(|| Failure::with_usage("setup needs -out, and takes no arguments"))?.into(),
+    );
+    let (named, valid_for) = (servers(flags)?, valid_for(flags, 365)?);
+    let earlier = earlier_plan(&out, flags)?;
+    let management = earlier.is_none().then(Uuid::new_v4);
+    let mut plan = earlier.map_or_else(|| new_plan(flags, &named), Ok)?;
+    let known = plan.servers.clone();
+    plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
+    let (ca, first_tokens) =
+        (authority(&out, management.is_some())?, management.map(|it| plan.first_tokens(it)));
+    let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
+    let mut changes = Vec::new();
+    let mut note = |folder: &Folder, change: Option<&str>, to: &str| {
+        changes.extend(change.map(|change| {
+            vec![format!("  {}", folder.0.display()), change.to_owned(), format!("copy to {to}")]
+        }));
+    };
+    for server in &plan.servers {
+        let folder = Folder(out.0.join(server_folder(server)));
+        let is_new = management.is_some() || folder.read(CONFIG)?.is_none();
+        let is_renewed = is_new || folder.read(CERTIFICATE)?.is_none_or(|pem| ends_soon(&pem));
+        if is_renewed {
+            let mut spec = agent_spec(&server_name(&plan.datacenter, &plan.domain), valid_for);
+            match server.parse() {
+                Ok(ip) => spec.addresses.push(ip),
+                Err(_) => spec.dns_names.push(server.clone()),
+            }
+            let PemPair { certificate, key } = signer.create(&spec).map_err(failed)?;
+            folder.write(KEY, &key)?;
+            folder.write(CERTIFICATE, &certificate)?;
+        }
+        first_tokens.iter().try_for_each(|tokens| folder.write(FIRST_TOKENS, tokens))?;
+        let config = is_new.then(|| plan.server_config(server, management.is_some()));
+        note(&folder, folder.complete(&ca, config)?.or(is_renewed.then_some(RENEWED)), server);
+    }
+    let clients = Folder(out.0.join(CLIENTS));
+    let is_new = management.is_some() || clients.read(CONFIG)?.is_none();
+    note(
+        &clients,
+        clients.complete(&ca, is_new.then(|| plan.client_config()))?,
+        "every other machine",
+    );
+    out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
+    console.print(&summary(console.program(), &out, &changes, management));
+    Ok(())
+}
+
+const NEW: &str = "new";
+const RENEWED: &str = "renewed";
+
+fn summary(
+    program: &str,
+    out: &Folder,
+    changes: &[Vec<String>],
+    management: Option<Uuid>,
+) -> String {
+    if changes.is_empty() {
+        return "Nothing to do: no server is new, and no certificate expires within 60 days.\n"
+            .to_owned();
+    }
+    let has = |change: &str| changes.iter().any(|row| row[1] == change);
+    let mut text = format!("Wrote these folders:\n{}\n", table(changes));
+    if has(NEW) {
+        text += &format!(
+            "Start an agent with each new folder:\n  {program} agent -config-dir=FOLDER\n\n"
+        );
+    }
+    if has(RENEWED) {
+        text += &format!(
+            "Of each renewed folder, copy the .pem files in secrets, and run there:\n  {program} reload\n\n"
+        );
+    }
+    let ca = out.0.join("ca");
+    text += &format!("Keep {} here and copy it nowhere: it has the key of the CA.\n", ca.display());
+    if let Some(token) = management {
+        text += &format!(
+            "\nThe management token may do everything. It is shown only now:\n  export CONSUL_HTTP_TOKEN={token}\n"
+        );
+    }
+    text
+}
+
+/// The servers of the flag, each once.
+fn servers(flags: &Parsed) -> Result<Vec<String>, Failure> {
+    let mut servers = Vec::new();
+    let words =
+        flags.list("servers").iter().flat_map(|list| list.split([',', ';', ' ', '\n', '\r']));
+    for word in words.filter(|word| !word.is_empty()) {
+        let is_name = is_dns_name(word) && word.contains(|sign: char| sign.is_ascii_alphabetic());
+        let server = match word.parse::<IpAddr>() {
+            Ok(ip) if !ip.is_unspecified() => ip.to_string(),
+            Err(_) if is_name => word.to_lowercase(),
+            _ => {
+                return Err(Failure::text(format!(
+                    "-servers: {word:?} is no address or host name of one machine, without a port"
+                )));
+            }
+        };
+        if servers.iter().any(|other: &String| server_folder(other) == server_folder(&server)) {
+            return Err(Failure::text(format!("-servers names {word:?} twice")));
+        }
+        servers.push(server);
+    }
+    Ok(servers)
+}
+
+fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
+    let Some(text) = out.read(PLAN)? else {
+        // The folders of a running cluster must not get a new CA.
+        let has_clients = out.0.join(CLIENTS).exists() && !out.0.join(CA_KEY).exists();
+        let text = format!(
+            "{} has folders of an earlier run, but not {PLAN}: put that back",
+            out.0.display()
+        );
+        return if has_clients { Err(Failure::text(text)) } else { Ok(None) };
+    };
+    // The error of the parser could quote a secret.
+    let damaged = |_| Failure::text(format!("{} is damaged", out.0.join(PLAN).display()));
+    let plan: ClusterPlan =
+        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(damaged)?;
+    for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {
+        if !plain_name(flags, flag, value)?.eq_ignore_ascii_case(value) {
+            return Err(Failure::text(format!(
+                "this cluster has the {flag} {value:?}: use another -out for a new one"
+            )));
+        }
+    }
+    Ok(Some(plan))
+}
+
+fn new_plan(flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> {
+    let datacenter = plain_name(flags, "datacenter", "dc1")?.to_lowercase();
+    if servers.is_empty() || datacenter.contains('.') {
+        return Err(Failure::with_usage("setup needs -servers, and a datacenter without a dot"));
+    }
+    Ok(ClusterPlan {
+        datacenter,
+        domain: plain_name(flags, "domain", "consul")?.to_lowercase(),
+        servers: servers.to_vec(),
+        gossip_key: new_key()?,
+        dns_token: Uuid::new_v4(),
+        new_node_token: Uuid::new_v4(),
+    })
+}
+
+/// The CA. One that ends soon gets a new certificate with the same name and key.
+fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
+    let (common_name, key) = match (out.read(CA_CERTIFICATE)?, out.read(CA_KEY)?) {
+        (Some(certificate), Some(key)) => {
+            match CertificateInfo::parse_pem(certificate.as_bytes()).pop() {
+                Some(old) if ends_soon(&certificate) => (old.subject, Some(key)),
+                _ => return Ok(PemPair { certificate, key }),
+            }
+        }
+        (_, None) if is_new => (new_ca_name(), None),
+        _ => {
+            return Err(Failure::text(format!(
+                "{} lacks {CA_CERTIFICATE} or {CA_KEY}",
+                out.0.display()
+            )));
+        }
+    };
+    let spec = RootSpec { common_name, valid_for: CA_VALID, ..RootSpec::default() };
+    let ca = spec.create(key.as_deref()).map_err(failed)?;
+    out.write(CA_CERTIFICATE, &ca.certificate)?;
+    out.write(CA_KEY, &ca.key).map(|()| ca)
+}
+
+fn ends_soon(pem: &str) -> bool {
+    let soon_s = (jiff::Timestamp::now() + RENEWAL_TIME).as_second();
+    CertificateInfo::parse_pem(pem.as_bytes()).first().is_none_or(|info| info.not_after_s < soon_s)
+}
+
+/// A folder of which only its owner can read anything.
+struct Folder(PathBuf);
+
+impl Folder {
+    fn read(&self, name: &str) -> Result<Option<String>, Failure> {
+        let file = self.0.join(name);
+        let bytes = private_file::read(&file)
+            .map_err(|why| Failure::text(format!("cannot read {file:?}: {why}")))?;
+        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+        let file = self.0.join(name);
+        let folder = file.parent().unwrap_or(Path::new("."));
+        let unmade = |why: io::Error| Failure::text(format!("cannot make {folder:?}: {why}"));
+        DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(unmade)?;
+        private_file::write(&file, text.as_bytes()).map_err(failed)
+    }
+
+    /// Writes the CA if it has changed, and then a new configuration. Returns what has changed.
+    fn complete(
+        &self,
+        ca: &PemPair,
+        config: Option<String>,
+    ) -> Result<Option<&'static str>, Failure> {
+        let has_ca =
+            fs::read_to_string(self.0.join(CA)).is_ok_and(|pem| pem.contains(&ca.certificate));
+        if !has_ca {
+            self.write(CA, &ca.certificate)?;
+        }
+        match config {
+            Some(config) => self.write(CONFIG, &config).map(|()| Some(NEW)),
+            None => Ok((!has_ca).then_some(RENEWED)),
+        }
+    }
+}

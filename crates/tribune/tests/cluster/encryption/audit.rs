@@ -1,0 +1,159 @@
+//! The audit log, `-hardened`, and fair limits.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::disk::LoopDisk;
+
+fn audited(file: &Path, guarantee: &str) -> Agent {
+    let sink = format!("sink \"a\" {{ path = {file:?} delivery_guarantee = {guarantee:?} }}");
+    let agent = AgentCommand::dev(server_program()).config(CLOSED);
+    agent.config(&format!("audit {{ enabled = true {sink} }}")).start().expect("an agent")
+}
+
+fn lines(file: &Path) -> Vec<Value> {
+    let text = std::fs::read_to_string(file).expect("the audit log");
+    text.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+}
+
+#[test]
+fn each_change_and_refusal_has_one_line_in_any_spelling_and_no_secret() {
+    let dir = temp_dir();
+    let file = dir.path().join("audit.json");
+    let agent = audited(&file, "enforced");
+    let ask = |token, method, path: &str, body: &str| {
+        let before = lines(&file).len();
+        (send(agent.http, token, method, path, body).unwrap(), lines(&file).split_off(before))
+    };
+    let token = eventually(agent.http, "root", "PUT", "/v1/acl/token", "{}");
+    let (secret, accessor) = (token["SecretID"].as_str().unwrap(), &token["AccessorID"]);
+    for path in [
+        "/v1/kv/a/b",
+        "/v1/k%76/a/b",
+        "/v1/kv/a%2fb",
+        "/v1/kv/x/%2e%2e/a/b",
+        "/v1//kv/a/b",
+        "/V1/KV/a/b",
+    ] {
+        for (token, verdict) in [("root", "allowed"), (secret, "denied")] {
+            let (answer, new) = ask(token, "PUT", path, "planted");
+            let found: Vec<_> =
+                new.iter().map(|line| json!([line["path"], line["verdict"]])).collect();
+            let has_no_effect = [307, 400, 404].contains(&answer.status) && found.is_empty();
+            assert!(has_no_effect || found == [json!(["/v1/kv/a/b", verdict])], "{path}: {new:?}");
+        }
+    }
+    let (_, written) = ask("root", "PUT", "/v1/kv/a/b?token=root", "planted again");
+    let (read, none) = ask("root", "GET", "/v1/kv/a/b", "");
+    assert!(none.is_empty() && written[0]["index"].as_u64() >= Some(read.index()));
+    assert_eq!(ask(secret, "GET", "/v1/kv/a/b", "").1[0]["accessor"], *accessor);
+    let (_, txn) = ask(
+        secret,
+        "PUT",
+        "/v1/txn",
+        r#"[{"KV":{"Verb":"set","Key":"k","Value":"cGxhbnRlZA=="}}]"#,
+    );
+    assert_eq!([&txn[0]["names"][0], &txn[0]["verdict"]], ["set key k", "denied"]);
+    let (_, deleted) = ask("root", "DELETE", &format!("/v1/acl/token/{secret}"), "");
+    assert_eq!(deleted[0]["names"][0], format!("token {}", accessor.as_str().unwrap()));
+    let mut stream = TcpStream::connect(agent.http).unwrap();
+    stream.write_all(b"PUT /v1/kv/gone HTTP/1.1\r\nHost: a\r\nX-Consul-Token: root\r\nContent-Length: 9\r\n\r\n1").unwrap();
+    drop(stream);
+    let text = || std::fs::read_to_string(&file).unwrap();
+    wait_until_equal("the line of a client that hung up", &true, || {
+        Ok(text().contains("/v1/kv/gone"))
+    })
+    .unwrap();
+    assert!(
+        ["planted", "cGxhbnRlZA", secret, "root"].iter().all(|it| !text().contains(it)),
+        "{}",
+        text()
+    );
+}
+
+#[test]
+fn a_full_disk_refuses_requests_or_delays_lines_as_configured() {
+    let dir = temp_dir();
+    let Some(disk) = crate::is_root().then(|| LoopDisk::make(dir.path(), 16)).flatten() else {
+        return crate::skip("this system has no loop devices");
+    };
+    let files = ["enforced", "best-effort"].map(|name| (name, disk.mount.join(name)));
+    let agents = files.each_ref().map(|(guarantee, file)| audited(file, guarantee));
+    let put = |agent: usize| {
+        send(agents[agent].http, "root", "PUT", &format!("/v1/kv/{}", "k".repeat(1000)), "")
+            .unwrap()
+            .status
+    };
+    let ballast = disk.mount.join("ballast");
+    std::fs::write(&ballast, vec![1; 16 << 20]).unwrap_err();
+    let written = (0..10_000).take_while(|_| put(0) == 200).count();
+    assert_eq!((put(0), lines(&files[0].1).len()), (503, written));
+    assert!((0..1500).all(|_| put(1) == 200));
+    std::fs::remove_file(ballast).unwrap();
+    wait_until_equal("the end of the refusals", &200, || Ok(put(0))).unwrap();
+    let count = || Ok(std::fs::read_to_string(&files[1].1)?.matches('\n').count());
+    wait_until_equal("the lines that waited", &1500, count).unwrap();
+}
+
+/// Answers each request with a redirect to the next address, or with success.
+fn serve(host: &str, next: Option<SocketAddr>) -> SocketAddr {
+    let listener = TcpListener::bind((host, 0)).expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let status =
+        next.map_or("200 OK".to_owned(), |to| format!("302 Found\r\nLocation: http://{to}/"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            let _ = write!(stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+        }
+    });
+    address
+}
+
+#[test]
+fn a_hardened_agent_refuses_what_another_one_names_as_open() {
+    let redirects = serve("127.0.0.1", Some(serve("127.0.0.2", None)));
+    for (flag, output, status) in
+        [("-hardened", "follows no redirect", 403), ("-hardened=false", "200 OK", 200)]
+    {
+        let command = AgentCommand::dev(server_program()).arg(flag).arg("-enable-script-checks");
+        let mut agent = command.config(CLOSED).start().unwrap();
+        let register = |check: Value| {
+            send(agent.http, "root", "PUT", "/v1/agent/check/register", &check.to_string())
+                .unwrap()
+                .status
+        };
+        assert_eq!(
+            register(
+                json!({ "Name": "web", "HTTP": format!("http://{redirects}/"), "Interval": "1s" })
+            ),
+            200
+        );
+        assert_eq!(
+            register(json!({ "Name": "run", "Args": ["true"], "Interval": "1h" })) == 200,
+            status == 200
+        );
+        await_text(agent.http, "root", "/v1/agent/checks", output);
+        assert_eq!(
+            send(agent.http, "", "GET", "/v1/agent/self?token=root", "").unwrap().status,
+            status
+        );
+        agent.process.wait_for_log("agent running").unwrap();
+        assert_eq!(
+            agent.process.log().contains("script checks from the API, tokens in URLs"),
+            status == 200
+        );
+    }
+}
+
+#[test]
+fn a_token_that_floods_leaves_room_for_another_one_and_unknown_tokens_gain_nothing() {
+    let limits = "limits { request_limits { mode = \"enforcing\" read_rate = 10 } }";
+    let agent = AgentCommand::dev(server_program()).config(CLOSED).config(limits).start().unwrap();
+    let read = |token: &str| send(agent.http, token, "GET", "/v1/kv/a", "").unwrap().status;
+    eventually(agent.http, "root", "PUT", "/v1/kv/a", "1");
+    let mut unknown = (0..10_000).map(|number| read(&format!("unknown-{number}")));
+    assert_eq!(unknown.by_ref().filter(|status| *status == 429).take(20).count(), 20);
+    assert_eq!(read("root"), 200);
+}

@@ -1,0 +1,149 @@
+//! A cluster from the folders of `setup`, and what its network shows.
+
+use std::net::{Ipv4Addr, UdpSocket};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use tribune_testkit::Process;
+
+use super::*;
+use crate::servers::network::Network;
+
+/// Runs `setup`, and returns the management token if it shows one.
+fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
+    let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
+    let output = run(folder, &format!("setup -servers={} -out=out{more}", servers.join(",")));
+    output.split_once("CONSUL_HTTP_TOKEN=").map(|(_, token)| token.trim().to_owned())
+}
+
+fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
+    folder.join(format!("out/server-{server}").replace('.', "-"))
+}
+
+/// `before` is a program that starts the agent, with its arguments.
+fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Agent {
+    let program = server_program();
+    let mut run = command(before.first().map_or(program.as_path(), Path::new));
+    run.args(before.iter().skip(1)).args(before.first().map(|_| &program));
+    run.arg("agent").arg(format!("-config-dir={}", folder.display())).args(more);
+    Agent::spawn("agent", &mut run, (ip, 8500).into(), None).expect("it starts")
+}
+
+fn start_client(before: &[&str], folder: &Path, ip: Ipv4Addr, name: &str) -> Agent {
+    let data = folder.join(ip.to_string());
+    let flags = [
+        format!("-node={name}"),
+        format!("-bind={ip}"),
+        format!("-client={ip}"),
+        format!("-data-dir={}", data.display()),
+    ];
+    start(before, &folder.join("out/clients"), ip, &flags.each_ref().map(String::as_str))
+}
+
+/// The files below a folder.
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(folder).expect("a folder").map(|it| it.expect("a file").path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+#[test]
+fn the_folders_form_a_closed_cluster_that_can_grow() {
+    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(127, 0, 26, host));
+    let (dir, first) = (dir.path(), [1, 2, 3].map(ip));
+    let root = setup(dir, &first, " -days=40").unwrap();
+    let ca_key = std::fs::read_to_string(dir.join("out/ca/ca-key.pem")).unwrap();
+    for file in files(&dir.join("out")) {
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{file:?}");
+        let text = std::fs::read_to_string(&file).unwrap();
+        assert_eq!(text.contains(&root), file.ends_with("first-tokens.json"), "{file:?}");
+        assert_eq!(text.contains(&ca_key), file.ends_with("ca/ca-key.pem"), "{file:?}");
+    }
+    let mut servers = first.map(|ip| start(&[], &folder_of(dir, ip), ip, &["-hardened"]));
+    for (server, ip) in servers.iter_mut().zip(first) {
+        server.process.wait_for_log("their file is deleted").unwrap();
+        assert!(!folder_of(dir, ip).join("secrets/first-tokens.json").exists());
+        assert!(!server.process.log().contains("is open to"));
+    }
+    let http = servers[0].http;
+    assert_eq!(send(http, "", "PUT", "/v1/acl/bootstrap", "").unwrap().status, 403);
+    let client = start_client(&[], dir, ip(11), "Web.example");
+    eventually(client.http, &root, "PUT", "/v1/agent/service/register", r#"{"Name":"web"}"#);
+    await_text(http, &root, "/v1/catalog/service/web", "Web.example");
+    await_text(http, &root, "/v1/catalog/node/Web.example", "consul-version");
+
+    let config = std::fs::read_to_string(dir.join("out/clients/agent.hcl")).unwrap();
+    let shared = config.split("token = \"").nth(1).unwrap().split('"').next().unwrap();
+    let own = std::fs::read_to_string(dir.join("127.0.26.11/node-token")).unwrap();
+    let register = |token, node| {
+        let body = json!({ "Node": node, "SkipNodeUpdate": true }).to_string();
+        send(client.http, token, "PUT", "/v1/catalog/register", &body).unwrap().status
+    };
+    assert_eq!(
+        [register(&own, "Web.example"), register(&own, "db"), register(shared, "db")],
+        [200, 403, 403]
+    );
+    assert_eq!(send(http, shared, "GET", "/v1/catalog/nodes", "").unwrap().text().trim(), "[]");
+    crate::stop(client);
+    let mut thief = start_client(&[], dir, ip(12), "Web.example");
+    thief.process.wait_for_log("\"Web.example\" is not new").unwrap();
+
+    let certificate = || std::fs::read(folder_of(dir, ip(1)).join("secrets/server.pem")).unwrap();
+    let before = certificate();
+    assert_eq!(setup(dir, &[ip(4)], ""), None);
+    assert_ne!(certificate(), before, "it was to end soon");
+    assert!(run(dir, "setup -out=out").starts_with("Nothing to do"));
+    eventually(http, &root, "PUT", "/v1/agent/reload", "");
+    let fourth = start(&[], &folder_of(dir, ip(4)), ip(4), &[]);
+    await_text(fourth.http, &root, "/v1/catalog/services?stale", "consul");
+    await_text(http, &root, "/v1/operator/raft/configuration", "server-127-0-26-4");
+}
+
+#[test]
+fn a_recording_of_the_network_has_no_planted_text() {
+    let has_tcpdump = command("tcpdump").arg("--version").output().is_ok();
+    let Some(network) = (crate::is_root() && has_tcpdump).then(|| Network::make(4)).flatten()
+    else {
+        return crate::skip("this system has no network namespaces, or no tcpdump");
+    };
+    let (dir, ips) = (temp_dir(), [0, 1, 2, 3].map(|host| network.address(host)));
+    let (root, hosts) = (setup(dir.path(), &ips[..3], "").unwrap(), 0..4);
+    let enter = |host| format!("--net={}", network.namespace(host));
+    let file = |host| dir.path().join(format!("{host}.pcap"));
+    // The test itself uses HTTP.
+    let record = |host| {
+        let mut run = command("nsenter");
+        run.arg(enter(host))
+            .args("tcpdump -Z root -U --immediate-mode -B 32768 -i eth0 -w".split(' '));
+        let mut process =
+            Process::spawn("tcpdump", run.arg(file(host)).arg("not port 8500"), None).unwrap();
+        process.wait_for_log("listening on").map(|_| process).unwrap()
+    };
+    let _recordings: Vec<_> = hosts.clone().map(record).collect();
+    let agent = |host: usize| match (["nsenter", &enter(host)], ips[host]) {
+        (before, ip) if host == 3 => start_client(&before, dir.path(), ip, "planted-node"),
+        (before, ip) => start(&before, &folder_of(dir.path(), ip), ip, &[&format!("-client={ip}")]),
+    };
+    let agents: Vec<_> = hosts.clone().map(agent).collect();
+    let write = |method, path, body: &str| eventually(agents[3].http, &root, method, path, body);
+    write("PUT", "/v1/kv/planted-key", &"planted-value ".repeat(5000));
+    write("PUT", "/v1/agent/service/register", r#"{"Name":"planted-service"}"#);
+    write("PUT", "/v1/event/fire/planted-event", "planted-payload");
+    write(
+        "POST",
+        "/v1/operator/keyring",
+        &json!({ "Key": "cGxhbnRlZC1wbGFudGVkLQ==" }).to_string(),
+    );
+    let token = write("PUT", "/v1/acl/token", r#"{"Description":"planted-token"}"#);
+    for host in hosts {
+        await_text(agents[host].http, &root, "/v1/catalog/services?stale", "planted-service");
+        // Plain text shows that the recording works, and has come this far.
+        UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"last packet", (ips[host], 9)).unwrap();
+        let recorded = || String::from_utf8_lossy(&std::fs::read(file(host)).unwrap()).into_owned();
+        wait_until_equal("the last packet", &true, || Ok(recorded().contains("last packet")))
+            .unwrap();
+        assert!(file(host).metadata().unwrap().len() > 70_000, "the value has passed");
+        for text in ["planted", &root, token["SecretID"].as_str().unwrap(), "PRIVATE KEY"] {
+            assert!(!recorded().contains(text), "{text} at host {host}");
+        }
+    }
+}
