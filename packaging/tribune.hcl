@@ -15,6 +15,7 @@ bind_addr        = "127.0.0.1"
 # On every machine, with one key of `tribune keygen` for all:
 #   retry_join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 #   encrypt    = "..."
+# Or let `tribune setup` write the files of a cluster with TLS and access control, and delete this one.
 
 # On each server, for a backup every hour. The user tribune must be able to write there.
 #   backup { directory = "/mnt/backups/tribune" }
