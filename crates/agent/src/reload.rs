@@ -76,7 +76,7 @@ impl Reloader {
         let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
         if let Err(error) = api.operation.access.reload(config) {
-            tracing::error!(%error, "the old tokens stay: make the data directory writable, then reload");
+            tracing::error!(%error, "the old tokens stay: make data_dir writable, then reload");
         }
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");

@@ -170,7 +170,9 @@ fn secure(operation: &mut Operation, config: &RuntimeConfig) -> Result<(), Failu
     operation.audit = AuditLog::open(&config.audit)?.into();
     let open = tribune_config::open_parts(config, operation.pool.has_key()).join(", ");
     if !open.is_empty() {
-        tracing::info!("this agent is open to: {open}. The flag -hardened closes all of these");
+        let remedy =
+            if config.security.is_hardened { "" } else { ". The flag -hardened closes these" };
+        tracing::info!("this agent is open to: {open}{remedy}");
     }
     Ok(())
 }

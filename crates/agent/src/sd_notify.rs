@@ -12,6 +12,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
 
+/// A service manager that reads nothing must not stop the agent.
+const SEND_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// True once the service manager knows that the agent is ready.
 static IS_READY: AtomicBool = AtomicBool::new(false);
 
@@ -81,7 +84,9 @@ fn send(path: &std::ffi::OsStr, state: &str) -> std::io::Result<()> {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(path)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)?;
+    let socket = UnixDatagram::unbound()?;
+    socket.set_write_timeout(Some(SEND_TIME_MAX))?;
+    socket.send_to_addr(state.as_bytes(), &address)?;
     Ok(())
 }
 

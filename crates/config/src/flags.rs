@@ -213,8 +213,8 @@ mod tests {
     }
 
     #[test]
-    fn there_are_sixty_nine_flags() {
-        assert_eq!(flags().len(), 69);
+    fn there_are_seventy_flags() {
+        assert_eq!(flags().len(), 70);
     }
 
     proptest! {

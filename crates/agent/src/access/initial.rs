@@ -61,9 +61,9 @@ pub async fn delete_when_stored(server: Server, api: Arc<Api>) {
     }
     let (view, path) = (server.view(), file.display());
     if rows.iter().all(|row| view.acl().get(row.kind(), &row.id).is_none()) {
-        tracing::warn!(%path, "this cluster has other tokens than acl.initial_file: delete that file");
+        tracing::warn!(%path, "acl.initial_file is not of this cluster: delete it");
     } else if let Err(error) = tokio::fs::remove_file(file).await {
-        tracing::warn!(%path, %error, "cannot delete acl.initial_file, which has tokens: delete it");
+        tracing::warn!(%path, %error, "acl.initial_file stays, and has tokens: delete it");
     } else {
         tracing::info!(%path, "the first tokens are stored, and their file is deleted");
     }

@@ -3,6 +3,7 @@
 //! Invariants: it names the route and the path as the handler understands them, whatever the
 //! spelling. It has no body and no secret. A request whose client hangs up has one too.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -88,16 +89,20 @@ impl AuditedRequest {
             return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
         call.notes = AuditNotes(Some(Arc::default()));
-        // A client may name a token by its secret. The handler names the accessor.
-        let rest = if route.pattern == "/v1/acl/token/" { &[][..] } else { &call.rest };
-        let rest = String::from_utf8_lossy(&clean(rest)).into_owned();
+        let rest = match route.pattern {
+            "/v1/kv/" => clean(&call.rest),
+            // A client may send a secret in place of an id. The handler names the row.
+            pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
+            _ => Cow::from(&call.rest[..]),
+        };
+        let rest = cut(&String::from_utf8_lossy(&rest));
         let given = |name: &str| Some((name.to_owned(), cut(call.params.find(name)?).into()));
         let mut request = AuditedRequest {
             api: api.clone(),
             pattern: route.pattern,
             method: call.method.clone(),
             from: call.transfer.address(),
-            path: format!("{}{}", route.pattern, cut(rest.trim_start_matches('/'))),
+            path: format!("{}{rest}", route.pattern),
             parameters: PARAMETERS.into_iter().filter_map(given).collect(),
             caller: call.caller.or(&api.operation.access.default_token()),
             accessor: None,

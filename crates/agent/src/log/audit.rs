@@ -171,7 +171,10 @@ impl Sink {
             Err(error) if !was_failing => {
                 let effect =
                     if self.config.is_enforced { "are refused" } else { "may go unrecorded" };
-                tracing::error!(%path, %error, "cannot write the audit log, so requests {effect}: check its disk");
+                tracing::error!(
+                    %path, %error,
+                    "cannot write the audit log, so requests {effect}: check its disk"
+                );
             }
             Ok(()) if was_failing || queue.dropped > 0 => {
                 let lost_lines = std::mem::take(&mut queue.dropped);

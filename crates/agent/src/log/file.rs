@@ -13,6 +13,9 @@ use std::time::Duration;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
+/// Of the nanoseconds since 1970.
+const STAMP_DIGITS: usize = 19;
+
 /// When the file is rotated, and how many rotated files are kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rotation {
@@ -31,7 +34,7 @@ pub(super) struct LogFile {
     folder: PathBuf,
     /// The name without its ending.
     stem: String,
-    /// The ending, with its point.
+    /// The ending with its point, or empty.
     ending: String,
     rotation: Rotation,
     file: File,
@@ -40,7 +43,7 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    /// Opens a file, or `consul.log` in a folder. It appends to an existing file.
+    /// Opens a file. It appends to an existing one.
     ///
     /// # Errors
     /// If the folder cannot be made or the file not opened.
@@ -130,6 +133,8 @@ impl LogFile {
             let stamp = name
                 .strip_prefix(&prefix)
                 .and_then(|rest| rest.strip_suffix(&self.ending))
+                // A shorter number, such as a date, is in the name of somebody else's file.
+                .filter(|stamp| stamp.len() >= STAMP_DIGITS)
                 .and_then(|stamp| stamp.parse::<u128>().ok());
             aside.extend(stamp.map(|stamp| (stamp, entry.path())));
         }
@@ -146,15 +151,19 @@ fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     Ok((file, bytes))
 }
 
-/// The folder, the name without its ending, and the ending; `consul.log` in a folder.
-fn parts(path: &Path) -> (PathBuf, String, String) {
+/// The file that `log_file` means: `consul.log` in a folder, and `.log` if there is no ending.
+pub(super) fn of_agent(path: &Path) -> PathBuf {
     let is_folder = path.to_string_lossy().ends_with('/') || path.is_dir();
     let path = if is_folder { path.join("consul") } else { path.to_owned() };
+    if path.extension().is_some() { path } else { path.with_extension("log") }
+}
+
+/// The folder, the name without its ending, and the ending.
+fn parts(path: &Path) -> (PathBuf, String, String) {
     let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    let ending =
-        path.extension().map_or(".log".into(), |extension| format!(".{}", extension.display()));
-    (folder.unwrap_or(Path::new(".")).to_owned(), stem, ending)
+    let ending = path.extension().map(|extension| format!(".{}", extension.display()));
+    (folder.unwrap_or(Path::new(".")).to_owned(), stem, ending.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -206,17 +215,21 @@ mod tests {
     #[test]
     fn a_file_that_is_old_is_put_aside_and_only_the_newest_are_kept() {
         let folder = Folder::new("age");
-        let mut log = LogFile::open(&folder.0.join("x"), rotation(10, 0, 2), 0).unwrap();
+        let began = 1_000_000_000_000;
+        let mut log =
+            LogFile::open(&of_agent(&folder.0.join("x")), rotation(10, 0, 2), began).unwrap();
+        fs::write(folder.0.join("x-20240101.log"), "a copy of the user").unwrap();
         for second in 1..=45 {
-            log.write(b"l\n", second * 1000).unwrap();
+            log.write(b"l\n", began + second * 1000).unwrap();
         }
-        assert_eq!(folder.names(), ["x-30000000000.log", "x-40000000000.log", "x.log"]);
+        let newest = ["x-1000000030000000000.log", "x-1000000040000000000.log"];
+        assert_eq!(folder.names(), [newest[0], newest[1], "x-20240101.log", "x.log"]);
     }
 
     #[test]
     fn with_minus_one_nothing_old_is_kept() {
         let folder = Folder::new("none");
-        let mut log = LogFile::open(&folder.0.join(""), rotation(0, 4, -1), 0).unwrap();
+        let mut log = LogFile::open(&of_agent(&folder.0.join("")), rotation(0, 4, -1), 0).unwrap();
         log.write(b"abc\n", 1).unwrap();
         log.write(b"def\n", 2).unwrap();
         assert_eq!(folder.names(), ["consul.log"]);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tracing::Level;
 use tribune_config::runtime::LogConfig;
 
-use super::file::{LogFile, Rotation};
+use super::file::{LogFile, Rotation, of_agent};
 use super::format::{Line, now_ms};
 use super::listener::Dropped;
 use super::syslog::Syslog;
@@ -36,7 +36,7 @@ impl Sinks {
                 mode: 0o640,
             };
             let failed = |error| format!("Failed to setup logging: {path:?}: {error}");
-            LogFile::open(path, rotation, now_ms()).map_err(failed)
+            LogFile::open(&of_agent(path), rotation, now_ms()).map_err(failed)
         };
         let syslog = config.syslog.then(|| Syslog::open(&config.syslog_facility)).transpose();
         Ok(Sinks {

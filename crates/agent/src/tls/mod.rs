@@ -38,7 +38,8 @@ impl AgentTls {
     ///
     /// # Errors
     /// If they are of no use. That is only a warning if the agent has no TLS so far, and need not
-    /// have it: the files may be meant for something else.
+    /// have it: the files may be meant for something else. A server does not give up a good
+    /// certificate for one that others would refuse.
     pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
         let is_required = config.rpc_tls.is_required(config.role.server);
         let port = match self.port_of(config) {
@@ -49,6 +50,10 @@ impl AgentTls {
             port => port?,
         };
         if let Some(why) = port.own_fault().filter(|_| config.role.server && is_required) {
+            let running = self.port.borrow();
+            if running.has_files() && running.own_fault().is_none() {
+                return Err(format!("other servers would refuse this one: {why}").into());
+            }
             tracing::warn!("other servers will refuse this one: {why}");
         }
         Ok(PreparedTls(port, expiry::of_files(config)))

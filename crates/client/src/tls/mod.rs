@@ -214,7 +214,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     {
         return Err(TlsError::new(path, format!("it has more than {PEM_BYTES_MAX} bytes")));
     }
-    Ok(bytes)
+    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
 }
 
 /// The bundle of all public roots has a quarter of a MiB.
@@ -223,7 +223,7 @@ const PEM_BYTES_MAX: u64 = 16 << 20;
 /// The parser's own text may quote a line, and a key may be on one line.
 fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     match error {
-        pem::Error::NoItemsFound => TlsError::new(path, error),
+        pem::Error::NoItemsFound => TlsError::new(path, "no key in it"),
         _ => TlsError::new(path, "it is not in PEM form: check its line breaks"),
     }
 }
@@ -243,10 +243,32 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
     if chain.is_empty() {
         return Err(TlsError::new(cert_file, "no certificate in it"));
     }
-    let key = PrivateKeyDer::from_pem_slice(&read(key_file)?);
-    let key = key.map_err(|error| not_pem(key_file, &error))?;
+    let text = read(key_file)?;
+    let key =
+        PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+            match String::from_utf8_lossy(&text).contains("ENCRYPTED") {
+                true => {
+                    TlsError::new(key_file, "it has a password: remove that with `openssl pkey`")
+                }
+                false => not_pem(key_file, &error),
+            }
+        })?;
+    let unfit = |error| match error {
+        rustls::Error::InconsistentKeys(_) => TlsError::new(
+            key_file,
+            format!("it is not the key of the first certificate in {cert_file:?}"),
+        ),
+        rustls::Error::InvalidCertificate(_) => TlsError::new(
+            cert_file,
+            "it is damaged, or of X.509 version 1: make a new one with `tribune tls cert create`",
+        ),
+        _ => TlsError::new(
+            key_file,
+            "it is no P-256, P-384, Ed25519 or RSA key of 2048 to 4096 bits",
+        ),
+    };
     rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider::provider())
-        .map_err(|error| TlsError::new(key_file, error))?;
+        .map_err(unfit)?;
     Ok(Some((chain, key)))
 }
 

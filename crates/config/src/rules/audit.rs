@@ -79,7 +79,9 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, Option<Stri
             ("name", _) | ("type", "file") | ("format", "json") => {}
             ("type", _) => return Err(must_be("\"file\"").into()),
             ("format", _) => return Err(must_be("\"json\"").into()),
-            ("path", _) if value.is_string() && !text.is_empty() => path = Some(text.into()),
+            ("path", _) if value.is_string() && !text.is_empty() && !text.ends_with('/') => {
+                path = Some(text.into())
+            }
             ("path", _) => return Err(must_be("the name of a file").into()),
             ("delivery_guarantee", "best-effort" | "enforced") => {
                 sink.is_enforced = text == "enforced"

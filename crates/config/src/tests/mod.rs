@@ -309,14 +309,14 @@ fn only_a_single_server_works_without_gossip() {
 }
 
 #[test]
-fn a_server_with_peers_refuses_tls_between_servers() {
+fn a_server_with_peers_needs_the_files_that_it_verifies_with() {
     let complaint = |hcl: &str| {
         let file = format!("server = true bootstrap_expect = 3 data_dir = \"/tmp/x\" {hcl}");
         check(&file).map(|loaded| loaded.config).err()
     };
     for (hcl, key) in [
         ("verify_incoming = true", "verify_incoming"),
-        ("tls { internal_rpc { cert_file = \"x\" } }", "tls.internal_rpc.cert_file"),
+        ("tls { internal_rpc { verify_outgoing = true } }", "tls.internal_rpc.verify_outgoing"),
     ] {
         let complaint = complaint(hcl).unwrap_or_default();
         assert!(complaint.starts_with(&format!("{key} at c.hcl:2:")), "{complaint}");
@@ -469,8 +469,8 @@ fn an_agent_without_server_is_a_client() {
         assert!(!role.server && role.leave_on_terminate && !role.skip_leave_on_interrupt);
     }
     let tls = "server = false tls { internal_rpc { verify_outgoing = true } }";
-    let found = check(tls).map(|loaded| loaded.config).unwrap_err();
-    assert!(found.starts_with("tls.internal_rpc.verify_outgoing at c.hcl:2:37: "), "{found}");
+    let found = agent(&["-data-dir=data", "-hcl", tls], &[]).map(|_| ()).unwrap_err().to_string();
+    assert!(found.contains("verify_outgoing") && found.contains("needs ca_file"), "{found}");
     let line = ["-server", "-data-dir=data", "-bootstrap-expect=3"];
     assert_eq!(agent(&line, &[]).unwrap().config.role.bootstrap_expect, 3);
     // The other keys may be in another file, or on the command line.

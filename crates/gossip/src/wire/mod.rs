@@ -29,7 +29,7 @@ pub enum WireError {
     NotEncrypted,
     #[error("the sender encrypts, but this agent has no key")]
     NoKey,
-    #[error("the sender has another gossip key")]
+    #[error("the sender has another gossip key; compare encrypt with `tribune keyring -list`")]
     OtherKey,
 }
 

@@ -229,6 +229,8 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
                 node: member.name.clone(),
                 address: member.address.to_string(),
                 datacenter: datacenter.to_owned(),
+                // Without metadata it would pass for a new name, which a shared token may claim.
+                meta: earlier.map(|_| Default::default()),
                 ..NodeRow::default()
             };
             commands.push(register(node, true, member.certificate_end.as_deref()));

@@ -46,6 +46,14 @@ pub(super) struct StreamRequest {
     pub answer: oneshot::Sender<Option<Vec<u8>>>,
 }
 
+/// What the rest of the agent learns about the pool.
+pub(super) struct Published {
+    pub members: watch::Sender<Members>,
+    pub events: broadcast::Sender<UserEvent>,
+    pub name_holder: watch::Sender<Option<SocketAddr>>,
+    pub knows_pool: watch::Sender<bool>,
+}
+
 pub(super) struct Driver {
     pool: Pool,
     began: Instant,
@@ -54,10 +62,7 @@ pub(super) struct Driver {
     sender: UdpSocket,
     /// The address of both sockets.
     own_ip: IpAddr,
-    members: watch::Sender<Members>,
-    events: broadcast::Sender<UserEvent>,
-    name_holder: watch::Sender<Option<SocketAddr>>,
-    knows_pool: watch::Sender<bool>,
+    published: Published,
     /// For the time of the event that is being sent.
     event_answer: Option<oneshot::Sender<u64>>,
     /// The exchanges with other agents. Each one ends with an input.
@@ -77,10 +82,7 @@ impl Driver {
     pub fn new(
         pool: Pool,
         socket: UdpSocket,
-        members: watch::Sender<Members>,
-        events: broadcast::Sender<UserEvent>,
-        name_holder: watch::Sender<Option<SocketAddr>>,
-        knows_pool: watch::Sender<bool>,
+        published: Published,
         key_requests: mpsc::Sender<(Asker, KeyRequest)>,
     ) -> io::Result<Self> {
         // The system may allow less.
@@ -91,10 +93,7 @@ impl Driver {
             sender: socket.try_clone()?,
             own_ip: socket.local_addr()?.ip(),
             receiver: tokio::net::UdpSocket::from_std(socket)?,
-            members,
-            events,
-            name_holder,
-            knows_pool,
+            published,
             event_answer: None,
             exchanges: JoinSet::new(),
             joins: BTreeMap::new(),
@@ -214,7 +213,7 @@ impl Driver {
             }
             Effect::Member(event, member) => {
                 self.log.member(event, &member);
-                self.members.send_modify(|members| {
+                self.published.members.send_modify(|members| {
                     if event == MemberEvent::Reaped {
                         members.remove(&member.name);
                     } else {
@@ -232,12 +231,12 @@ impl Driver {
             Effect::KeyAnswer { id, from, answer } => {
                 _ = self.keys.sent.get(&id).map(|answers| answers.try_send((from, answer)));
             }
-            Effect::KnowsPool => drop(self.knows_pool.send_replace(true)),
-            Effect::NameHolder(holder) => drop(self.name_holder.send_replace(holder)),
+            Effect::KnowsPool => drop(self.published.knows_pool.send_replace(true)),
+            Effect::NameHolder(holder) => drop(self.published.name_holder.send_replace(holder)),
             Effect::Left => self.has_left = true,
             Effect::Notice(notice) => self.log.notice(&notice),
             // Nobody may be interested.
-            Effect::Event(event) => _ = self.events.send(event),
+            Effect::Event(event) => _ = self.published.events.send(event),
             Effect::EventSent(time) => {
                 if let Some(answer) = self.event_answer.take() {
                     let _ = answer.send(time);

@@ -33,7 +33,7 @@ use tribune_gossip::{ConfigError, Input, Pool};
 pub use tribune_replica::disk_health::{DISK, DiskHealth};
 pub use tribune_replica::{agents, clusters};
 
-use self::driver::{Driver, Request};
+use self::driver::{Driver, Published, Request};
 use self::keys::PoolKeys;
 use crate::entropy::random_bytes;
 
@@ -127,16 +127,10 @@ impl Gossip {
         let keyring = keys.keyring.subscribe();
         let driver = {
             let _context = runtime.enter();
-            let knowledge = knows_pool.clone();
-            Driver::new(
-                pool,
-                sockets.udp,
-                publisher,
-                events.clone(),
-                holder,
-                knowledge,
-                key_requests,
-            )?
+            let (events, knows_pool) = (events.clone(), knows_pool.clone());
+            let published =
+                Published { members: publisher, events, name_holder: holder, knows_pool };
+            Driver::new(pool, sockets.udp, published, key_requests)?
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone();

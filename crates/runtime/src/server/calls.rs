@@ -105,12 +105,17 @@ pub(super) async fn sign(server: &Server, request: &CertificateRequest) -> Resul
         ClusterError::Denied(_) => format!("{why}; acl.tokens.agent needs node:write for {node:?}"),
         _ => why.to_string(),
     })?;
+    check_is_no_server(server, node)?;
     let view = server.view();
-    if view.servers().any(|row| row.name.folded() == NodeName::from(&**node).folded()) {
-        return Err(format!("{node:?} is the name of a server; give the agent another node_name"));
-    }
     let root = view.connect().active().ok_or("the built-in CA has no root yet")?;
     built_in::sign(root, request, server.profile.calls.lifetimes.leaf)
+}
+
+fn check_is_no_server(server: &Server, node: &str) -> Result<(), String> {
+    if server.view().servers().any(|row| row.name.folded() == NodeName::from(node).folded()) {
+        return Err(format!("{node:?} is the name of a server; give the agent another node_name"));
+    }
+    Ok(())
 }
 
 /// Makes the secret of a request the token of its node, if the name is new.
@@ -129,6 +134,7 @@ async fn add_node(
     if !may_add || !is_uuid(caller.expose()) {
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}"));
     }
+    check_is_no_server(server, node)?;
     let found = cluster.read(query::node(NodeName::from(&**node)), Read::of(&Caller::Server)).await;
     // The leader registers an agent that joins the pool. Only the agent adds metadata.
     let is_new = match &*found.map_err(|why| why.to_string())? {
@@ -144,10 +150,13 @@ async fn add_node(
         TokenDetails { secret: caller.expose().into(), grants, ..TokenDetails::default() };
     let description = format!("Agent token of the node {node}");
     let row = AclRow { description, ..AclRow::new(&accessor, Details::Token(details)) };
-    if is_new {
+    if is_new && is_uuid(node_id) {
         let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
         match cluster.propose(command, Write::of_server()).await.map_err(|why| why.to_string())? {
-            Outcome::Acl(_) => return Ok(()),
+            Outcome::Acl(_) => {
+                tracing::info!(node, accessor, "made the token of a new node");
+                return Ok(());
+            }
             Outcome::Refused(why) => return Err(why.to_string()),
             _ => {}
         }
@@ -155,7 +164,8 @@ async fn add_node(
     Err(format!(
         "the node name {node:?} is not new; choose another one, or set acl.tokens.agent to a \
          token with node:write for it. If this machine replaces one that was set up in the same \
-         way, run `tribune acl token delete -accessor-id={accessor}`"
+         way, run `tribune acl token delete -accessor-id={accessor}`, and remove the node with \
+         PUT /v1/catalog/deregister"
     ))
 }
 

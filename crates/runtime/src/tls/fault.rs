@@ -29,7 +29,9 @@ impl TlsFault {
         Some(match error {
             Error::InvalidCertificate(UnknownIssuer | BadSignature)
             | Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => TlsFault::OtherCa,
-            Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })
+            Error::InvalidCertificate(
+                Expired | ExpiredContext { .. } | NotValidYetContext { .. },
+            )
             | Error::AlertReceived(Alert::CertificateExpired) => TlsFault::Expired,
             Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })
             | Error::AlertReceived(Alert::BadCertificate) => TlsFault::NotServer,
@@ -51,7 +53,7 @@ impl TlsFault {
         let (datacenter, domain) = (labels.next().unwrap_or(""), labels.next().unwrap_or(""));
         match self {
             TlsFault::NoTls => format!(
-                "{who} has no TLS and no certificate, and the server has verify_incoming; give it \
+                "{who} has no TLS and no certificate, and the server demands both; give it \
                  ca_file, and a certificate or auto_encrypt"
             ),
             TlsFault::NoCertificate => format!(

@@ -117,7 +117,11 @@ impl PortTls {
         built_in: &[Arc<CaRoot>],
     ) -> Result<PeerRole, TlsFault> {
         let PortTlsSettings { verifies_incoming, has_auto_encrypt, roots, .. } = &self.settings;
-        let is_open = !verifies_incoming && purpose != Purpose::Certificate;
+        let is_open = match purpose {
+            Purpose::Certificate => false,
+            Purpose::Servers => !verifies_incoming && !self.settings.verifies_server_name,
+            Purpose::Requests => !verifies_incoming,
+        };
         let Some(chain) = chain else {
             return is_open.then_some(PeerRole::Any).ok_or(TlsFault::NoTls);
         };

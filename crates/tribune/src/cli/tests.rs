@@ -196,7 +196,7 @@ fn no_text_from_outside_commands_a_terminal() {
 
 #[test]
 fn missing_commands_of_consul_print_one_line() {
-    for (line, name) in [("tls ca create", "tls"), ("services export -h", "services export")] {
+    for (line, name) in [("config list", "config"), ("services export -h", "services export")] {
         let text = format!(
             "\"{name}\" is a command of Consul that Tribune does not have yet; see consul --help \
              for those it has\n"

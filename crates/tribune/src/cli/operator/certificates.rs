@@ -36,6 +36,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let route = format!("{ROUTE}/rotate");
         console
             .wait(raw::send(&client, "PUT", &route, "", &Value::Null), "Error rotating the CA")?;
+        if !as_json {
+            console.line("The built-in CA has a new root.\n");
+        }
     }
     let failure = "Error querying certificates";
     let found = console.wait(raw::get(&client, ROUTE, "", &[]), failure)?;

@@ -13,8 +13,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Lists and changes the keys of gossip",
     arguments: "[options]",
     help: "
-Lists and changes the keys of gossip on all agents. To change the key without a
-pause, install the new one, use it, and remove the old one.
+Lists and changes the keys of gossip on all agents. To change the key without
+a pause, install the new one, use it, and remove the old one.
 
     $ {program} keyring -install=NEW
     $ {program} keyring -use=NEW

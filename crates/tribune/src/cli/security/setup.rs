@@ -1,7 +1,7 @@
 //! `setup`: the folders of a cluster with access control, TLS and encrypted gossip.
 //!
-//! Invariants: the key of the CA is in no folder of an agent. A later run changes no configuration
-//! that exists. The plan is written last, so a first run that fails can be repeated.
+//! Invariants: the key of the CA is in no folder of an agent. A later run changes only the gossip
+//! key in a configuration. The plan is written last, so a first run that fails can be repeated.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -10,8 +10,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use tribune_agent::certificates::{Authority, CertificateInfo, PemPair, RootSpec, server_name};
 use tribune_agent::private_file;
+use tribune_client::tls::{TlsFiles, identity};
 use uuid::Uuid;
 
 use super::keygen::new_key;
@@ -25,8 +28,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Prepares an encrypted cluster with access control",
     arguments: "-servers=ADDRESS,... -out=DIR [options]",
     help: "
-Writes a folder for each server and one for all client agents. Agents that start
-with them form a cluster with access control, TLS and encrypted gossip.
+Writes a folder for each server and one for all client agents. Agents that
+start with them form a cluster with access control, TLS and encrypted gossip.
 
     $ {program} setup -servers=10.0.0.1,10.0.0.2,10.0.0.3 -out=cluster
 
@@ -38,6 +41,7 @@ that expire within 60 days.
         Flag::text("out", "Folder to write into. It keeps the key of the CA."),
         Flag::text("datacenter", "Datacenter; dc1 by default."),
         Flag::text("domain", "Domain of the cluster; consul by default."),
+        Flag::text("encrypt", "Gossip key to write into all folders, as after \"keyring -use\"."),
         Flag::uint("days", "Days for which the certificates of servers are valid; 365 by default."),
     ],
     api: Api::None,
@@ -61,6 +65,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let earlier = earlier_plan(&out, flags)?;
     let management = earlier.is_none().then(Uuid::new_v4);
     let mut plan = earlier.map_or_else(|| new_plan(flags, &named), Ok)?;
+    let has_new_key = change_gossip_key(&out, &mut plan, flags)? && management.is_none();
     let known = plan.servers.clone();
     plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
     let (ca, first_tokens) =
@@ -75,7 +80,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     for server in &plan.servers {
         let folder = Folder(out.0.join(server_folder(server)));
         let is_new = management.is_some() || folder.read(CONFIG)?.is_none();
-        let is_renewed = is_new || folder.read(CERTIFICATE)?.is_none_or(|pem| ends_soon(&pem));
+        let is_renewed = is_new || folder.needs_certificate()?;
         if is_renewed {
             let mut spec = agent_spec(&server_name(&plan.datacenter, &plan.domain), valid_for);
             match server.parse() {
@@ -98,8 +103,35 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "every other machine",
     );
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
-    console.print(&summary(console.program(), &out, &changes, management));
+    if has_new_key {
+        console.line("All folders have the new gossip key.");
+    }
+    if !has_new_key || !changes.is_empty() {
+        console.print(&summary(console.program(), &out, &changes, management));
+    }
     Ok(())
+}
+
+/// Puts the key of `-encrypt` into the plan and the folders that exist. True if it is another one.
+fn change_gossip_key(
+    out: &Folder,
+    plan: &mut ClusterPlan,
+    flags: &Parsed,
+) -> Result<bool, Failure> {
+    let Some(key) = flags.text("encrypt").filter(|key| *key != plan.gossip_key) else {
+        return Ok(false);
+    };
+    if !STANDARD.decode(key).is_ok_and(|bytes| [16, 32].contains(&bytes.len())) {
+        return Err(Failure::text("-encrypt needs 16 or 32 bytes in base64, as keygen prints"));
+    }
+    for name in plan.servers.iter().map(|it| server_folder(it)).chain([CLIENTS.to_owned()]) {
+        let folder = Folder(out.0.join(name));
+        if let Some(config) = folder.read(CONFIG)? {
+            folder.write(CONFIG, &config.replace(&plan.gossip_key, key))?;
+        }
+    }
+    key.clone_into(&mut plan.gossip_key);
+    Ok(true)
 }
 
 const NEW: &str = "new";
@@ -124,14 +156,16 @@ fn summary(
     }
     if has(RENEWED) {
         text += &format!(
-            "Of each renewed folder, copy the .pem files in secrets, and run there:\n  {program} reload\n\n"
+            "Of each renewed folder, copy the .pem files in secrets, and run there:\n  \
+             {program} reload\n\n"
         );
     }
     let ca = out.0.join("ca");
     text += &format!("Keep {} here and copy it nowhere: it has the key of the CA.\n", ca.display());
     if let Some(token) = management {
         text += &format!(
-            "\nThe management token may do everything. It is shown only now:\n  export CONSUL_HTTP_TOKEN={token}\n"
+            "\nThe management token may do everything. It is shown only now:\n  \
+             export CONSUL_HTTP_TOKEN={token}\n"
         );
     }
     text
@@ -164,7 +198,7 @@ fn servers(flags: &Parsed) -> Result<Vec<String>, Failure> {
 fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
     let Some(text) = out.read(PLAN)? else {
         // The folders of a running cluster must not get a new CA.
-        let has_clients = out.0.join(CLIENTS).exists() && !out.0.join(CA_KEY).exists();
+        let has_clients = out.0.join(CLIENTS).join(CONFIG).exists();
         let text = format!(
             "{} has folders of an earlier run, but not {PLAN}: put that back",
             out.0.display()
@@ -172,7 +206,8 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
         return if has_clients { Err(Failure::text(text)) } else { Ok(None) };
     };
     // The error of the parser could quote a secret.
-    let damaged = |_| Failure::text(format!("{} is damaged", out.0.join(PLAN).display()));
+    let damaged =
+        |_| Failure::text(format!("{} is damaged: put back a copy", out.0.join(PLAN).display()));
     let plan: ClusterPlan =
         serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(damaged)?;
     for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {
@@ -245,6 +280,13 @@ impl Folder {
         let unmade = |why: io::Error| Failure::text(format!("cannot make {folder:?}: {why}"));
         DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(unmade)?;
         private_file::write(&file, text.as_bytes()).map_err(failed)
+    }
+
+    /// True if the certificate of a server ends soon, or it and its key are of no use.
+    fn needs_certificate(&self) -> Result<bool, Failure> {
+        let [cert_file, key_file] = [CERTIFICATE, KEY].map(|name| Some(self.0.join(name)));
+        let is_broken = identity(&TlsFiles { cert_file, key_file, ..TlsFiles::default() }).is_err();
+        Ok(is_broken || self.read(CERTIFICATE)?.is_none_or(|pem| ends_soon(&pem)))
     }
 
     /// Writes the CA if it has changed, and then a new configuration. Returns what has changed.

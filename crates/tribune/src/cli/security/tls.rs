@@ -10,6 +10,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use tribune_agent::certificates::{Authority, LeafSpec, LeafUse, PemPair, RootSpec, server_name};
 use tribune_client::io_text;
 use uuid::Uuid;
@@ -242,6 +244,18 @@ fn exists(file: &str) -> bool {
     fs::symlink_metadata(file).is_ok()
 }
 
+/// A new P-256 key in the form of RFC 5915, since Consul signs with no key in PKCS #8.
+fn as_sec1(pkcs8: &str) -> Option<String> {
+    // The DER around the private key, with the name of the curve, and before the public key.
+    const BEFORE: &[u8] = b"\x30\x77\x02\x01\x01\x04\x20";
+    const BETWEEN: &[u8] = b"\xa0\x0a\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\xa1\x44\x03\x42\x00";
+    let text: String = pkcs8.lines().filter(|line| !line.starts_with('-')).collect();
+    let der: [u8; 138] = STANDARD.decode(text).ok()?.try_into().ok()?;
+    let der = [BEFORE, &der[36..68], BETWEEN, &der[73..]].concat();
+    let lines: String = der.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
+    Some(format!("-----BEGIN EC PRIVATE KEY-----\n{lines}-----END EC PRIVATE KEY-----\n"))
+}
+
 /// Writes both files, or none.
 fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure> {
     let names = file_names(stem);
@@ -250,7 +264,7 @@ fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure
             (private_file(names[0].as_ref())?, private_file(names[1].as_ref())?);
         certificate.as_file().set_permissions(Permissions::from_mode(0o644))?;
         certificate.write_all(pair.certificate.as_bytes())?;
-        key.write_all(pair.key.as_bytes())?;
+        key.write_all(as_sec1(&pair.key).as_ref().unwrap_or(&pair.key).as_bytes())?;
         [certificate, key].into_iter().try_for_each(|file| file.keep()?.0.sync_all())
     };
     write()

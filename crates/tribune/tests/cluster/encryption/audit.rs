@@ -41,6 +41,8 @@ fn each_change_and_refusal_has_one_line_in_any_spelling_and_no_secret() {
             let found: Vec<_> =
                 new.iter().map(|line| json!([line["path"], line["verdict"]])).collect();
             let has_no_effect = [307, 400, 404].contains(&answer.status) && found.is_empty();
+            // A key with `..` is refused before access control.
+            let verdict = if answer.status == 500 { "failed" } else { verdict };
             assert!(has_no_effect || found == [json!(["/v1/kv/a/b", verdict])], "{path}: {new:?}");
         }
     }
@@ -55,10 +57,13 @@ fn each_change_and_refusal_has_one_line_in_any_spelling_and_no_secret() {
         r#"[{"KV":{"Verb":"set","Key":"k","Value":"cGxhbnRlZA=="}}]"#,
     );
     assert_eq!([&txn[0]["names"][0], &txn[0]["verdict"]], ["set key k", "denied"]);
+    assert_eq!(ask("root", "PUT", "/v1/kv/%2fa", "").1[0]["path"], "/v1/kv//a");
+    assert_eq!(ask("root", "PUT", &format!("/v1/acl/policy/{secret}"), "{}").1.len(), 1);
     let (_, deleted) = ask("root", "DELETE", &format!("/v1/acl/token/{secret}"), "");
     assert_eq!(deleted[0]["names"][0], format!("token {}", accessor.as_str().unwrap()));
     let mut stream = TcpStream::connect(agent.http).unwrap();
-    stream.write_all(b"PUT /v1/kv/gone HTTP/1.1\r\nHost: a\r\nX-Consul-Token: root\r\nContent-Length: 9\r\n\r\n1").unwrap();
+    let head = "PUT /v1/kv/gone HTTP/1.1\r\nHost: a\r\nX-Consul-Token: root";
+    write!(stream, "{head}\r\nContent-Length: 9\r\n\r\n1").unwrap();
     drop(stream);
     let text = || std::fs::read_to_string(&file).unwrap();
     wait_until_equal("the line of a client that hung up", &true, || {

@@ -40,6 +40,8 @@ fn make_ca(folder: &Path) {
     for words in ["tls ca create", "tls cert create -server", "tls cert create -client"] {
         run(folder, words);
     }
+    let key = std::fs::read_to_string(folder.join("consul-agent-ca-key.pem")).expect("a key");
+    assert!(key.starts_with("-----BEGIN EC PRIVATE KEY"), "Consul signs with no other form");
 }
 
 /// Trusts the CA in a folder.

@@ -6,9 +6,12 @@ use super::*;
 
 /// Writes the certificate `expired`, which is that of a server.
 fn make_expired(folder: &Path) {
-    let read = |name| std::fs::read_to_string(folder.join(name)).expect("a file");
-    let ca_key = KeyPair::from_pem(&read("consul-agent-ca-key.pem")).expect("a key");
-    let issuer = Issuer::from_ca_cert_pem(&read("consul-agent-ca.pem"), ca_key).expect("a CA");
+    let ca = std::fs::read_to_string(folder.join("consul-agent-ca.pem")).expect("a file");
+    let mut convert = command("openssl");
+    convert.args(["pkey", "-in", "consul-agent-ca-key.pem"]).current_dir(folder);
+    let pkcs8 = convert.output().expect("openssl").stdout;
+    let ca_key = KeyPair::from_pem(&String::from_utf8_lossy(&pkcs8)).expect("a key");
+    let issuer = Issuer::from_ca_cert_pem(&ca, ca_key).expect("a CA");
     let mut params = CertificateParams::new(["server.dc1.consul".to_owned()]).expect("a name");
     params.not_after = date_time_ymd(2020, 1, 1);
     let key = KeyPair::generate().expect("a key");

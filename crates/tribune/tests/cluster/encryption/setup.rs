@@ -9,6 +9,8 @@ use tribune_testkit::Process;
 use super::*;
 use crate::servers::network::Network;
 
+const OTHER_ID: &str = "11111111-2222-3333-4444-555555555555";
+
 /// Runs `setup`, and returns the management token if it shows one.
 fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
     let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
@@ -86,6 +88,9 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
     crate::stop(client);
     let mut thief = start_client(&[], dir, ip(12), "Web.example");
     thief.process.wait_for_log("\"Web.example\" is not new").unwrap();
+    let external = json!({ "Node": "db", "ID": OTHER_ID, "Address": "db.example" }).to_string();
+    eventually(http, &root, "PUT", "/v1/catalog/register", &external);
+    start_client(&[], dir, ip(13), "db").process.wait_for_log("\"db\" is not new").unwrap();
 
     let certificate = || std::fs::read(folder_of(dir, ip(1)).join("secrets/server.pem")).unwrap();
     let before = certificate();
@@ -96,6 +101,24 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
     let fourth = start(&[], &folder_of(dir, ip(4)), ip(4), &[]);
     await_text(fourth.http, &root, "/v1/catalog/services?stale", "consul");
     await_text(http, &root, "/v1/operator/raft/configuration", "server-127-0-26-4");
+}
+
+#[test]
+fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
+    let (dir, server) = (temp_dir(), Ipv4Addr::new(10, 0, 0, 1));
+    let (dir, read) = (dir.path(), |file: PathBuf| std::fs::read_to_string(file).expect("a file"));
+    setup(dir, &[server], "");
+    std::fs::write(folder_of(dir, server).join("secrets/server-key.pem"), "junk").unwrap();
+    assert!(run(dir, "setup -out=out").contains("renewed"));
+    assert!(try_run(dir, "setup -out=out -encrypt=AAAA").unwrap_err().contains("16 or 32 bytes"));
+    run(dir, &format!("setup -out=out -encrypt={NEW_KEY}"));
+    std::fs::remove_file(dir.join("out/ca/setup.json")).unwrap();
+    assert!(
+        try_run(dir, "setup -servers=10.0.0.1 -out=out").unwrap_err().contains("put that back")
+    );
+    for folder in [folder_of(dir, server), dir.join("out/clients")] {
+        assert!(read(folder.join("agent.hcl")).contains(NEW_KEY));
+    }
 }
 
 #[test]

@@ -283,8 +283,14 @@ mod tests {
         assert_eq!(missing, Vec::<&str>::new());
     }
 
-    /// The beginnings of keys that are computed, or that Consul does not have.
+    /// The beginnings of keys that are computed, that may hold a secret, or that Consul lacks.
     const OTHERWISE: &[&str] = &[
+        "acl.initial_file",
+        "audit.",
+        "auto_encrypt.token",
+        "connect.ca_config",
+        "hardened",
+        "paths_relative_to_file",
         "addresses.",
         "advertise_addr",
         "backup.",
