@@ -129,12 +129,12 @@ fn get_until(agent: &Agent, lines: &mut impl std::io::BufRead, line: &mut String
 
 #[test]
 fn an_agent_that_would_be_open_where_it_should_be_closed_does_not_start() {
-    let tls = "auto_encrypt { allow_tls = true }";
+    let tls = "auto_config { enabled = true }";
     let said = program(&["agent", "-dev", "-hcl", tls]).stderr(Stdio::piped()).output();
     let said = said.expect("its end");
     let text = String::from_utf8_lossy(&said.stderr).into_owned();
     assert_eq!(said.status.code(), Some(1));
-    assert!(text.contains("auto_encrypt"), "{text}");
+    assert!(text.contains("auto_config"), "{text}");
 }
 
 #[test]

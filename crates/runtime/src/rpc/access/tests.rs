@@ -166,6 +166,9 @@ async fn each_setting_counts_alone() {
     expect(outgoing(), plain(), CLIENT_AGENTS, "has no certificate").await;
     expect(server(), incoming(), 1, "TLS").await;
     expect(plain(), incoming(), CLIENT_AGENTS, "has no TLS").await;
+    let named = || PortTlsSettings { verifies_server_name: true, ..server() };
+    expect(plain(), named(), 1, "has no TLS").await;
+    expect(plain(), named(), CLIENT_AGENTS, "plain").await;
     let only = |versions| PortTlsSettings { versions, ..ca.strict(SERVER) };
     static VERSIONS: [&rustls::SupportedProtocolVersion; 2] =
         [&rustls::version::TLS12, &rustls::version::TLS13];

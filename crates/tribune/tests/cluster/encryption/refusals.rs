@@ -140,12 +140,18 @@ fn a_certificate_that_ends_soon_is_shown_everywhere_until_it_is_replaced() {
     let refused = agent.put("/v1/agent/reload", "").unwrap_err();
     assert!(format!("{refused:#}").contains("dc1-server-consul-1.pem"), "{refused:#}");
     assert!(list().contains("expires soon"), "the old one stays");
-    for end in ["", "-key"] {
-        let [good, used] =
-            [0, 1].map(|number| ca.join(format!("dc1-server-consul-{number}{end}.pem")));
-        std::fs::copy(good, used).unwrap();
-    }
-    agent.put("/v1/agent/reload", "").unwrap();
+    // As an editor of Windows saves them.
+    let reload_with = |name: &str| {
+        for end in ["", "-key"] {
+            let text = std::fs::read_to_string(ca.join(format!("dc1-{name}{end}.pem"))).unwrap();
+            let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            std::fs::write(ca.join(format!("dc1-server-consul-1{end}.pem")), text).unwrap();
+        }
+        agent.put("/v1/agent/reload", "")
+    };
+    make_expired(ca);
+    assert!(format!("{:#}", reload_with("expired").unwrap_err()).contains("has expired"));
+    reload_with("server-consul-0").unwrap();
     assert!(!list().contains("expires soon"));
     await_text(agent.http, "", "/v1/health/node/node1", "reachable\"");
 }
