@@ -54,6 +54,8 @@ struct Queue {
     added: u64,
     dropped: u64,
     is_failing: bool,
+    /// Not even the reserved room takes a line.
+    is_stuck: bool,
 }
 
 impl AuditLog {
@@ -126,18 +128,18 @@ impl Sink {
     }
 
     async fn await_written(&self) {
-        let Some(added) = Some(self.queue()).filter(|it| !it.is_failing).map(|it| it.added) else {
+        let Some(added) = Some(self.queue()).filter(|it| !it.is_stuck).map(|it| it.added) else {
             return;
         };
         let mut written = self.written.subscribe();
         if timeout(WRITE_TIME_MAX, written.wait_for(|written| *written >= added)).await.is_err() {
-            self.report(Err(io::Error::other("the disk does not answer")));
+            self.report(Err(io::Error::other("the disk does not answer")), false);
         }
     }
 
     fn run(&self, mut file: Option<LogFile>) {
         loop {
-            let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_failing;
+            let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_stuck;
             drop(self.has_lines.wait_timeout_while(self.queue(), RETRY_INTERVAL, has_no_work));
             self.write(&mut file);
         }
@@ -146,6 +148,7 @@ impl Sink {
     /// Writes the lines that wait. After a failure it opens the file again: somebody may have
     /// deleted it to make room.
     fn write(&self, file: &mut Option<LogFile>) {
+        let mut has_written = false;
         let written = file.take().map_or_else(|| self.open(), Ok).and_then(|mut open| {
             let is_reserved = open.reserve(RESERVED_BYTES);
             if is_reserved.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::NotFound) {
@@ -158,14 +161,16 @@ impl Sink {
                 queue.bytes -= queue.lines.pop_front().map_or(0, |line| line.len());
                 self.written.send_modify(|written| *written += 1);
             }
+            has_written = true;
             is_reserved.or_else(|_| open.reserve(RESERVED_BYTES)).map(|()| open)
         });
-        self.report(written.map(|open| *file = Some(open)));
+        self.report(written.map(|open| *file = Some(open)), has_written);
     }
 
     /// Logs the begin and the end of a failure.
-    fn report(&self, result: io::Result<()>) {
+    fn report(&self, result: io::Result<()>, has_written: bool) {
         let (mut queue, path) = (self.queue(), self.config.path.display());
+        queue.is_stuck = !has_written;
         let was_failing = std::mem::replace(&mut queue.is_failing, result.is_err());
         match result {
             Err(error) if !was_failing => {
