@@ -35,6 +35,8 @@ pub struct WanPool {
 
 /// How often the servers of the own datacenter are compared with the pool.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
+/// A new server joins sooner, or it would miss a change of keys. The pause doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 impl WanPool {
     /// Starts with only this server. If the port is in use, the agent works without the pool, as
@@ -104,12 +106,14 @@ impl WanPool {
         let join = |agent| keep_joining_agent(gossip, agent, interval, has_other, |_| (), loss);
         let joins = join_all(config.wan_agents.iter().map(|agent| join(agent)));
         let follow = async {
+            let mut pause = FIRST_PAUSE;
             loop {
                 for address in missing(&lan.members(), &self.members()) {
                     // The next comparison tries again.
                     let _ = join_one(gossip, address).await;
                 }
-                sleep(COMPARE_INTERVAL).await;
+                sleep(pause).await;
+                pause = COMPARE_INTERVAL.min(pause * 2);
             }
         };
         tokio::join!(joins, follow);
