@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::duration::GoDuration;
 use crate::duration::json::as_text;
+use crate::json::is_default;
 
 /// A service of a load balancer with all instances that the balancer knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,12 @@ pub struct BalancedInstance {
     pub address: String,
     /// Why it gets no requests now. Empty if it gets some.
     pub out: String,
+    /// How long it has failed or been critical. Zero if it is out for another reason.
+    #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
+    pub out_for: GoDuration,
+    /// The time until an instance that failed gets a request again.
+    #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
+    pub retry_in: GoDuration,
     /// The requests or connections under way.
     pub open: u32,
     /// All requests since the balancer first saw the instance.

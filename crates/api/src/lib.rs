@@ -22,6 +22,7 @@ pub mod health;
 pub mod internal;
 pub mod json;
 pub mod kv;
+pub mod listing;
 pub mod messages;
 pub mod operator;
 pub mod schema;

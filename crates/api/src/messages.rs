@@ -210,6 +210,8 @@ pub const SERVICE_MAINTENANCE_REASON: &str = "Maintenance mode is enabled for th
 pub const MISSING_SERVICE_ID: &str = "Missing service ID";
 pub const NODE_MAINTENANCE_CHECK: &str = "_node_maintenance";
 pub const SERVICE_MAINTENANCE_CHECK: &str = "_service_maintenance:";
+/// Tribune's own: the warning of an instance that is drained.
+pub const SERVICE_DRAIN_CHECK: &str = "_service_drain:";
 pub const NODE_MAINTENANCE_NAME: &str = "Node Maintenance Mode";
 pub const SERVICE_MAINTENANCE_NAME: &str = "Service Maintenance Mode";
 

@@ -24,6 +24,9 @@ pub struct Why {
     /// The setting `dns_config.only_passing`: whether DNS leaves out warnings.
     pub dns_only_passing: bool,
     pub instances: Vec<WhyInstance>,
+    /// The number of instances on all pages, if the request has a `limit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total: Option<usize>,
     /// The load balancers of the answering agent that serve it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancedService>,

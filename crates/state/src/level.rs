@@ -36,8 +36,11 @@ pub const LEVEL_ACL: Level = Level(5);
 /// This level rotates the root of the built-in CA.
 pub const LEVEL_ROOTS: Level = Level(6);
 
+/// At this level, leaders pass requests on to agents, and say why they were elected.
+pub const LEVEL_RELAY: Level = Level(7);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_ROOTS;
+pub const LEVEL_MAX: Level = LEVEL_RELAY;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -26,6 +26,7 @@ pub mod format1;
 pub mod ids;
 pub mod kv;
 pub mod level;
+pub mod listing;
 pub mod outcome;
 pub mod query;
 pub mod secret;

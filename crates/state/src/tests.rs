@@ -138,6 +138,7 @@ fn check_row() -> impl Strategy<Value = CheckRow> {
         service_id: service.map(|id| format!("s{id}")).unwrap_or_default().into(),
         service_name: ServiceName::default(),
         service_tags: None,
+        changes: Default::default(),
         kind: String::new(),
         interval: String::new(),
         timeout: String::new(),

@@ -12,7 +12,7 @@ use crate::query::{Answer, Body, Query, ReadIndexes};
 use crate::stamp::Origin;
 use crate::store::Tables;
 use crate::watch::Topic;
-use crate::{backup, catalog, connect, coordinate, kv, session, summary, system, txn};
+use crate::{backup, catalog, connect, coordinate, kv, listing, session, summary, system, txn};
 
 /// The state after one entry. A clone is one pointer.
 #[derive(Clone, Debug)]
@@ -30,8 +30,21 @@ impl View {
     /// Answers a query from this state.
     pub fn answer(&self, query: &Query, rights: &Rights) -> Answer {
         let filter = &RowFilter::new(rights);
+        let (index, body) = self.rows(query, rights, filter);
+        let index_min = self.tables.index_min();
+        let index = index.max(index_min);
+        let index_without_wait = match query {
+            Query::Catalog(query) => {
+                catalog::index_without_wait(&self.tables.catalog, query, index).max(index_min)
+            }
+            _ => index,
+        };
+        Answer { index, index_without_wait, at: self.at, body, is_filtered: filter.is_filtered() }
+    }
+
+    fn rows(&self, query: &Query, rights: &Rights, filter: &RowFilter<'_>) -> (Index, Body) {
         let tables = &*self.tables;
-        let (index, body) = match query {
+        match query {
             Query::Kv(query) => {
                 let (index, rows) = kv::answer(&tables.kv, query, filter);
                 (index, Body::Kv(rows))
@@ -72,16 +85,19 @@ impl View {
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (Index(1), Body::Bytes(txn::answer_bytes(&tables.kv, &ops)))
             }
-        };
-        let index_min = tables.index_min();
-        let index = index.max(index_min);
-        let index_without_wait = match query {
-            Query::Catalog(query) => {
-                catalog::index_without_wait(&self.tables.catalog, query, index).max(index_min)
+            Query::List(query) => {
+                let too_costly = Body::Catalog(catalog::CatalogBody::TooCostly);
+                let body = listing::answer(tables, query, filter).map_or(too_costly, Body::List);
+                (query.source().index(tables), body)
             }
-            _ => index,
-        };
-        Answer { index, index_without_wait, at: self.at, body, is_filtered: filter.is_filtered() }
+            Query::ListIndex(source) => {
+                let index = source.index(tables).max(tables.index_min());
+                (index, Body::ListIndex(index))
+            }
+            Query::SignOnMethods => {
+                (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
+            }
+        }
     }
 
     /// The rows of the answer alone. This is faster for reads of the catalog.
@@ -104,7 +120,9 @@ impl View {
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
-            Query::Acl(_) => vec![Topic::Acl],
+            Query::List(_) => Vec::new(),
+            Query::ListIndex(source) => source.topics(),
+            Query::Acl(_) | Query::SignOnMethods => vec![Topic::Acl],
             Query::ConnectRoots => vec![Topic::ConnectRoots],
             Query::Coordinate(_) => vec![Topic::Coordinates],
             Query::Autopilot | Query::System | Query::FeatureGates => vec![Topic::System],

@@ -171,6 +171,9 @@ pub struct ServerState {
     /// Why it is not healthy. Consul has no such field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// What is wrong with its disk, as in its gossip tag. Consul has no such field.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub disk: String,
 }
 
 /// The answer of `operator/raft/transfer-leader`.
@@ -181,6 +184,29 @@ pub struct ServerState {
 pub struct TransferLeader {
     /// True if another server leads now.
     pub success: bool,
+}
+
+/// The answer of `operator/raft/election`: how the leader came to lead. Consul has no such route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Election {
+    pub leader: String,
+    /// The leader before it; empty if it has known none since its start.
+    pub previous: String,
+    pub since: GoTime,
+    /// `start`, `silence`, `requested`, `leaves`, `stalled-disk`, `full-disk`, `unwritable-disk`,
+    /// or `handed-over` if an earlier version gave no reason.
+    pub cause: String,
+}
+
+/// The answer of `status/connection`: how an agent reaches the cluster. Consul has no such route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Connection {
+    /// The address of the server that a client agent uses; empty without one, and on a server.
+    pub server: String,
+    /// The address of the leader; empty without one.
+    pub leader: String,
 }
 
 /// The answer of `operator/usage`.

@@ -11,6 +11,7 @@ use crate::Query;
 use crate::catalog::{Catalog, CheckRow, ServiceRow};
 use crate::coordinate::CoordinateQuery;
 use crate::kv::KvQuery;
+use crate::listing::List;
 use crate::session::SessionQuery;
 use crate::txn::{TxnOutcome, TxnResult};
 
@@ -24,11 +25,15 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
     let rows: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return rights.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
-            if settings.has_key_list_policy {
-                rights.require(Key.need(Access::List, prefix))?;
-            }
-            &[Key.read(prefix).and_below()]
+            &[keys_below(settings, rights, prefix)?]
         }
+        Query::List(query) => match &query.list {
+            List::Keys(prefix) | List::Folder(prefix) => &[keys_below(settings, rights, prefix)?],
+            List::Nodes | List::Services | List::Instances | List::Checks => {
+                &[all(Service), all(Node)]
+            }
+        },
+        Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[all(Session)],
         Query::Catalog(query) => match &query.what {
@@ -72,6 +77,18 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
     };
     rows.iter().for_each(|need| rights.count(*need));
     Ok(())
+}
+
+/// The right for the rows of a list of keys, if the list itself is allowed.
+fn keys_below<'a>(
+    settings: &AclSettings,
+    rights: &Rights,
+    prefix: &'a crate::Key,
+) -> Result<Need<'a>, Denial> {
+    if settings.has_key_list_policy {
+        rights.require(Key.need(Access::List, prefix))?;
+    }
+    Ok(Key.read(prefix).and_below())
 }
 
 /// Decides for the rows of one answer.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_api::listing::SignOnMethod;
 
 use super::templates::Template;
 use super::{ANONYMOUS_ID, AclKind, AclRow, Credential, Details, Grant, NamedRules, TokenRules};
@@ -63,6 +64,18 @@ impl AclTables {
     /// Policies and roles by name, the others by id.
     pub fn list(&self, kind: AclKind) -> impl Iterator<Item = &Arc<AclRow>> {
         rows_of(if kind <= AclKind::Role { &self.by_name } else { &self.rows }, kind)
+    }
+
+    /// What a login page may show to everybody.
+    pub(crate) fn sign_on_methods(&self) -> Vec<SignOnMethod> {
+        let offered = |row: &Arc<AclRow>| match &row.details {
+            Details::Method(method) if method.kind == "oidc" => Some(SignOnMethod {
+                name: row.id.clone(),
+                display_name: method.display_name.clone(),
+            }),
+            _ => None,
+        };
+        self.list(AclKind::Method).filter_map(offered).collect()
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<AclRow>> {

@@ -173,6 +173,7 @@ impl From<HealthCheck> for CheckRow {
             service_id: take(&mut sent.service_id).into(),
             service_name: take(&mut sent.service_name).into(),
             service_tags: take(&mut sent.service_tags).map(Into::into),
+            changes: Default::default(),
             kind: take(&mut sent.kind),
             interval: take(&mut sent.interval),
             timeout: take(&mut sent.timeout),

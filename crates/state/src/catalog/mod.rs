@@ -9,6 +9,7 @@ mod node;
 mod query;
 mod read;
 mod rows;
+mod status_changes;
 #[cfg(test)]
 mod tests;
 mod virtual_address;
@@ -22,10 +23,12 @@ pub(crate) use self::node::{put_node, remove_node};
 pub use self::query::{
     Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,
 };
-pub(crate) use self::read::{body, index_without_wait, indexes};
+pub(crate) use self::read::{CHECK_STEPS, body, index_without_wait, indexes};
+pub(crate) use self::rows::InstanceKey;
 pub use self::rows::{
     Address, CatalogTables, CheckRow, CheckStatus, Locality, NodeRow, ServiceRow, Weights,
 };
+pub use self::status_changes::StatusChanges;
 pub use self::virtual_address::VIRTUAL_TAG;
 pub(crate) use self::watch_indexes::TableIndexes;
 pub use self::write::{CatalogCommand, Deregister, Register, refuse_strange_checks};

@@ -94,7 +94,7 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
 
 /// The cost of one check of an instance, in steps. Every instance on a node has the checks of that
 /// node, so an answer may be much larger than the state: it has two million checks at most.
-const CHECK_STEPS: u64 = 8;
+pub(crate) const CHECK_STEPS: u64 = 8;
 
 /// One read under way.
 struct Reading<'a> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 
 use super::query::{Instance, InstanceStatus};
+use super::status_changes::StatusChanges;
 use super::virtual_address::VirtualAddresses;
 use super::watch_indexes::WatchIndexes;
 use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
@@ -205,6 +206,9 @@ pub struct CheckRow {
     /// The fields that only clients use.
     #[serde(rename = "*")]
     pub other: OtherFields,
+    /// When its status changed.
+    #[serde(skip)]
+    pub changes: StatusChanges,
 }
 
 /// The catalog's tables and their secondary indexes. Names are in lower case in keys.
@@ -215,7 +219,7 @@ pub struct CatalogTables {
     node_ids: Table<String, NodeName>,
     pub(crate) services: Table<InstanceKey, Arc<ServiceRow>>,
     /// Instances by service.
-    by_service: Set<(ServiceName, InstanceKey)>,
+    pub(crate) by_service: Set<(ServiceName, InstanceKey)>,
     pub(crate) checks: Table<(NodeName, CheckId), Arc<CheckRow>>,
     /// Checks by service instance; node checks have the empty id.
     checks_of: Set<(InstanceKey, CheckId)>,
@@ -227,7 +231,7 @@ pub struct CatalogTables {
     pub(crate) indexes: WatchIndexes,
 }
 
-type InstanceKey = (NodeName, ServiceId);
+pub(crate) type InstanceKey = (NodeName, ServiceId);
 
 impl CatalogTables {
     /// The node of a name, in any case.

@@ -140,6 +140,7 @@ fn check(id: &str, service: &str, status: &str) -> CheckRow {
         service_id: service.into(),
         service_name: ServiceName::default(),
         service_tags: None,
+        changes: Default::default(),
         kind: String::new(),
         interval: String::new(),
         timeout: String::new(),

@@ -248,7 +248,12 @@ pub(crate) fn put_check(
     };
     row.create_index = writer.index;
     row.modify_index = writer.index;
-    if let Some(old) = catalog.check(node, &row.id).cloned() {
+    let old = catalog.check(node, &row.id).cloned();
+    row.changes = old.as_ref().map(|old| old.changes).unwrap_or_default();
+    if old.as_ref().is_none_or(|old| old.status != row.status) {
+        row.changes.add(writer.tables.system.stamp_ms);
+    }
+    if let Some(old) = old {
         row.create_index = old.create_index;
         row.modify_index = old.modify_index;
         if row == *old {

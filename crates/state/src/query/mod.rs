@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::typed::*;
 use crate::ids::{Index, LogIndex};
 use crate::summary::Summary;
-use crate::{acl, backup, catalog, connect, coordinate, kv, session, system, txn};
+use crate::{acl, backup, catalog, connect, coordinate, kv, listing, session, system, txn};
 
 /// One read. `Ord`, since identical waiting queries form one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -40,6 +40,12 @@ pub enum Query {
     BackupSchedule,
     /// Tokens, policies and the like.
     Acl(acl::AclQuery),
+    /// A page of a list for people.
+    List(Box<listing::ListQuery>),
+    /// Only the index of such lists.
+    ListIndex(listing::ListSource),
+    /// The auth methods that a login page offers.
+    SignOnMethods,
 }
 
 impl Query {
@@ -52,7 +58,14 @@ impl Query {
 
     /// True if a client can wait until the answer changes.
     pub fn can_wait(&self) -> bool {
-        !matches!(self, Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule)
+        !matches!(
+            self,
+            Query::Txn(_)
+                | Query::TxnBytes(_)
+                | Query::Summary
+                | Query::BackupSchedule
+                | Query::List(_)
+        )
     }
 
     /// True if the answer may have a row for each node, service or key.
@@ -66,14 +79,20 @@ impl Query {
                 matches!(query.what, Nodes | Services | State(_) | NodeInfos | Dump | Census)
             }
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
+            Query::List(_) => true,
+            Query::ListIndex(_) | Query::SignOnMethods => false,
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
         }
     }
 
-    /// True if the client sent a filter, which may take long.
+    /// True if the client sent a filter or a search, which may take long.
     pub fn has_filter(&self) -> bool {
-        matches!(self, Query::Catalog(query) if query.filter.is_some())
+        match self {
+            Query::Catalog(query) => query.filter.is_some(),
+            Query::List(query) => query.filter.is_some() || !query.search.is_empty(),
+            _ => false,
+        }
     }
 }
 
@@ -134,6 +153,12 @@ pub enum Body {
     Acl(Vec<acl::AclRow>),
     /// The rules of the caller; none if the server has access control off.
     Rules(Option<acl::TokenRules>),
+    /// A page of a list.
+    List(listing::Listed),
+    /// The index of lists.
+    ListIndex(Index),
+    /// The auth methods for single sign-on.
+    SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
 }
 
 #[cfg(test)]

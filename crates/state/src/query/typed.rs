@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use tribune_api::listing::SignOnMethod;
+
 use super::{Body, Query};
 use crate::acl::{AclQuery, AclRow, TokenRules};
 use crate::backup::Schedule;
@@ -16,8 +18,9 @@ use crate::catalog::{
 };
 use crate::connect::PublicCaRoot;
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
-use crate::ids::{Key, NodeName, ServiceName};
+use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvQuery, KvRow};
+use crate::listing::{ListQuery, ListSource, Listed};
 use crate::session::{SessionQuery, SessionRow};
 use crate::summary::Summary;
 use crate::system::{AutopilotRow, FeatureGates, SystemInfo};
@@ -66,6 +69,9 @@ queries! { Query: body => body;
     own_rules() = Query::Acl(AclQuery::OwnRules) => Body::Rules: Option<TokenRules>;
     system() = Query::System => Body::System: SystemInfo;
     summary() = Query::Summary => Body::Summary: Summary;
+    list(which: ListQuery) = Query::List(which.into()) => Body::List: Listed;
+    list_index(of: ListSource) = Query::ListIndex(of) => Body::ListIndex: Index;
+    sign_on_methods() = Query::SignOnMethods => Body::SignOnMethods: Vec<SignOnMethod>;
 }
 
 queries! { Query: Body::Kv(body) => body;

@@ -216,6 +216,7 @@ mod tests {
             service_id: service.into(),
             service_name: "".into(),
             service_tags: None,
+            changes: Default::default(),
             kind: String::new(),
             interval: String::new(),
             timeout: String::new(),

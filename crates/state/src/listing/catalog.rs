@@ -1,0 +1,314 @@
+//! The lists of the catalog. Few checks fail, so these are collected first. The state of every
+//! other instance is then known from its key, without a look at its rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::Serialize;
+use tribune_api::listing::{
+    Health, HealthCounts, ListedCheck, ListedInstance, ListedNode, ListedService, Page,
+};
+
+use super::search::Search;
+use super::{ListQuery, StatusSelection};
+use crate::acl::{Resource, RowFilter};
+use crate::catalog::{
+    CHECK_STEPS, CatalogTables, CheckRow, CheckStatus, InstanceKey, NodeRow, ServiceRow,
+};
+use crate::filter::Budget;
+use crate::ids::{NodeName, ServiceName};
+
+/// The tags of a row, and the instances of a service from which they are taken.
+const TAGS_MAX: usize = 8;
+const TAGGED_INSTANCES_MAX: usize = 100;
+/// Longer tags, names of checks and outputs of problems are cut.
+const TEXT_BYTES_MAX: usize = 200;
+/// The same for outputs in the list of checks: the default of `check_output_max_size`.
+const OUTPUT_BYTES_MAX: usize = 4096;
+
+/// One read under way.
+pub(super) struct Listing<'a> {
+    tables: &'a CatalogTables,
+    query: &'a ListQuery,
+    rights: &'a RowFilter<'a>,
+    search: Search,
+    budget: Budget,
+    /// The worst check of each node and instance that has a failing one.
+    failing: BTreeMap<&'a NodeName, Failing<'a>>,
+    /// True if the key of an instance does not tell whether it is listed.
+    needs_rows: bool,
+}
+
+/// By the id of the instance. The node's own checks have the empty one.
+type Failing<'a> = BTreeMap<&'a str, &'a CheckRow>;
+
+/// A row that is listed, before the rows are sorted.
+struct Found<T> {
+    /// True if its name is the searched text. It comes first.
+    is_exact: bool,
+    health: Health,
+    row: T,
+}
+
+impl<'a> Listing<'a> {
+    pub fn new(tables: &'a CatalogTables, query: &'a ListQuery, rights: &'a RowFilter<'a>) -> Self {
+        let mut failing: BTreeMap<_, Failing<'a>> = BTreeMap::new();
+        for ((node, _), row) in &tables.checks {
+            if row.status != CheckStatus::Passing {
+                let of_node = failing.entry(node).or_default();
+                let worst = of_node.entry(row.service_id.as_str()).or_insert(row);
+                *worst = worse(worst, row);
+            }
+        }
+        let shows_all = rights.shows_all(Resource::Node) && rights.shows_all(Resource::Service);
+        let needs_rows = !shows_all || query.filter.is_some() || !query.search.is_empty();
+        let (search, budget) = (Search::new(&query.search), Budget::default());
+        Listing { tables, query, rights, search, budget, failing, needs_rows }
+    }
+
+    pub fn services(&self) -> Option<Page<ListedService>> {
+        let matches = |row: &ServiceRow| {
+            self.search.accepts([row.service.as_str()].into_iter().chain(tags(row)))
+        };
+        let mut services: Vec<(&ServiceName, HealthCounts)> = Vec::new();
+        for (name, key) in self.instance_keys(self.query.service.as_ref(), matches) {
+            if services.last().is_none_or(|(last, _)| *last != name) {
+                services.push((name, HealthCounts::default()));
+            }
+            if let Some((_, counts)) = services.last_mut() {
+                counts.add(health(self.problem_of(key)));
+            }
+        }
+        let found = services.iter().map(|row @ (name, counts)| Found {
+            is_exact: self.search.is(name.as_str()),
+            health: counts.overall(),
+            row,
+        });
+        self.page(found, |(name, counts), status| {
+            let keys = || self.instance_keys(Some(name), matches).map(|(_, key)| key);
+            let rows = keys().take(TAGGED_INSTANCES_MAX).filter_map(|key| self.instance(key));
+            let rows: Vec<_> = rows.collect();
+            let all_tags: BTreeSet<_> =
+                rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect();
+            let problems = (status != Health::Passing).then(keys).into_iter().flatten();
+            let problem = problems.filter_map(|key| self.problem_of(key)).reduce(worse);
+            ListedService {
+                name: rows.first().map_or(*name, |row| &row.service).to_string(),
+                status,
+                instances: *counts,
+                tags: first_tags(all_tags),
+                problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
+            }
+        })
+    }
+
+    pub fn instances(&self) -> Option<Page<ListedInstance>> {
+        let matches = |row: &ServiceRow| {
+            self.search.accepts([row.id.as_str(), row.service.as_str(), &self.address(row)])
+                || self.search.accepts(tags(row))
+        };
+        let keys = self.instance_keys(self.query.service.as_ref(), matches);
+        let found = keys.map(|(_, key)| Found {
+            is_exact: self.search.is(key.1.as_str()),
+            health: health(self.problem_of(key)),
+            row: key,
+        });
+        let absent = Arc::default();
+        self.page(found, |key, status| {
+            let row = self.instance(key).unwrap_or(&absent);
+            ListedInstance {
+                node: row.node.to_string(),
+                id: row.id.to_string(),
+                service: row.service.to_string(),
+                address: self.address(row),
+                status,
+                tags: first_tags(tags(row)),
+                problem: self.problem_of(key).map(|row| self.check(row, TEXT_BYTES_MAX)),
+            }
+        })
+    }
+
+    pub fn nodes(&self) -> Option<Page<ListedNode>> {
+        let only = self.query.node.as_ref().map(NodeName::folded);
+        let rows = self.tables.nodes.iter().filter(|(name, row)| {
+            only.as_ref().is_none_or(|only| only == *name)
+                && self.rights.shows(Resource::Node, &row.node)
+                && self.search.accepts([row.node.as_str(), &row.id, &row.address])
+                && self.passes(row)
+        });
+        let found = rows.map(|(name, row)| {
+            let problem = self.failing.get(name).and_then(|failing| failing.get("")).copied();
+            let is_exact = self.search.is(name.as_str()) || self.search.is(&row.address);
+            Found { is_exact, health: health(problem), row: (row, problem) }
+        });
+        self.page(found, |(row, problem), status| self.node(row, status, problem))
+    }
+
+    /// With a service, the checks of its instances and of their nodes.
+    pub fn checks(&self) -> Option<Page<ListedCheck>> {
+        let service = self.query.service.as_ref();
+        let nodes: Option<BTreeSet<_>> = service.map(|service| {
+            let rows = self.tables.instances(service).filter(|row| self.rights.shows_instance(row));
+            rows.map(|row| row.node.folded()).collect()
+        });
+        let (only, service) =
+            (self.query.node.as_ref().map(NodeName::folded), service.map(ServiceName::folded));
+        let of_service = |row: &CheckRow| {
+            let is_own = |service: &ServiceName| row.service_name.folded() == *service;
+            row.service_id.is_empty() || service.as_ref().is_none_or(is_own)
+        };
+        let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
+        let rows = self.tables.checks.iter().filter(|((node, _), row)| {
+            only.as_ref().is_none_or(|only| only == node)
+                && nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+                && of_service(row)
+                && self.rights.shows_check(row)
+                && (!wants_flapping || row.changes.is_flapping(self.query.now_s))
+                && self.search.accepts([row.id.as_str(), &row.name, &row.output])
+                && self.passes(row)
+        });
+        let found = rows.map(|((_, id), row)| Found {
+            is_exact: self.search.is(id.as_str()),
+            health: health(Some(row)),
+            row,
+        });
+        self.page(found, |row, _| self.check(row, OUTPUT_BYTES_MAX))
+    }
+
+    /// Counts the rows, and keeps the first ones of each rank.
+    fn page<T, R: Serialize>(
+        &self,
+        found: impl Iterator<Item = Found<T>>,
+        convert: impl Fn(T, Health) -> R,
+    ) -> Option<Page<R>> {
+        let (mut total, mut counts) = (0, HealthCounts::default());
+        let mut ranks: BTreeMap<(bool, Health), Vec<T>> = BTreeMap::new();
+        for Found { is_exact, health, row } in found {
+            counts.add(health);
+            match self.query.status {
+                Some(StatusSelection::Only(only)) if health != only => continue,
+                Some(StatusSelection::Failing) if health == Health::Passing => continue,
+                _ => total += 1,
+            }
+            let rank = ranks.entry((!is_exact, health)).or_default();
+            if rank.len() < self.query.end() {
+                rank.push(row);
+            }
+        }
+        let first = ranks
+            .into_iter()
+            .flat_map(|((_, health), rows)| rows.into_iter().map(move |row| (row, health)));
+        let page = self.query.page((total, counts), first, |(row, health)| convert(row, health));
+        (!self.budget.is_exceeded()).then_some(page)
+    }
+
+    /// The instances of one service or of all that are listed, by service, node and id.
+    fn instance_keys(
+        &self,
+        service: Option<&ServiceName>,
+        matches: impl Fn(&ServiceRow) -> bool,
+    ) -> impl Iterator<Item = &'a (ServiceName, InstanceKey)> {
+        let (service, node) =
+            (service.map(ServiceName::folded), self.query.node.as_ref().map(NodeName::folded));
+        let first = (service.clone().unwrap_or_default(), InstanceKey::default());
+        let keys = self.tables.by_service.range::<_, (ServiceName, InstanceKey)>(first..);
+        keys.take_while(move |(name, _)| service.as_ref().is_none_or(|service| service == name))
+            .filter(move |(_, key)| node.as_ref().is_none_or(|node| *node == key.0))
+            .filter(move |(_, key)| {
+                !self.needs_rows
+                    || self.instance(key).is_some_and(|row| {
+                        self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
+                    })
+            })
+    }
+
+    fn instance(&self, key: &InstanceKey) -> Option<&'a Arc<ServiceRow>> {
+        self.tables.services.get(key)
+    }
+
+    fn problem_of(&self, (node, id): &InstanceKey) -> Option<&'a CheckRow> {
+        let failing = self.failing.get(node)?;
+        ["", id.as_str()].into_iter().filter_map(|id| failing.get(id).copied()).reduce(worse)
+    }
+
+    fn passes(&self, row: &impl Serialize) -> bool {
+        self.query.filter.as_ref().is_none_or(|filter| filter.matches(row, &self.budget))
+    }
+
+    fn instance_passes(&self, row: &'a Arc<ServiceRow>) -> bool {
+        self.query.filter.is_none()
+            || !self.budget.is_exceeded()
+                && self.tables.with_checks([row].into_iter()).any(|instance| {
+                    let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
+                    self.budget.spend(checks.saturating_mul(CHECK_STEPS)) && self.passes(&instance)
+                })
+    }
+
+    fn address(&self, row: &ServiceRow) -> String {
+        let of_node = || self.tables.node(&row.node).map_or("", |node| &node.address);
+        match (if row.address.is_empty() { of_node() } else { &row.address }, row.port) {
+            (host, 0) => host.to_owned(),
+            (host, port) if host.contains(':') => format!("[{host}]:{port}"),
+            (host, port) => format!("{host}:{port}"),
+        }
+    }
+
+    fn node(&self, row: &NodeRow, status: Health, problem: Option<&CheckRow>) -> ListedNode {
+        let instances = self.tables.services_on(&row.node);
+        ListedNode {
+            name: row.node.to_string(),
+            id: row.id.clone(),
+            address: row.address.clone(),
+            status,
+            instances: instances.filter(|row| self.rights.shows_instance(row)).count(),
+            meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
+            problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
+        }
+    }
+
+    fn check(&self, row: &CheckRow, output_bytes_max: usize) -> ListedCheck {
+        ListedCheck {
+            node: row.node.to_string(),
+            check_id: row.id.to_string(),
+            name: cut(&row.name, TEXT_BYTES_MAX),
+            service_id: row.service_id.to_string(),
+            service_name: row.service_name.to_string(),
+            status: health(Some(row)),
+            output: cut(
+                if row.output.is_empty() { &row.notes } else { &row.output },
+                output_bytes_max,
+            ),
+            since: row.changes.since_s(),
+            flapping: row.changes.is_flapping(self.query.now_s),
+        }
+    }
+}
+
+/// The state of something with this as its worst check. An unknown status is a warning, as in DNS.
+fn health(check: Option<&CheckRow>) -> Health {
+    match check.map(|row| &row.status) {
+        None | Some(CheckStatus::Passing) => Health::Passing,
+        Some(CheckStatus::Warning | CheckStatus::Other(_)) => Health::Warning,
+        Some(CheckStatus::Critical) => Health::Critical,
+    }
+}
+
+/// The first one, unless the other is worse.
+fn worse<'a>(first: &'a CheckRow, other: &'a CheckRow) -> &'a CheckRow {
+    if health(Some(other)) < health(Some(first)) { other } else { first }
+}
+
+fn tags(row: &ServiceRow) -> impl Iterator<Item = &str> {
+    row.tags.as_deref().unwrap_or_default().iter().map(String::as_str)
+}
+
+fn first_tags<'a>(tags: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    tags.into_iter().take(TAGS_MAX).map(|tag| cut(tag, TEXT_BYTES_MAX)).collect()
+}
+
+fn cut(text: &str, bytes_max: usize) -> String {
+    match text.split_at(text.floor_char_boundary(bytes_max)) {
+        (whole, "") => whole.to_owned(),
+        (start, _) => format!("{start}…"),
+    }
+}

@@ -1,0 +1,122 @@
+//! The lists against a plain model, and the times of checks.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
+use crate::kv::KvRow;
+use crate::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, Tenancy};
+
+const STATES: [(&str, Health); 3] =
+    [("critical", Health::Critical), ("warning", Health::Warning), ("passing", Health::Passing)];
+
+/// Registers a check of an instance, or of the node for the empty service.
+fn register(store: &mut Store, wall_s: u64, [node, service, status]: [&str; 3]) {
+    let node = NodeRow { node: node.into(), address: "10.0.0.1".into(), ..NodeRow::default() };
+    let row = ServiceRow { id: service.into(), service: service.into(), ..ServiceRow::default() };
+    let (id, service_id) = (format!("of {service}").into(), service.into());
+    let checks = vec![CheckRow { id, service_id, status: status.into(), ..CheckRow::default() }];
+    let service = (!service.is_empty()).then_some(row);
+    let register = Register { node, skip_node_update: false, service, checks };
+    let command = Command::Catalog(CatalogCommand::Register(register.into()));
+    let stamp = Stamp { wall_ms: wall_s * 1000, ..Stamp::default() };
+    store.apply(&Entry { at: LogIndex(store.view().at().0 + 1), stamp, command });
+}
+
+fn ask(store: &Store, query: ListQuery) -> Listed {
+    let Body::List(listed) = store.view().body(&Query::List(query.into()), &Rights::All) else {
+        panic!("not a list")
+    };
+    listed
+}
+
+proptest! {
+    #[test]
+    fn pages_of_services_agree_with_a_model(
+        checks in prop::collection::btree_map(("[mN]", "[aB]{0,2}"), 0..3_usize, 0..12),
+        search in "[Ab]?",
+        (offset, limit) in (0..4_usize, 0..6_usize),
+    ) {
+        let mut store = Store::default();
+        let mut services: BTreeMap<String, (String, HealthCounts)> = BTreeMap::new();
+        for ((node, service), state) in &checks {
+            register(&mut store, 1, [node, service, STATES[*state].0]);
+            let name = service.to_lowercase();
+            if !name.is_empty() && name.contains(&search.to_lowercase()) {
+                let of_node = checks.get(&(node.clone(), String::new())).unwrap_or(&2);
+                let entry = services.entry(name).or_insert((service.clone(), Default::default()));
+                entry.1.add(STATES[*state.min(of_node)].1);
+            }
+        }
+        let mut expected: Vec<_> = services.into_values().collect();
+        expected.sort_by_key(|(name, it)| (!name.eq_ignore_ascii_case(&search), it.overall()));
+        let query = ListQuery { search, offset, limit, ..ListQuery::of(List::Services) };
+        let Listed::Services(page) = ask(&store, query) else { panic!("no services") };
+        prop_assert_eq!(page.total, expected.len());
+        for row in &page.rows {
+            prop_assert_eq!(row.problem.is_some(), row.status != Health::Passing);
+        }
+        let found: Vec<_> = page.rows.into_iter().map(|row| (row.name, row.instances)).collect();
+        prop_assert_eq!(found, Vec::from_iter(expected.into_iter().skip(offset).take(limit)));
+    }
+
+    #[test]
+    fn pages_of_keys_agree_with_a_model(
+        values in prop::collection::btree_map("p/[ab/]{0,4}", "[aBc]{0,3}", 0..20),
+        search in "[Ab]{0,2}",
+        (offset, limit) in (0..4_usize, 0..6_usize),
+    ) {
+        let row = |(key, value): (&String, &String)| {
+            KvRow::new(Tenancy::default(), key.as_bytes(), value.as_bytes(), 0, Index(1)).into()
+        };
+        let (rows, prefix): (Vec<_>, _) = (values.iter().map(row).collect(), Key::from("p/"));
+        let mut folder: BTreeMap<String, usize> = BTreeMap::new();
+        for key in values.keys() {
+            let name = key[2..].split_inclusive('/').next().unwrap_or_default();
+            *folder.entry(format!("p/{name}")).or_default() += 1;
+        }
+        let has = |text: &String| text.to_lowercase().contains(&search.to_lowercase());
+        let matching = values.iter().filter(|(key, value)| has(key) || has(value));
+        let mut matching: Vec<_> = matching.map(|(key, _)| (key.clone(), 1)).collect();
+        matching.sort_by_key(|(key, _)| !has(key));
+        let query = ListQuery { search, offset, limit, ..ListQuery::of(List::Keys(prefix.clone())) };
+        for (page, expected) in [
+            (keys::folder(rows.iter(), &prefix, &query), Vec::from_iter(folder)),
+            (keys::matches(rows.iter(), &query), matching),
+        ] {
+            prop_assert_eq!(page.total, expected.len());
+            let found: Vec<_> = page.rows.into_iter().map(|row| (row.key, row.keys)).collect();
+            prop_assert_eq!(found, Vec::from_iter(expected.into_iter().skip(offset).take(limit)));
+        }
+    }
+}
+
+#[test]
+fn a_check_flaps_after_four_changes_in_ten_minutes() {
+    let mut store = Store::default();
+    let flapping_since = |store: &Store, now_s| {
+        let status = Some(StatusSelection::Flapping);
+        let query = ListQuery { status, now_s, ..ListQuery::of(List::Checks) };
+        let Listed::Checks(page) = ask(store, query) else { panic!("no checks") };
+        page.rows.first().map(|row| row.since)
+    };
+    for (at, status) in [(1000, "passing"), (1010, "critical"), (1020, "passing")] {
+        register(&mut store, at, ["n", "web", status]);
+        register(&mut store, at + 1, ["n", "web", status]);
+    }
+    assert_eq!(flapping_since(&store, 1030), None);
+    register(&mut store, 1030, ["n", "web", "critical"]);
+    assert_eq!([1599, 1600].map(|now_s| flapping_since(&store, now_s)), [Some(1030), None]);
+}
+
+#[test]
+fn a_page_of_long_names_ends_early() {
+    let mut store = Store::default();
+    for letter in ["a", "b", "c"] {
+        register(&mut store, 1, [&letter.repeat(PAGE_BYTES_MAX / 2), "", "passing"]);
+    }
+    let Listed::Nodes(page) = ask(&store, ListQuery::of(List::Nodes)) else { panic!("no nodes") };
+    assert_eq!((page.total, page.rows.len()), (3, 2));
+}
