@@ -322,6 +322,7 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
         output,
         service_id: persisted.service.clone(),
         service_tags: Some(Tags::default()),
+        changes: Default::default(),
         kind: plan.kind.to_owned(),
         interval: plan.interval.clone(),
         timeout: plan.timeout.clone(),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tribune_api::balancing::BalancedInstance;
 use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL, STATUS_PASSING};
+use tribune_api::messages::SERVICE_DRAIN_CHECK;
 use tribune_api::service::Weights;
 
 use crate::latency::Latencies;
@@ -65,7 +66,13 @@ impl Instance {
         let (node, service) = (&row.node, &row.service);
         let has_warning = row.checks.iter().any(|check| check.status != STATUS_PASSING);
         let weights = service.weights.unwrap_or(Weights::ONE);
-        let weight = if has_warning { weights.warning } else { weights.passing };
+        let is_drained =
+            row.checks.iter().any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK));
+        let weight = match (is_drained, has_warning) {
+            (true, _) => 0,
+            (false, true) => weights.warning,
+            (false, false) => weights.passing,
+        };
         let locality = service.locality.as_ref().or(node.locality.as_ref());
         Instance {
             id: id_of(row),
@@ -112,6 +119,8 @@ struct Outcomes {
     /// How often it was ejected since it last worked.
     ejections: AtomicU32,
     ejected_until_ms: AtomicU64,
+    /// When it was first ejected since it last worked, or when a check became critical.
+    out_since_ms: AtomicU64,
     latencies: Latencies,
     /// Why it was ejected last.
     reason: Mutex<String>,
@@ -147,6 +156,16 @@ impl Target {
         self.outcomes.since_ms.store(to_ms(now), Relaxed);
     }
 
+    /// It gets no requests from now on.
+    pub(crate) fn mark_out(&self, now: Duration) {
+        self.outcomes.out_since_ms.store(to_ms(now), Relaxed);
+    }
+
+    /// How long it has got no requests, if it gets none.
+    pub(crate) fn out_for(&self, now: Duration) -> Duration {
+        Duration::from_millis(to_ms(now).saturating_sub(self.outcomes.out_since_ms.load(Relaxed)))
+    }
+
     /// Begins a request. It ends when the result is dropped.
     pub fn begin(&self) -> OpenRequest {
         self.outcomes.open.fetch_add(1, Relaxed);
@@ -170,6 +189,9 @@ impl Target {
         let is_over = result == RequestResult::Unreachable || failures >= FAILURES_MAX;
         if !is_over || self.is_ejected(now) {
             return None;
+        }
+        if !self.is_on_trial() {
+            self.mark_out(now);
         }
         let doubled = 1 << outcomes.ejections.fetch_add(1, Relaxed).min(10);
         let time = (EJECTED_FIRST * doubled).min(EJECTED_MAX);
@@ -219,6 +241,8 @@ impl Target {
         let [p50, p99] = outcomes.latencies.p50_and_p99(now).map(Into::into);
         BalancedInstance {
             out,
+            out_for: if left_ms > 0 { self.out_for(now) } else { Duration::ZERO }.into(),
+            retry_in: Duration::from_millis(left_ms).into(),
             open: self.open(),
             requests: outcomes.requests.load(Relaxed),
             errors: outcomes.errors.load(Relaxed),
@@ -285,6 +309,8 @@ mod tests {
         let status = target.status(1, 5 * SECOND, "");
         assert_eq!((status.requests, status.errors), (0, 8));
         assert_eq!(status.out, "it failed, and gets requests again in 1 s: refused");
+        let status = target.status(1, 5 * SECOND + SECOND / 4, "");
+        assert_eq!([status.out_for, status.retry_in], [SECOND / 4, SECOND * 3 / 4].map(Into::into));
         assert_eq!(target.status(1, 6 * SECOND, "").out, "");
     }
 

@@ -14,7 +14,7 @@ use crate::disk_health::DiskHealth;
 use crate::message::{QueryRequest, ServerMessage};
 use crate::no_leader::NoLeaderCause;
 use crate::refusal::Refusal;
-use crate::request_types::{ClusterError, RequestId, SignalOutcome};
+use crate::request_types::{ClusterError, HandOver, RequestId, SignalOutcome};
 
 /// An instruction to the driver.
 #[derive(Debug)]
@@ -142,21 +142,6 @@ pub enum Notice {
     Returned(Box<ServerRow>),
     /// This server leads, and another one is to take over.
     HandsOver(HandOver),
-}
-
-/// Why another server is to lead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandOver {
-    /// An operator asked for it.
-    Requested,
-    /// This server stops or leaves the cluster.
-    Leaves,
-    /// Its disk has been writing one batch for long.
-    StalledDisk,
-    /// Its disk has no space left.
-    FullDisk,
-    /// Its disk is read-only, or its data directory was removed.
-    UnwritableDisk,
 }
 
 /// A state to publish, with the events since the one before.

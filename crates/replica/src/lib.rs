@@ -41,7 +41,7 @@ pub use self::config::ReplicaConfig;
 pub use self::consensus::members::Members;
 pub use self::consensus::message::{MessageKind, RaftMessage};
 pub use self::effect::{
-    ConfirmedRead, Effect, Fatal, HandOver, MemberNames, Notice, RemoteQuery, Role, SnapshotOrder,
+    ConfirmedRead, Effect, Fatal, MemberNames, Notice, RemoteQuery, Role, SnapshotOrder,
     StateUpdate,
 };
 pub use self::input::{INPUTS_PER_STEP_MAX, Input, Proposal};
@@ -55,4 +55,7 @@ pub use self::message::{
 pub use self::no_leader::NoLeaderCause;
 pub use self::refusal::Refusal;
 pub use self::replica::{Replica, recovery};
-pub use self::request_types::{LeaderWork, MemberStatus, RequestId, Signal, SignalOutcome};
+pub use self::request_types::{
+    Election, ElectionCause, HandOver, LeaderWork, MemberStatus, RequestId, Signal, SignalOutcome,
+    relay,
+};

@@ -6,12 +6,13 @@
 //! it.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 pub use tribune_replica::requests::{ClusterError, Consistency, LimitMode, Read, Wait, Write};
-pub use tribune_replica::{MemberStatus, Signal, SignalOutcome};
+pub use tribune_replica::{ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome, relay};
 use tribune_state::acl::{AclSettings, may_ask};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};
@@ -116,6 +117,11 @@ pub trait Cluster: Send + Sync + 'static {
     /// A client agent knows it from its last contact with a server: the indexes are those of that
     /// server.
     fn status(&self) -> Status;
+
+    /// The server that a client agent is connected to.
+    fn current_server(&self) -> Option<SocketAddr> {
+        None
+    }
 
     /// Why there is no leader, and what to do; none if there is one, or nothing is known.
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {

@@ -86,6 +86,10 @@ impl Connections {
         self.current.map(|(connection, _)| connection)
     }
 
+    pub fn current_server(&self) -> Option<SocketAddr> {
+        self.current.map(|(_, address)| address)
+    }
+
     pub fn is_replaced(&self, connection: ConnectionId) -> bool {
         self.replaced.contains_key(&connection)
     }

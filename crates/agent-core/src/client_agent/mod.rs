@@ -178,6 +178,11 @@ impl<W> ServerRequests<W> {
         self.connections.current().is_some()
     }
 
+    /// The server that gets the requests.
+    pub fn current_server(&self) -> Option<SocketAddr> {
+        self.connections.current_server()
+    }
+
     /// True if every server has failed.
     pub fn is_unreachable(&self) -> bool {
         self.connections.is_unreachable()

@@ -26,6 +26,7 @@ pub(super) fn foreign(node_name: &str, service: &str, check: &str) -> CatalogCom
         service_id: "".into(),
         service_name: "".into(),
         service_tags: None,
+        changes: Default::default(),
         kind: String::new(),
         interval: String::new(),
         timeout: String::new(),

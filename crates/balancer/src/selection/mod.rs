@@ -135,7 +135,17 @@ impl Selection {
             }
             group.add(target);
         }
-        let out = out.into_iter().map(|(instance, reason)| (renew(instance), reason)).collect();
+        let take_out = |(instance, reason): (Instance, String)| {
+            let was_out = known
+                .get(&*instance.id)
+                .is_some_and(|(old, was_out)| *was_out && old.instance.address == instance.address);
+            let target = renew(instance);
+            if !was_out {
+                target.mark_out(now);
+            }
+            (target, reason)
+        };
+        let out = out.into_iter().map(take_out).collect();
         let turn = AtomicU64::new(self.turn.load(Relaxed));
         let (settings, groups) = (self.settings.clone(), groups.into_values().collect());
         Selection { settings, groups, out, turn, away_until: None, is_known: true }
@@ -171,14 +181,22 @@ impl Selection {
         let mut has_closer = false;
         let mut instances = Vec::new();
         for group in &self.groups {
-            let out = if has_closer { "closer instances get the requests" } else { "" };
-            let group = group.targets.iter().map(|target| target.status(open_max, now, out));
+            let has_weight = |target: &Target| target.instance.weight > 0;
+            let others_work = group.targets.iter().any(|it| has_weight(it) && !it.is_ejected(now));
+            let out = |target: &Target| match (has_closer, others_work && !has_weight(target)) {
+                (true, _) => "closer instances get the requests",
+                (false, true) => "it is drained, or its weight is 0",
+                (false, false) => "",
+            };
+            let group =
+                group.targets.iter().map(|target| target.status(open_max, now, out(target)));
             instances.extend(group);
             has_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
         let out = self.out.iter();
         instances.extend(out.map(|(target, why)| BalancedInstance {
             out: why.clone(),
+            out_for: target.out_for(now).into(),
             ..target.status(open_max, now, "")
         }));
         instances

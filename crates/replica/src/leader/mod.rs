@@ -13,6 +13,7 @@ pub(crate) mod leave;
 pub(crate) mod pool;
 pub(crate) mod proposals;
 pub(crate) mod registration;
+mod relay;
 mod restore;
 pub(crate) mod session_ttl;
 pub(crate) mod tombstones;
@@ -98,6 +99,7 @@ impl Leader {
     /// Proposes the commands that are due now.
     pub fn tick(&mut self, context: LeaderContext<'_>) {
         self.writes.refuse_late(context.now);
+        self.state.relays.expire(context.now);
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
             // The tasks will propose their commands again later.
@@ -184,6 +186,7 @@ pub(crate) struct LeaderState {
     /// The last entry with which this leader registered itself.
     pub registered_through: u64,
     pub acl: acl::AclTasks,
+    pub relays: relay::Relays,
     restore: RestoreWatch,
 }
 

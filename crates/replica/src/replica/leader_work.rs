@@ -130,6 +130,11 @@ fn carry_out_signal(replica: &mut Replica, signal: &Signal) -> Option<SignalOutc
             SignalOutcome::Done
         }
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
+        Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
+        Signal::Election => {
+            let (now, succession) = (replica.clock.now(), &replica.leadership.succession);
+            SignalOutcome::Election(succession.election(now, replica.config.id, replica.log.view()))
+        }
         Signal::Members { .. } => SignalOutcome::Members(members::status(replica)),
     })
 }

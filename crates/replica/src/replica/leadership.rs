@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::succession::Succession;
 use super::transfer::Transfer;
 use crate::consensus::lease::Lease;
 use crate::leader::Leader;
@@ -12,12 +13,14 @@ pub(super) struct Leadership {
     pub tasks: Leader,
     pub lease: Lease,
     pub transfer: Transfer,
+    pub succession: Succession,
     pub health: MemberHealth,
 }
 
 impl Leadership {
     pub fn new(tasks: Leader, lease: Lease) -> Leadership {
-        Leadership { tasks, lease, transfer: Transfer::default(), health: MemberHealth::default() }
+        let (transfer, succession, health) = Default::default();
+        Leadership { tasks, lease, transfer, succession, health }
     }
 
     /// Another server may lead from now on.

@@ -18,6 +18,7 @@ mod outbox;
 pub mod recovery;
 mod role;
 mod snapshots;
+mod succession;
 mod transfer;
 
 use std::time::Duration;
@@ -229,6 +230,7 @@ impl Replica {
             MessageBody::Raft(raft) => {
                 let members = self.log.consensus.members();
                 self.log.apply.chain_check.receive(message.from, &raft, members)?;
+                self.leadership.succession.receive(&raft);
                 self.log.consensus.receive(message.from, raft);
             }
             MessageBody::Hello(hello) => members::receive(self, message.from, *hello, effects)?,
@@ -303,7 +305,8 @@ impl Replica {
         leader_work::answer_writes(self, effects);
         loop {
             self.confirm_reads(now);
-            let output = self.log.poll(now);
+            let mut output = self.log.poll(now);
+            self.leadership.succession.explain(&mut output.messages);
             effects.extend(output.append.map(Effect::Append));
             self.outbox.messages.extend(output.messages);
             for (number, committed) in output.reads {

@@ -38,6 +38,7 @@ pub(super) fn publish(replica: &mut Replica, effects: &mut Vec<Effect>) {
         answered_at: replica.requests.forwarding.answered_at(),
     };
     replica.role = role;
+    replica.leadership.succession.follow(role.leader);
     effects.extend(replica.outbox.changed_role(role));
 }
 
@@ -66,6 +67,7 @@ pub(super) fn update_leadership(replica: &mut Replica, effects: &mut Vec<Effect>
     {
         replica.role.is_leader = true;
         replica.role.term = replica.log.consensus.term();
+        replica.leadership.succession.begin(replica.clock.now(), replica.role.term);
         let ReplicatedLog { consensus, apply, .. } = &mut replica.log;
         let context = LeaderContext { now: replica.clock.now(), consensus, apply };
         replica.leadership.tasks.begin(context, &replica.config);

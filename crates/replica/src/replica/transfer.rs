@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use super::{Replica, autopilot};
-use crate::effect::{Effect, HandOver, Notice};
+use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
-use crate::request_types::SignalOutcome;
+use crate::request_types::{HandOver, SignalOutcome};
 
 /// A leader with a bad disk leads for at least this time.
 const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
@@ -94,6 +94,7 @@ pub(super) fn tick(replica: &mut Replica, now: Duration, effects: &mut Vec<Effec
     let Some(to) = successor(replica, to) else { return };
     if replica.leadership.transfer.term != replica.role.term {
         replica.leadership.transfer.term = replica.role.term;
+        replica.leadership.succession.own_reason = Some(why);
         effects.push(Effect::Notice(Notice::HandsOver(why)));
     }
     // The lease ends one step earlier: a successor does not wait for its end.

@@ -3,6 +3,7 @@
 
 mod error;
 pub(crate) mod priority;
+pub mod relay;
 mod signal;
 
 use std::net::IpAddr;
@@ -13,7 +14,7 @@ use tribune_state::{Caller, Command, Index, Source};
 
 pub use self::error::ClusterError;
 pub use self::priority::Priority;
-pub use self::signal::{MemberStatus, Signal, SignalOutcome};
+pub use self::signal::{Election, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome};
 
 /// Identifies a request. The driver chooses the id, and the answer has the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -57,7 +57,7 @@ impl Priority {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,
             Signal::ReportUsage(_) | Signal::Usage(_) => Priority::List,
             Signal::Coordinate(_) => Priority::Write,
-            Signal::Members { .. } => Priority::Read,
+            Signal::Members { .. } | Signal::Relay(_) | Signal::Election => Priority::Read,
         }
     }
 

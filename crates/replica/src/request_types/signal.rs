@@ -6,6 +6,8 @@ use tribune_state::coordinate::CoordinateRow;
 use tribune_state::system::ServerRow;
 use tribune_state::{NodeName, SessionId};
 
+use super::relay::{Relay, RelayedAnswer, RelayedRequest};
+
 /// A change of the data that only the leader holds, or a question about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Signal {
@@ -29,6 +31,10 @@ pub enum Signal {
     ReportUsage(Box<UsageReport>),
     /// Return what all agents have counted for this accessor.
     Usage(String),
+    /// A step of a request for the agent of another node.
+    Relay(Box<Relay>),
+    /// Report how the leader came to lead.
+    Election,
 }
 
 impl Signal {
@@ -38,7 +44,8 @@ impl Signal {
             Signal::SessionRenew(_) => Resource::Session.write(node_of_session),
             Signal::Coordinate(row) => Resource::Node.write(&row.node),
             Signal::ReportUsage(report) => Resource::Node.write(&report.node),
-            Signal::Members { .. } => Resource::Operator.read(""),
+            Signal::Relay(relay) => relay.need(),
+            Signal::Members { .. } | Signal::Election => Resource::Operator.read(""),
             Signal::TransferLeadership { .. } => Resource::Operator.write(""),
             Signal::Usage(_) => Resource::Acl.read(""),
         }
@@ -56,6 +63,48 @@ pub enum SignalOutcome {
     Members(Vec<MemberStatus>),
     /// The counts of each agent.
     Usage(Vec<UsageReport>),
+    /// The answer of another agent; none while it has not answered.
+    Relayed(Option<RelayedAnswer>),
+    /// The requests for an agent, oldest first.
+    Fetched(Vec<RelayedRequest>),
+    Election(Election),
+}
+
+/// How the leader came to lead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Election {
+    pub leader: NodeName,
+    /// Empty if this server has known none since its start.
+    pub previous: NodeName,
+    /// The time since then, in milliseconds.
+    pub age_ms: u64,
+    pub cause: ElectionCause,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ElectionCause {
+    /// This server has known no leader since its start.
+    #[default]
+    Start,
+    /// The leader before was not heard for an election timeout.
+    Silence,
+    /// The leader before asked for it. One of an earlier version gives no reason.
+    HandOver(Option<HandOver>),
+}
+
+/// Why another server is to lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HandOver {
+    /// An operator asked for it.
+    Requested,
+    /// This server stops or leaves the cluster.
+    Leaves,
+    /// Its disk has been writing one batch for long.
+    StalledDisk,
+    /// Its disk has no space left.
+    FullDisk,
+    /// Its disk is read-only, or its data directory was removed.
+    UnwritableDisk,
 }
 
 /// A member of the cluster.

@@ -440,6 +440,10 @@ impl Cluster for ClientAgent {
         }
     }
 
+    fn current_server(&self) -> Option<std::net::SocketAddr> {
+        self.shared.state().requests.current_server()
+    }
+
     fn contact(&self) -> Contact {
         self.shared.contact()
     }

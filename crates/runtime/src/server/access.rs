@@ -41,8 +41,12 @@ pub(super) async fn check_signal(
     caller: Caller,
 ) -> Result<bool, ClusterError> {
     // A leader of an earlier version could not read these.
-    let is_new = matches!(signal, Signal::ReportUsage(_) | Signal::Usage(_));
-    if is_new && server.shared.view().system().level < level::LEVEL_ACL {
+    let level_min = match signal {
+        Signal::ReportUsage(_) | Signal::Usage(_) => Some(level::LEVEL_ACL),
+        Signal::Relay(_) | Signal::Election => Some(level::LEVEL_RELAY),
+        _ => None,
+    };
+    if level_min.is_some_and(|min| server.shared.view().system().level < min) {
         return Err(ClusterError::UnknownRequest);
     }
     let rights = rights(server, caller, Consistency::Stale).await?;

@@ -1,10 +1,12 @@
 //! Every kind of request on the server port, with every kind of token. No HTTP handler is in
 //! between, as with an agent that checks nothing.
 
+use tribune_replica::relay::{NodeWork, Relay, RelayedRequest};
 use tribune_state::acl::*;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::catalog::{Catalog, CatalogCommand, Deregister, NodeRow, Register};
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
+use tribune_state::listing::{List, ListQuery};
 use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
 use tribune_state::system::{
     AutopilotSet, FeatureGatesSet, GateSource, LeaveReason, SystemCommand,
@@ -120,6 +122,8 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
         (Query::Autopilot, READERS),
         (Query::System, VALID),
         (Query::Summary, VALID),
+        (Query::List(ListQuery::of(List::Services).into()), VALID),
+        (Query::List(ListQuery::of(List::Folder("".into())).into()), "write"),
         (Query::FeatureGates, READERS),
         (Query::BackupSchedule, READERS),
         (Query::Acl(AclQuery::List(AclKind::Token)), READERS),
@@ -128,7 +132,18 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
     ];
     let (segment, coordinate, missing_tokens, uses) = Default::default();
     let report = UsageReport { node: "own".into(), since_ms: 0, missing_tokens, uses };
+    let relay = |relay| Signal::Relay(Box::new(relay));
+    let ask = |node: &str, work| {
+        let (id, node) = (uuid::Uuid::nil(), node.into());
+        relay(Relay::Ask(RelayedRequest { id, node, instance: None, work }))
+    };
+    let maintain = NodeWork::Maintain { enable: true, reason: String::new() };
     let signals = [
+        (ask("other", maintain), "write"),
+        (ask("other", NodeWork::LoadBalancers), READERS),
+        (relay(Relay::Fetch("own".into())), "write agent"),
+        (relay(Relay::Fetch("other".into())), "write"),
+        (Signal::Election, READERS),
         (Signal::SessionRenew(id), "write"),
         (
             Signal::Coordinate(CoordinateRow { node: "own".into(), segment, coordinate }.into()),

@@ -166,7 +166,7 @@ pub fn signal(
             Response::Renewed(true)
         }
         Ok(SignalOutcome::NotFound) => Response::Renewed(false),
-        Ok(SignalOutcome::Members(_) | SignalOutcome::Usage(_)) | Err(_) => Response::Refused,
+        Ok(_) | Err(_) => Response::Refused,
     };
     client::receive(world, request, response);
     Ok(())

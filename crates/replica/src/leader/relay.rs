@@ -1,0 +1,123 @@
+//! The requests for agents that the leader holds. A caller repeats its request until it has the
+//! answer, so a new leader needs none of the old one's. Every request may run twice without harm.
+
+use std::time::Duration;
+
+use tribune_state::codec::encoded_bytes;
+
+use crate::request_types::SignalOutcome;
+use crate::request_types::relay::{RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
+
+/// A request ends this long after its caller last asked, so that nothing happens long after the
+/// caller has given up.
+const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
+/// The most reads, and the most writes, that wait. The caller of a further one waits its turn.
+const REQUESTS_MAX: usize = 32;
+/// A request has a few names and a reason.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Relays(Vec<Held>);
+
+#[derive(Debug)]
+struct Held {
+    request: RelayedRequest,
+    answer: Option<RelayedAnswer>,
+    until: Duration,
+}
+
+impl Relays {
+    pub fn carry_out(&mut self, now: Duration, relay: &Relay) -> SignalOutcome {
+        self.expire(now);
+        match relay {
+            Relay::Ask(request) => SignalOutcome::Relayed(self.ask(now, request)),
+            Relay::Fetch(node) => {
+                let open = self.0.iter().filter(|held| held.answer.is_none());
+                let own = open.filter(|held| held.request.node.folded() == node.folded());
+                SignalOutcome::Fetched(own.map(|held| held.request.clone()).collect())
+            }
+            Relay::Answer { node, id, answer } => {
+                let is_it = |held: &&mut Held| {
+                    held.request.id == *id && held.request.node.folded() == node.folded()
+                };
+                match self.0.iter_mut().find(is_it) {
+                    Some(held) if answer.body.len() <= RELAYED_BYTES_MAX => {
+                        held.answer = Some(answer.clone());
+                        SignalOutcome::Done
+                    }
+                    _ => SignalOutcome::NotFound,
+                }
+            }
+        }
+    }
+
+    pub fn expire(&mut self, now: Duration) {
+        self.0.retain(|held| now < held.until);
+    }
+
+    fn ask(&mut self, now: Duration, request: &RelayedRequest) -> Option<RelayedAnswer> {
+        let until = now + UNASKED_TIME_MAX;
+        // The right was checked for the whole request, not for its id.
+        if let Some(held) = self.0.iter_mut().find(|held| held.request == *request) {
+            held.until = until;
+            return held.answer.clone();
+        }
+        if encoded_bytes(request) > REQUEST_BYTES_MAX {
+            let body = format!("the names and the reason have more than {REQUEST_BYTES_MAX} bytes");
+            return Some(RelayedAnswer { status: 413, body });
+        }
+        let is_alike = |held: &&Held| held.request.work.is_write() == request.work.is_write();
+        if self.0.iter().filter(is_alike).count() < REQUESTS_MAX {
+            self.0.push(Held { request: request.clone(), answer: None, until });
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_types::relay::NodeWork;
+
+    const NOW: Duration = Duration::ZERO;
+
+    fn request(id: u128, work: NodeWork) -> RelayedRequest {
+        RelayedRequest { id: uuid::Uuid::from_u128(id), node: "N1".into(), instance: None, work }
+    }
+
+    fn fetch(relays: &mut Relays, now: Duration, node: &str) -> Vec<RelayedRequest> {
+        let SignalOutcome::Fetched(all) = relays.carry_out(now, &Relay::Fetch(node.into())) else {
+            panic!("no requests")
+        };
+        all
+    }
+
+    #[test]
+    fn only_the_node_fetches_and_answers_and_only_the_caller_gets_the_answer() {
+        let (mut relays, asked) = (Relays::default(), request(1, NodeWork::LoadBalancers));
+        assert_eq!([relays.ask(NOW, &asked), relays.ask(NOW, &asked)], [None, None]);
+        assert_eq!(fetch(&mut relays, NOW, "n2"), []);
+        assert_eq!(fetch(&mut relays, NOW, "n1"), std::slice::from_ref(&asked));
+        let answer = RelayedAnswer { status: 200, body: "[]".into() };
+        for (node, outcome) in [("n2", SignalOutcome::NotFound), ("n1", SignalOutcome::Done)] {
+            let sent = Relay::Answer { node: node.into(), id: asked.id, answer: answer.clone() };
+            assert_eq!(relays.carry_out(NOW, &sent), outcome);
+        }
+        assert_eq!(fetch(&mut relays, NOW, "n1"), []);
+        assert_eq!(relays.ask(NOW, &request(1, NodeWork::Runs)), None);
+        assert_eq!(relays.ask(NOW, &asked), Some(answer));
+    }
+
+    #[test]
+    fn reads_leave_room_for_writes_and_nothing_outlasts_its_caller() {
+        let mut relays = Relays::default();
+        for id in 0..100 {
+            relays.ask(NOW, &request(id, NodeWork::Runs));
+        }
+        relays.ask(NOW, &request(100, NodeWork::Deregister));
+        assert_eq!(fetch(&mut relays, NOW, "n1").len(), REQUESTS_MAX + 1);
+        assert_eq!(fetch(&mut relays, UNASKED_TIME_MAX, "n1"), []);
+        let long = NodeWork::Maintain { enable: true, reason: "x".repeat(REQUEST_BYTES_MAX) };
+        assert_eq!(relays.ask(NOW, &request(1, long)).map(|answer| answer.status), Some(413));
+    }
+}
