@@ -22,6 +22,7 @@ mod participant;
 mod pool;
 mod profile;
 mod readiness;
+mod relay;
 mod reload;
 pub mod rlimit;
 mod run;

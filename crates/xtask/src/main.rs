@@ -44,6 +44,8 @@ enum Task {
     Quickstart(quickstart::Options),
     /// Test the program with others that people use with Consul
     Programs(programs::Options),
+    /// Check the web UI, and test it in Chromium
+    Ui,
     /// Build the packages and container images, into dist/
     Dist(dist::Options),
     /// Run the seeded simulation
@@ -68,6 +70,7 @@ fn main() -> ExitCode {
         Task::Conformance(options) => conformance::run(&options),
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Programs(options) => programs::run(&options),
+        Task::Ui => steps::ui(),
         Task::Dist(options) => dist::run(&options),
         Task::Sim { args } => steps::sim(&args),
         Task::Bench { args } => steps::bench(&args),

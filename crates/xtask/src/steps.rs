@@ -1,4 +1,4 @@
-//! The tasks that only start other programs: verify, fix, sim, bench.
+//! The tasks that only start other programs: verify, fix, sim, ui, bench.
 //! Invariant: verify does not change the working tree, and reports an error if it does.
 
 use std::path::PathBuf;
@@ -58,6 +58,17 @@ fn formatter() -> Command {
 /// Runs the simulator with these arguments.
 pub fn sim(args: &[String]) -> Result<()> {
     workspace::step("sim", simulator()?.args(args))
+}
+
+/// Checks the web UI's types and style, and tests it in a browser with the program of the tests.
+pub fn ui() -> Result<()> {
+    let program = workspace::program("tribune")?;
+    for args in [&["ci", "--no-audit", "--no-fund"][..], &["run", "check"], &["test"]] {
+        let mut npm = Command::new("npm");
+        npm.current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
+        workspace::step(&format!("npm {}", args.join(" ")), npm.args(args))?;
+    }
+    Ok(())
 }
 
 /// Builds the program and runs the benchmarks: a smoke run with the profile of the tests, which is

@@ -24,8 +24,8 @@ const NAME_CHARS_MAX: usize = 1024;
 /// A client agent without a server cannot find out whose token it is.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 /// The parameters that change what a request does, and hold no data.
-const PARAMETERS: [&str; 8] =
-    ["acquire", "cas", "dc", "enable", "keys", "prune", "recurse", "release"];
+const PARAMETERS: [&str; 9] =
+    ["acquire", "cas", "dc", "enable", "keys", "prune", "recurse", "release", "service-id"];
 /// Reads of these return secrets, so they always get a line.
 const SECRET_READS: [&str; 2] = ["/v1/snapshot", "/v1/operator/keyring"];
 

@@ -45,6 +45,17 @@ impl Call {
         }
         Ok(self.rest_text())
     }
+
+    /// The same, or else the parameter `name`: no path can hold `..` or a control character.
+    ///
+    /// # Errors
+    /// 400 with the text `missing`.
+    pub fn name_or(&self, missing: &str) -> Result<String, HttpError> {
+        match self.params.get("name") {
+            name if self.rest.is_empty() && !name.is_empty() => Ok(name.to_owned()),
+            _ => self.rest_or(missing),
+        }
+    }
 }
 
 /// Reads a JSON body; an unknown field is refused.

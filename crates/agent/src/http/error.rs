@@ -21,8 +21,8 @@ use super::wire::reply::Reply;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpError {
-    pub(super) status: StatusCode,
-    pub(super) text: Cow<'static, str>,
+    pub(crate) status: StatusCode,
+    pub(crate) text: Cow<'static, str>,
     /// True to add the headers of a read.
     pub(super) has_meta: bool,
     /// True to close the connection without an answer, as Consul does; the log says why.

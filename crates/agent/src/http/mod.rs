@@ -13,6 +13,7 @@ pub mod lookup;
 mod meta;
 pub mod operation;
 mod options;
+mod redirect;
 pub mod routes;
 mod serve;
 #[cfg(test)]
@@ -26,7 +27,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
+use hyper::header::{ALLOW, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use serde::Serialize;
 use tokio_util::task::TaskTracker;
@@ -53,6 +54,7 @@ use self::meta::Meta;
 pub use self::meta::{FILTERED, INDEX};
 use self::operation::Operation;
 use self::options::Options;
+use self::redirect::redirect;
 use self::routes::{Action, ROUTES, Route, UI_PATTERN};
 use self::serve::TARGETS_BYTES_MAX;
 use self::wire::body::BODIES_BYTES_MAX;
@@ -62,8 +64,8 @@ use self::wire::mux::{Matched, Mux, clean};
 use self::wire::params::{Params, decode_percent, is_printable, shown_target};
 pub use self::wire::reply::Reply;
 use self::wire::reply::{
-    self, ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWERS_BYTES_MAX, PackedBody, TYPE_HTML,
-    TYPE_JSON_UTF8, accepts_gzip,
+    self, ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWERS_BYTES_MAX, PackedBody, TYPE_JSON_UTF8,
+    accepts_gzip,
 };
 pub use self::wire::{Server, ServerLimits};
 
@@ -87,6 +89,7 @@ pub struct Api {
     cached: Arc<CachedReads>,
     fragments: Arc<Fragments>,
     overview: Arc<endpoints::internal::Overview>,
+    lists: Arc<endpoints::list::SharedLists>,
 }
 
 pub type ReplyFuture = Pin<Box<dyn Future<Output = Result<Reply, HttpError>> + Send>>;
@@ -119,6 +122,7 @@ impl Api {
             cached: Arc::default(),
             fragments: Arc::default(),
             overview: Arc::default(),
+            lists: Arc::default(),
         }
     }
 
@@ -300,7 +304,10 @@ impl Api {
             Matched::Redirect(to) => {
                 return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
             }
-            Matched::Unknown => None,
+            Matched::Unknown => crate::ui::below_root(&self.config, &decoded).and_then(|rest| {
+                call.rest = rest.to_vec();
+                ROUTES.iter().enumerate().find(|(_, route)| route.pattern == UI_PATTERN)
+            }),
         };
         match found {
             Some((_, route)) if route.pattern == UI_PATTERN && !self.config.ui.enabled => {}
@@ -475,19 +482,3 @@ pub fn plain_form(view: usize, layout: Layout) -> usize {
 const GZIP_HERE_BYTES_MAX: usize = 64 << 10;
 
 const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
-
-/// A redirect as in Go: a body only for GET, and with the parameters.
-///
-/// Source: transcripts/kv/errors.txt, transcripts/status/paths.txt.
-fn redirect(status: StatusCode, to: &str, call: &Call) -> Reply {
-    let query = &call.query;
-    let location = if query.is_empty() { to.to_owned() } else { format!("{to}?{query}") };
-    let mut reply = Reply::status(status).with_text(LOCATION, &location);
-    if call.method == Method::GET {
-        let reason = status.canonical_reason().unwrap_or_default();
-        let href = crate::ui::escape(&location);
-        reply.headers.insert(CONTENT_TYPE, TYPE_HTML);
-        reply.body = Bytes::from(format!("<a href=\"{href}\">{reason}</a>.\n"));
-    }
-    reply
-}

@@ -11,8 +11,8 @@ use tribune_state::acl::{Access, AclKind, Resource};
 
 use self::Permission::{Named, Needs, OfPath, Open, Rows, Token};
 use super::endpoints::{
-    acl, agent, catalog, connect, coordinate, event, health, internal, kv, operator, session,
-    status, txn, unsupported,
+    acl, agent, catalog, connect, coordinate, event, health, internal, kv, list, node, operator,
+    session, status, txn, unsupported,
 };
 use super::error::HttpError;
 use super::{Call, Handler};
@@ -126,7 +126,7 @@ macro_rules! routes {
 routes! {
     "/robots.txt" Quick [GET: Open => unsupported::robots],
     "/debug/pprof/" Quick [GET: Needs(Operator, Read) => agent::pprof::serve],
-    "/ui/" Long [GET: Rows(Service) => crate::ui::page],
+    "/ui/" Long [GET: Rows(Service) => crate::ui::serve],
     "/v1/kv/" Quick [
         GET: Named(&[Key], Read) => kv::read,
         PUT: Named(&[Key], Write) => kv::put,
@@ -141,6 +141,18 @@ routes! {
     "/v1/session/list" Long [GET: Rows(Session) => session::list],
     "/v1/status/leader" Quick [GET: Open => status::leader],
     "/v1/status/peers" Quick [GET: Open => status::peers],
+    "/v1/status/connection" Quick [GET: Open => status::connection],
+    "/v1/list/services" Long [GET: Rows(Service) => list::services],
+    "/v1/list/instances" Long [GET: Rows(Service) => list::instances],
+    "/v1/list/nodes" Long [GET: Rows(Node) => list::nodes],
+    "/v1/list/checks" Long [GET: Rows(Service) => list::checks],
+    "/v1/list/keys" Long [GET: Rows(Key) => list::keys],
+    "/v1/list/folder" Long [GET: Rows(Key) => list::folder],
+    "/v1/node/maintenance/" Quick [PUT: Named(&[Node, Service], Write) => node::maintain],
+    "/v1/node/drain/" Quick [PUT: Named(&[Service], Write) => node::drain],
+    "/v1/node/deregister/" Quick [PUT: Named(&[Service], Write) => node::deregister],
+    "/v1/node/runs/" Quick [GET: Named(&[Node], Read) => node::runs],
+    "/v1/node/load-balancers/" Quick [GET: OfPath(Agent, Read) => node::load_balancers],
     "/v1/event/fire/" Quick [PUT: OfPath(Event, Write) => event::fire],
     "/v1/event/list" Quick [GET: Rows(Event) => event::list],
     "/v1/catalog/register" Quick [PUT: Named(&[Service, Node], Write) => catalog::register],
@@ -209,6 +221,7 @@ routes! {
     "/v1/operator/raft/configuration" Quick [
         GET: Needs(Operator, Read) => operator::raft_configuration
     ],
+    "/v1/operator/raft/election" Quick [GET: Needs(Operator, Read) => operator::election],
     "/v1/operator/raft/peer" Quick [DELETE: Needs(Operator, Write) => operator::remove_peer],
     "/v1/operator/raft/transfer-leader" Quick [
         POST PUT: Needs(Operator, Write) => operator::transfer_leader
@@ -311,6 +324,7 @@ routes! {
     "/v1/acl/templated-policies" Quick [GET: Needs(Acl, Read) => acl::templates::list],
     "/v1/acl/templated-policy/name/" Quick [GET: Needs(Acl, Read) => acl::templates::read],
     "/v1/acl/templated-policy/preview/" Quick [POST: Needs(Acl, Read) => acl::templates::preview],
+    "/v1/acl/oidc/methods" Quick [GET: Open => acl::login::methods],
     "/v1/acl/oidc/auth-url" Quick [POST: Open => acl::login::begin],
     "/v1/acl/oidc/callback" Quick [POST: Open => acl::login::finish],
     "/v1/acl/explain" Long [GET: Token => acl::insight::explain],

@@ -5,11 +5,21 @@ use std::fmt::Write as _;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_state::summary::First;
 
-use super::{and_more, begin, shown, table};
+use super::plain::{and_more, shown, table};
+
+const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;\
+padding:0 1rem;color:#222}h1{font-size:1.4rem}h2{font-size:1.1rem;margin-top:2rem}\
+table{border-collapse:collapse;width:100%}th,td{text-align:left;padding:.3rem .6rem;\
+border-bottom:1px solid #ddd}code{word-break:break-all}.passing{color:#17703a}\
+.warning{color:#8a5a00}.critical{color:#b3261e}.none{color:#777}";
 
 /// The status of all load balancers of this process.
 pub fn page(services: &[BalancedService]) -> String {
-    let mut html = begin("load balancer");
+    let mut html = format!(
+        "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">\
+         <title>load balancer</title><meta name=\"viewport\" content=\"width=device-width\">\
+         <style>{STYLE}</style></head><body><h1>Tribune <small>load balancer</small></h1>"
+    );
     put(&mut html, services);
     html.push_str("</body></html>\n");
     html

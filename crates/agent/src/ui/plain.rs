@@ -1,24 +1,19 @@
-//! A read-only HTML page with the nodes, the services with their health, and the keys. It needs no
-//! scripts and no build step; a full UI is planned.
+//! The page for browsers without scripts, and for `curl`: the nodes, the services with their
+//! health, and the keys. What fails comes first.
 //! Invariant: `escape` escapes all data on the page, and the page stays short with any amount of
 //! data.
-
-mod balancers;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use tokio::sync::Semaphore;
-use tribune_api::balancing::BalancedService;
+use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
-use tribune_state::summary::{First, Summary};
-use tribune_state::{Key, query};
+use tribune_state::summary::First;
+use tribune_state::{Caller, Key, query};
 
-pub use self::balancers::page as balancers_page;
-use crate::http::wire::reply::TYPE_HTML;
-use crate::http::{Api, Call, HttpError, Reply, lookup};
+use super::balancers;
+use crate::http::{Api, HttpError, access, lookup};
 
 /// The page names this many failing checks of a row.
 const CHECKS_MAX: usize = 8;
@@ -27,50 +22,24 @@ const TEXT_CHARS_MAX: usize = 200;
 /// Pages that are rendered at a time; others wait.
 const PAGES_MAX: usize = 4;
 
-const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;\
-padding:0 1rem;color:#222}h1{font-size:1.4rem}h2{font-size:1.1rem;margin-top:2rem}\
-table{border-collapse:collapse;width:100%}th,td{text-align:left;padding:.3rem .6rem;\
-border-bottom:1px solid #ddd}code{word-break:break-all}.passing{color:#17703a}\
-.warning{color:#8a5a00}.critical{color:#b3261e}.none{color:#777}";
-
 static PAGES: Semaphore = Semaphore::const_new(PAGES_MAX);
 
-/// The page, for `ui_config.content_path` and all paths below it.
+/// The content of the page.
 ///
 /// # Errors
 /// Those of the cluster.
-pub async fn page(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpError> {
     let _turn = PAGES.acquire().await.map_err(|error| HttpError::internal(error.to_string()))?;
-    let title =
-        format!("{} · {}", escape(&api.config.node.datacenter), escape(&api.config.node.name));
-    let summary = lookup::ask(&api, &call.caller, query::summary()).await?;
-    let rights = crate::http::access::rights(&api, &call.caller).await?;
-    let mut balanced = api.operation.load_balancers.status();
-    balanced
-        .retain(|_| rights.allows(tribune_state::acl::Resource::Agent.read(&api.config.node.name)));
-    let html = render(&title, &summary, &balanced);
-    Ok(Reply::bytes(StatusCode::OK, TYPE_HTML, Bytes::from(html)))
-}
-
-fn render(title: &str, summary: &Summary, balanced: &[BalancedService]) -> String {
-    let mut html = begin(title);
+    let summary = lookup::ask(api, caller, query::summary()).await?;
+    let rights = access::rights(api, caller).await?;
+    let mut html = String::new();
     nodes(&mut html, &summary.nodes);
     services(&mut html, summary.services, &summary.instances);
-    balancers::put(&mut html, balanced);
+    if rights.allows(Resource::Agent.read(&api.config.node.name)) {
+        balancers::put(&mut html, &api.operation.load_balancers.status());
+    }
     keys(&mut html, &summary.keys);
-    html.push_str("</body></html>\n");
-    html
-}
-
-fn begin(title: &str) -> String {
-    let mut html = String::with_capacity(8 * 1024);
-    let _ = write!(
-        html,
-        "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><title>{title}</title>\
-         <meta name=\"viewport\" content=\"width=device-width\"><style>{STYLE}</style></head>\
-         <body><h1>Tribune <small>{title}</small></h1>"
-    );
-    html
+    Ok(html)
 }
 
 fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
@@ -83,7 +52,7 @@ fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
     and_more_checked(html, nodes, |node| &node.checks);
 }
 
-fn table(html: &mut String, title: &str, columns: &[&str], rows: &str) {
+pub(super) fn table(html: &mut String, title: &str, columns: &[&str], rows: &str) {
     let columns = columns.join("</th><th>");
     let _ = write!(html, "<h2>{title}</h2><table><tr><th>{columns}</th></tr>{rows}</table>");
 }
@@ -150,7 +119,7 @@ fn keys(html: &mut String, keys: &First<Key>) {
     and_more(html, keys);
 }
 
-fn and_more<T>(html: &mut String, list: &First<T>) {
+pub(super) fn and_more<T>(html: &mut String, list: &First<T>) {
     if let Some(more) = list.total.checked_sub(list.rows.len()).filter(|more| *more > 0) {
         let _ = write!(html, "<p class=\"none\">and {more} more</p>");
     }
@@ -168,7 +137,7 @@ fn and_more_checked<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[A
 }
 
 /// A text from the state, shortened and escaped.
-fn shown(text: &str) -> String {
+pub(super) fn shown(text: &str) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", escape(text.get(..end).unwrap_or_default())),
         None => escape(text),
@@ -186,23 +155,7 @@ mod tests {
     use super::*;
 
     fn check(status: CheckStatus, name: &str) -> Arc<CheckRow> {
-        Arc::new(CheckRow {
-            node: "n".into(),
-            id: name.into(),
-            name: name.to_owned(),
-            status,
-            notes: String::new(),
-            output: String::new(),
-            service_id: "".into(),
-            service_name: "".into(),
-            service_tags: None,
-            kind: String::new(),
-            interval: String::new(),
-            timeout: String::new(),
-            other: tribune_state::OtherFields::default(),
-            create_index: Default::default(),
-            modify_index: Default::default(),
-        })
+        Arc::new(CheckRow { name: name.to_owned(), status, ..CheckRow::default() })
     }
 
     #[test]

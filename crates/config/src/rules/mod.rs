@@ -132,6 +132,7 @@ pub fn complete(
         *agent = cluster::gossip_address(agent, &config.network);
     }
     dns(&mut config.dns, &config.node.datacenter, findings);
+    config.ui.enabled |= !config.ui.dir.is_empty() && !config.settings.is_set("ui_config.enabled");
     ui(&mut config.ui, findings);
     flap(&config.flap, findings);
     rates(&config.limits, settings, findings);

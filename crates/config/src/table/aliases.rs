@@ -35,7 +35,7 @@ pub const ALIASES: &[Row] = keys! {
     "tls_prefer_server_cipher_suites" Bool "" : "has no effect";
     "ui" Bool "" now("ui_config.enabled") used : "old name";
     "ui_content_path" Text "" now("ui_config.content_path") used : "old name";
-    "ui_dir" Text "" now("ui_config.dir") : "old name";
+    "ui_dir" Text "" now("ui_config.dir") used : "old name";
     "verify_incoming" Bool "" now("tls.defaults.verify_incoming") reload : "old name";
     "verify_incoming_https" Bool "" now("tls.https.verify_incoming") reload : "old name";
     "verify_incoming_rpc" Bool "" now("tls.internal_rpc.verify_incoming") reload : "old name";

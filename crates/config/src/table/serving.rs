@@ -88,7 +88,8 @@ settings! { FlapConfig "How checks that keep changing are held."
 
 settings! { UiConfig "The UI."
     enabled "ui_config.enabled" Bool "false" dev("true") flag("ui") : "serve the UI";
-    "ui_config.dir" Text "" flag("ui-dir") : "folder of another UI";
+    dir "ui_config.dir" Text "" flag("ui-dir") : "folder from which the UI's files are served";
+    is_read_only "ui_config.read_only" Bool "false" reload : "hide the UI's buttons that write";
     content_path "ui_config.content_path" Text "/ui/" flag("ui-content-path") : "path of the UI";
     "ui_config.metrics_provider" Text "" reload : "where the UI finds metrics";
     "ui_config.metrics_provider_files" List "" reload : "scripts of the UI's metrics provider";
@@ -100,7 +101,8 @@ settings! { UiConfig "The UI."
         : "headers of those fetches, each with name and value";
     "ui_config.metrics_proxy.path_allowlist" List "" reload idle("the agent fetches no metrics")
         : "paths that may be fetched";
-    "ui_config.dashboard_url_templates" Map "" reload : "links to dashboards by kind of page";
+    dashboards "ui_config.dashboard_url_templates" Map "" reload
+        : "links to dashboards by kind of page";
     "ui_config.hcp_enabled" Bool "false" : "only in HashiCorp Cloud";
 }
 

@@ -64,6 +64,10 @@ const VALUES: &[(&str, &str)] = &[
     ("connect.ca_config", "connect { ca_config { leaf_cert_ttl = \"1h\" } }"),
     ("audit.sink", "audit { sink \"a\" { path = \"a\" } }"),
     ("hardened", "hardened = true encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\""),
+    (
+        "ui_config.dashboard_url_templates",
+        "ui_config { dashboard_url_templates { service = \"http://a\" } }",
+    ),
     ("ui_config.content_path", "ui_config { content_path = \"/pages/\" }"),
 ];
 

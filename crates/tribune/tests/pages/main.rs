@@ -54,6 +54,7 @@ pages! {
     rust "rust"
     security "security/README"
     security_audit "security/audit"
+    ui "ui/README"
     watching "watching"
     when_servers_fail "when-servers-fail"
     why "why"

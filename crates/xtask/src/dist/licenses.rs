@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use super::{Architecture, VERSION, files, glibc_version, tool};
 use crate::workspace;
 
-/// A crate, as `cargo metadata` describes it, or a library of the system.
+const UI_PACKAGES: &str = "ui/package-lock.json";
+
+/// A crate, as `cargo metadata` describes it, or a library of the UI or the system.
 #[derive(Deserialize)]
 struct Part {
     name: String,
@@ -52,19 +54,24 @@ impl Parts {
             let [name, version, license] = [name, version, license].map(str::to_owned);
             parts.push(Part { name, version, license, manifest_path: None });
         }
+        parts.extend(of_ui()?);
         Ok(Parts(parts))
     }
 
     pub fn sbom(&self) -> Value {
         let component = |Part { name, version, license, manifest_path }: &Part| {
-            let source = if manifest_path.is_some() { "cargo" } else { "generic" };
+            let source = match manifest_path {
+                Some(path) if path.ends_with(UI_PACKAGES) => "npm",
+                Some(_) => "cargo",
+                None => "generic",
+            };
             // Old crates write a slash between their licences.
             let choices: Vec<_> = license.split('/').map(str::trim).collect();
             json!({
                 "type": "library",
                 "name": name,
                 "version": version,
-                "purl": format!("pkg:{source}/{name}@{version}"),
+                "purl": format!("pkg:{source}/{}@{version}", name.replace('@', "%40")),
                 "licenses": [{ "expression": choices.join(" OR ") }],
             })
         };
@@ -87,6 +94,7 @@ impl Parts {
             all += &format!("{} {}: {}\n", part.name, part.version, part.license);
             let folder = match &part.manifest_path {
                 _ if part.name == "tribune" => workspace::root(),
+                Some(path) if path.ends_with(UI_PACKAGES) => path.with_file_name("vendor"),
                 Some(manifest) => manifest.with_file_name(""),
                 None => continue,
             };
@@ -102,4 +110,21 @@ impl Parts {
         );
         Ok(all)
     }
+}
+
+/// The libraries in ui/vendor.
+fn of_ui() -> Result<Vec<Part>> {
+    let path = workspace::root().join(UI_PACKAGES);
+    let lock: Value = serde_json::from_str(&fs::read_to_string(&path)?)?;
+    let packages = lock["packages"].as_object().into_iter().flatten();
+    let shipped = packages.filter(|(_, package)| package["dev"] != true);
+    let part = |(folder, package): (&String, &Value)| {
+        Some(Part {
+            name: folder.strip_prefix("node_modules/")?.to_owned(),
+            version: package["version"].as_str()?.to_owned(),
+            license: package["license"].as_str()?.to_owned(),
+            manifest_path: Some(path.clone()),
+        })
+    };
+    Ok(shipped.filter_map(part).collect())
 }

@@ -97,6 +97,7 @@ const CORE: &[(&str, &[&str])] = &[
             "sha2",
             "smallvec",
             "crc32c",
+            "memchr",
             "regex",
             "regex-syntax",
         ],

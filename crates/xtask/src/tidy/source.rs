@@ -62,7 +62,9 @@ fn folder_sizes(files: &[Source]) -> Vec<Complaint> {
             .or_default() += 1;
     }
     let full = folders.into_iter();
-    let full = full.filter(|(folder, count)| *count > FOLDER_FILES_MAX && *folder != RECORDINGS);
+    let full = full.filter(|(folder, count)| {
+        *count > FOLDER_FILES_MAX && ![RECORDINGS, DECISIONS].contains(folder)
+    });
     full.map(|(folder, count)| {
         let found = format!("{count} files, of at most {FOLDER_FILES_MAX}");
         Complaint::new(folder, 0, found, "group what belongs together in a folder with its name")
@@ -234,6 +236,8 @@ const LINE_CHARS_MAX: usize = 100;
 const FOLDER_FILES_MAX: usize = 20;
 /// Readers do not look for these by name.
 const RECORDINGS: &str = "crates/tribune/tests/compat/transcripts/random";
+/// Decisions are one numbered list.
+const DECISIONS: &str = "docs/adr";
 /// More fields mean that a struct combines several things.
 const STRUCT_FIELDS_MAX: usize = 15;
 /// A longer header is a document; it belongs in docs/.

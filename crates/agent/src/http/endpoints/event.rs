@@ -25,6 +25,7 @@ use crate::backup::resync;
 use crate::http::meta::{INDEX, mark_filtered};
 use crate::http::options::{self, Options};
 use crate::http::{Api, Call, HttpError, Reply, access, lookup};
+use crate::relay;
 
 /// Source: Consul 2.1 documentation, `consul event`.
 const EVENTS_MAX: usize = 256;
@@ -117,6 +118,11 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
         match received {
             Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
                 resync::begin(&api)
+            }
+            Ok(event) if event.name == relay::EVENT && !event.payload.starts_with(b"{") => {
+                if event.payload.eq_ignore_ascii_case(api.config.node.name.as_bytes()) {
+                    api.operation.relays.has_request.notify_one();
+                }
             }
             Ok(event) => remember(&api, event).await,
             Err(RecvError::Lagged(lost)) => {

@@ -10,6 +10,8 @@ pub mod event;
 pub mod health;
 pub mod internal;
 pub mod kv;
+pub mod list;
+pub mod node;
 pub mod operator;
 pub mod session;
 pub mod status;

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use tribune_api::operator::Connection;
+
 use crate::http::{Api, Call, HttpError, Reply, options};
 
 pub async fn leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -14,4 +16,12 @@ pub async fn leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn peers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     Ok(Reply::json(&api.cluster.status().peers, api.layout(&call.params)))
+}
+
+/// Consul has no such route.
+pub async fn connection(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let server = api.cluster.current_server().map(|it| it.to_string()).unwrap_or_default();
+    let leader = api.cluster.status().leader.unwrap_or_default();
+    Ok(Reply::json(&Connection { server, leader }, api.layout(&call.params)))
 }

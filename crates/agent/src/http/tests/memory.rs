@@ -102,6 +102,7 @@ impl Cluster for MemoryCluster {
         Box::pin(async move {
             let found = match signal {
                 Signal::ReportUsage(_) | Signal::Usage(_) => false,
+                Signal::Relay(_) | Signal::Election => return Err(ClusterError::UnknownRequest),
                 Signal::Members { .. } => return Ok(SignalOutcome::Members(Vec::new())),
                 Signal::SessionRenew(id) => self.view().sessions().get(id).is_some(),
                 Signal::Coordinate(update) => {

@@ -5,6 +5,7 @@ mod bodies;
 mod fields;
 pub mod memory;
 mod reads;
+mod ui;
 mod walk;
 
 use hyper::header::{ALLOW, HeaderValue, LOCATION};

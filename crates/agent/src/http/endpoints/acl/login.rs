@@ -7,16 +7,24 @@ use serde_json::{Value, json};
 use tribune_api::acl as wire;
 use tribune_runtime::login::{Login, LoginOutcome, LoginStep};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, Denial};
+use tribune_state::{Caller, query};
 
 use super::{merged, propose, rows};
 use crate::http::options::{self};
-use crate::http::{Api, Call, HttpError, Reply, json_body};
+use crate::http::{Api, Call, HttpError, Reply, json_body, lookup};
 
 /// Anybody may send a login. A JWT with hundreds of groups fits.
 const LOGIN_BYTES_MAX: usize = 64 << 10;
 
 pub async fn login(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     run(&api, call, |sent| LoginStep::Bearer(sent.bearer_token)).await
+}
+
+/// The methods for single sign-on, which a login page offers before it has a token.
+pub async fn methods(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let methods = lookup::ask(&api, &Caller::Anonymous, query::sign_on_methods()).await?;
+    Ok(Reply::json(&*methods, api.layout(&call.params)))
 }
 
 pub async fn begin(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

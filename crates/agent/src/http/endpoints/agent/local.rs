@@ -219,7 +219,7 @@ async fn maintain(
 }
 
 /// Source: transcripts/agent/maintenance.txt.
-fn enable(call: &Call) -> Result<bool, HttpError> {
+pub fn enable(call: &Call) -> Result<bool, HttpError> {
     let text = call.params.find("enable");
     let text = text.ok_or_else(|| HttpError::bad(messages::MISSING_ENABLE))?;
     parse_bool(text).ok_or_else(|| HttpError::bad(format!("Invalid value for enable: {text:?}")))

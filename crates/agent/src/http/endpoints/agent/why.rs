@@ -2,6 +2,7 @@
 //! include it, and the reasons if not. The state decides this; the agent adds its own diagnostics.
 //! Consul has no such route.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
@@ -16,8 +17,10 @@ use super::local::check_bytes;
 use crate::access::missing;
 use crate::dns::names::{self, NameProblem};
 use crate::http::endpoints::catalog::tags_of;
+use crate::http::endpoints::list::page_range;
 use crate::http::meta::Meta;
 use crate::http::options::Options;
+use crate::http::wire::params::Params;
 use crate::http::{Api, Call, HttpError, Reply, access};
 
 /// The most suggestions for an unknown name.
@@ -25,10 +28,15 @@ const NEAREST_MAX: usize = 3;
 
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
+    let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
+    let own_node = &api.config.node.name;
+    if call.rest.is_empty() {
+        access::rights(&api, &call.caller).await?.require(Resource::Service.read(&name))?;
+    }
     let tags: Vec<String> = tags_of(&call)?.into_iter().filter(|tag| !tag.is_empty()).collect();
     let wanted = ServiceRead { service: name.as_str().into(), ..ServiceRead::default() };
-    let found = api.read(query::instances(wanted), &options).await?;
+    let all = api.read(query::instances(wanted), &options).await?;
+    let (found, total) = select(&all, &call.params)?;
     // Each instance repeats the checks of its node.
     let checks = found.iter().flat_map(|entry| &entry.checks);
     let bytes = checks.map(|row| check_bytes(&row.output, &row.notes)).sum();
@@ -36,15 +44,19 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let dns_only_passing = api.config.dns.only_passing;
     let mut instances: Vec<WhyInstance> =
         found.iter().map(|entry| instance(entry, &tags, dns_only_passing)).collect();
-    let (rights, own_node) = (access::rights(&api, &call.caller).await?, &api.config.node.name);
+    // The rights may have changed during a wait.
+    let rights = access::rights(&api, &call.caller).await?;
     let local = api.local.as_ref().filter(|_| rights.allows(Resource::Node.read(own_node)));
     if let Some(local) = local {
-        add_local(&api, local, &rights, &name, &mut instances).await;
+        if ["offset", "node", "service-id"].iter().all(|name| !call.params.has(name)) {
+            instances.extend(unsynced(&api, local, &rights, &name, &all));
+        }
+        add_runs(&api, local, &mut instances).await;
     }
     for instance in &mut instances {
         add_names(&name, instance);
     }
-    let known = !instances.is_empty();
+    let known = !instances.is_empty() || !all.is_empty();
     let nearest = if known { Vec::new() } else { nearest(&api, &name, &options).await? };
     let removed = local.filter(|_| !known).and_then(|local| removal(local, &rights, &name));
     let mut balancers = api.operation.load_balancers.status();
@@ -52,12 +64,38 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         rights.allows(Resource::Agent.read(own_node))
             && balanced.service.eq_ignore_ascii_case(&name)
     });
-    let service = name;
-    let why = Why { service, known, nearest, removed, dns_only_passing, instances, balancers };
+    if total.is_some() {
+        let ids: BTreeSet<_> = instances.iter().map(|it| (&it.node, &it.id)).collect();
+        balancers
+            .iter_mut()
+            .for_each(|it| it.instances.retain(|it| ids.contains(&(&it.node, &it.id))));
+    }
+    let (service, total) = (name, total.map(|total| total.max(instances.len())));
+    let why =
+        Why { service, known, nearest, removed, dns_only_passing, instances, total, balancers };
     let effective = Some(options.read.consistency);
-    let meta = Meta { effective, ..api.meta(found.shared(), &options) };
+    let meta = Meta { effective, ..api.meta(all.shared(), &options) };
     let reply = Reply::json(&why, api.layout(&call.params));
     Ok(meta.put(Reply { reservation, ..reply }))
+}
+
+/// The instances that the parameters select. With `limit`, a page of them, the worst first, and
+/// their number.
+fn select<'a>(
+    all: &'a [Instance],
+    params: &Params,
+) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
+    let is_wanted = |it: &&Instance| {
+        params.find("node").is_none_or(|name| name.eq_ignore_ascii_case(it.node.node.as_str()))
+            && params.find("service-id").is_none_or(|id| id == it.service.id.as_str())
+    };
+    let mut found: Vec<&Instance> = all.iter().filter(is_wanted).collect();
+    let (offset, Some(limit)) = page_range(params)? else { return Ok((found, None)) };
+    let is_critical =
+        |it: &Instance| it.checks.iter().any(|row| row.status == CheckStatus::Critical);
+    found.sort_by_cached_key(|it| (!is_critical(it), !it.is_failing()));
+    let total = found.len();
+    Ok((found.into_iter().skip(offset).take(limit).collect(), Some(total)))
 }
 
 fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInstance {
@@ -81,23 +119,23 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
     }
 }
 
-/// Adds the data that only this agent has: instances that are not in the catalog yet, and the runs
-/// of its own checks.
-async fn add_local(
+/// The instances that this agent has registered, and that are not in the catalog yet.
+fn unsynced(
     api: &Api,
     local: &Local,
     rights: &Rights,
     name: &str,
-    instances: &mut Vec<WhyInstance>,
-) {
+    in_catalog: &[Instance],
+) -> Vec<WhyInstance> {
     let node = NodeRow { node: api.config.node.name.as_str().into(), ..NodeRow::default() };
-    let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(node.node.as_str());
+    let is_own = |found: &Instance| found.node.node.folded() == node.node.folded();
+    let mut instances = Vec::new();
     let services = local
         .services()
         .into_values()
         .filter(|row| rights.allows(Resource::Service.read(&row.service)));
     for service in services.filter(|row| row.service.as_str().eq_ignore_ascii_case(name)) {
-        if instances.iter().any(|found| is_own(found) && found.id == service.id.as_str()) {
+        if in_catalog.iter().any(|found| found.service.id == service.id && is_own(found)) {
             continue;
         }
         let out =
@@ -108,6 +146,12 @@ async fn add_local(
             instance(&Instance { node: node.clone().into(), service, checks }, &[], false);
         instances.push(WhyInstance { weight, passing: out.clone(), dns: out, ..local_instance });
     }
+    instances
+}
+
+/// Adds what only this agent knows of its own instances: the runs of their checks.
+async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
+    let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(&api.config.node.name);
     let registrations = local.registrations().await;
     for instance in instances.iter_mut().filter(|found| is_own(found)) {
         for item in &registrations {

@@ -175,6 +175,7 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             meta: meta.unwrap_or_default(),
             node_type: "voter".to_owned(),
             reason: reasons.of(member),
+            disk: reasons.disk(member).and_then(DiskHealth::tag).unwrap_or_default().to_owned(),
         }
     };
     let servers: BTreeMap<String, wire::ServerState> =
@@ -222,11 +223,14 @@ impl Reasons {
         Reasons { disks, last }
     }
 
+    fn disk(&self, member: &MemberStatus) -> Option<DiskHealth> {
+        self.disks.get(&member.server.node_id.to_string()).copied()
+    }
+
     /// Empty for a healthy server.
     fn of(&self, member: &MemberStatus) -> String {
-        let disk = self.disks.get(&member.server.node_id.to_string());
         let missing = self.last.saturating_sub(member.last);
-        match disk {
+        match self.disk(member) {
             _ if member.stable_ms.is_some() => String::new(),
             _ if !member.is_alive => "it does not answer: check its machine and network".to_owned(),
             Some(DiskHealth::Full) => "its disk is full: free some space".to_owned(),

@@ -8,9 +8,13 @@ pub mod snapshot;
 pub mod usage;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tribune_api::time::GoTime;
 use tribune_api::{messages, operator as wire};
-use tribune_runtime::cluster::{ClusterError, MemberStatus, Signal, SignalOutcome};
+use tribune_runtime::cluster::{
+    ClusterError, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome,
+};
 use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome};
 
@@ -102,6 +106,34 @@ pub async fn let_leave(
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         _ => Ok(()),
     }
+}
+
+/// How the leader came to lead. Consul has no such route.
+pub async fn election(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let SignalOutcome::Election(election) =
+        api.cluster.signal(Signal::Election, call.caller).await?
+    else {
+        return Err(ClusterError::UnknownRequest.into());
+    };
+    let cause = match election.cause {
+        ElectionCause::Start => "start",
+        ElectionCause::Silence => "silence",
+        ElectionCause::HandOver(None) => "handed-over",
+        ElectionCause::HandOver(Some(HandOver::Requested)) => "requested",
+        ElectionCause::HandOver(Some(HandOver::Leaves)) => "leaves",
+        ElectionCause::HandOver(Some(HandOver::StalledDisk)) => "stalled-disk",
+        ElectionCause::HandOver(Some(HandOver::FullDisk)) => "full-disk",
+        ElectionCause::HandOver(Some(HandOver::UnwritableDisk)) => "unwritable-disk",
+    };
+    let since = jiff::Timestamp::now().checked_sub(Duration::from_millis(election.age_ms));
+    let answer = wire::Election {
+        leader: election.leader.to_string(),
+        previous: election.previous.to_string(),
+        since: GoTime(since.ok()),
+        cause: cause.to_owned(),
+    };
+    Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
 /// The members by name.

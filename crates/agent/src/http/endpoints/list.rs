@@ -1,0 +1,179 @@
+//! `/v1/list/`: pages of lists, with a search. Consul has no such routes.
+//!
+//! A list walks a whole table, and in a busy cluster it changes all the time. So a blocking query
+//! waits only for the index, and readers who ask for `cached` share one answer for a second.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tribune_api::listing::Health;
+use tribune_runtime::cluster::{Consistency, Read};
+use tribune_runtime::shared::Rows;
+use tribune_state::filter::{CHECK, INSTANCE, NODE};
+use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
+use tribune_state::{Caller, Index, query};
+
+use crate::http::filter::filter;
+use crate::http::options::{Options, parse_u64};
+use crate::http::wire::params::Params;
+use crate::http::{Api, Call, HttpError, Reply};
+
+/// How long an answer is shared.
+const SHARED_TIME: Duration = Duration::from_secs(1);
+/// The most answers that are shared at a time. Others are made for each request.
+const SHARED_MAX: usize = 64;
+/// Longer than any name that people paste.
+const SEARCH_BYTES_MAX: usize = 1024;
+/// The time in a query moves in these steps, so that queries stay equal for a while.
+const TIME_STEP_S: u32 = 30;
+
+const VIEW: usize = 0;
+
+pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Services).await
+}
+
+pub async fn instances(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Instances).await
+}
+
+pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Nodes).await
+}
+
+pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Checks).await
+}
+
+pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Keys(call.params.get("prefix").into())).await
+}
+
+pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Folder(call.params.get("prefix").into())).await
+}
+
+async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
+    let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
+    // A shared answer must be news to a reader who waited, unless nothing has changed.
+    let mut index_min = Index(0);
+    if let Some(wait) = options.read.wait {
+        let newest = *api.read(query::list_index(wanted.source()), &options).await?;
+        index_min = newest.min(Index(wait.index.0.saturating_add(1)));
+    }
+    let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
+    let slot = api.lists.slot(&wanted, &at_once);
+    let mut shared = slot.lock().await;
+    let listed = match &*shared {
+        Some((at, listed))
+            if at.elapsed() < SHARED_TIME && listed.shared().answer().index >= index_min =>
+        {
+            listed.clone()
+        }
+        _ => {
+            let listed = Arc::new(api.read(query::list(wanted), &at_once).await?);
+            shared.insert((Instant::now(), listed)).1.clone()
+        }
+    };
+    drop(shared);
+    let (answer, layout) = (listed.shared(), api.layout(&call.params));
+    let reply = match &**listed {
+        Listed::Services(page) => api.encode(answer, VIEW, layout, || page),
+        Listed::Instances(page) => api.encode(answer, VIEW, layout, || page),
+        Listed::Nodes(page) => api.encode(answer, VIEW, layout, || page),
+        Listed::Checks(page) => api.encode(answer, VIEW, layout, || page),
+        Listed::Keys(page) => api.encode(answer, VIEW, layout, || page),
+    };
+    Ok(api.meta(answer, &at_once).put(reply))
+}
+
+fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
+    let params = &call.params;
+    let given = |name| params.find(name).filter(|text| !text.is_empty());
+    let (model, foreign): (_, &[&str]) = match list {
+        List::Services | List::Instances => (&INSTANCE, &["prefix"]),
+        List::Nodes => (&NODE, &["prefix", "service"]),
+        List::Checks => (&CHECK, &["prefix"]),
+        List::Keys(_) => (&CHECK, &["filter", "status", "node", "service"]),
+        List::Folder(_) => (&CHECK, &["filter", "status", "node", "service", "search"]),
+    };
+    if let Some(name) = foreign.iter().find(|name| given(name).is_some()) {
+        return Err(HttpError::bad(format!("this list has no parameter {name:?}")));
+    }
+    let status = match params.get("status") {
+        "" => None,
+        "passing" => Some(StatusSelection::Only(Health::Passing)),
+        "warning" => Some(StatusSelection::Only(Health::Warning)),
+        "critical" => Some(StatusSelection::Only(Health::Critical)),
+        "failing" => Some(StatusSelection::Failing),
+        "flapping" if list == List::Checks => Some(StatusSelection::Flapping),
+        other => {
+            return Err(HttpError::bad(format!(
+                "status is {other:?}: use passing, warning, critical, failing, or for checks \
+                 flapping"
+            )));
+        }
+    };
+    let search = params.get("search").to_owned();
+    if search.len() > SEARCH_BYTES_MAX {
+        return Err(HttpError::bad(format!("search has more than {SEARCH_BYTES_MAX} bytes")));
+    }
+    let (first, (offset, limit)) = (ListQuery::of(list), page_range(params)?);
+    let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
+    Ok(ListQuery {
+        search,
+        filter: filter(call, model)?,
+        status,
+        node: given("node").map(Into::into),
+        service: given("service").map(Into::into),
+        offset,
+        limit: limit.unwrap_or(first.limit),
+        now_s: now_s - now_s % TIME_STEP_S,
+        ..first
+    })
+}
+
+/// The parameters `offset` and `limit`.
+///
+/// # Errors
+/// 400 if one is no number, or too large.
+pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> {
+    let number = |name: &str, max: usize| match params.get(name) {
+        "" => Ok(None),
+        text => parse_u64(text)
+            .and_then(|number| usize::try_from(number).ok())
+            .filter(|number| *number <= max)
+            .map(Some)
+            .ok_or_else(|| HttpError::bad(format!("{name} is {text:?}: use 0 to {max}"))),
+    };
+    Ok((number("offset", u32::MAX as usize)?.unwrap_or(0), number("limit", ROWS_MAX)?))
+}
+
+/// The answers of the last second, by query and token.
+#[derive(Default)]
+pub struct SharedLists(Mutex<BTreeMap<(ListQuery, Caller, bool), Slot>>);
+
+/// An answer with its time. Whoever holds the lock makes the next one, and others wait for it.
+type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Rows<Listed>>)>>>;
+
+impl SharedLists {
+    /// A request that may not share gets a slot of its own.
+    fn slot(&self, query: &ListQuery, options: &Options) -> Slot {
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = |(at, _): &(Instant, _)| at.elapsed() < SHARED_TIME;
+        slots.retain(|_, slot| {
+            Arc::strong_count(slot) > 1
+                || slot.try_lock().is_ok_and(|answer| answer.as_ref().is_some_and(is_recent))
+        });
+        let Read { caller, consistency, datacenter, .. } = &options.read;
+        let key = (query.clone(), caller.clone(), *consistency == Consistency::Stale);
+        let has_room = slots.len() < SHARED_MAX || slots.contains_key(&key);
+        if options.cached && datacenter.is_none() && has_room {
+            slots.entry(key).or_default().clone()
+        } else {
+            Slot::default()
+        }
+    }
+}

@@ -1,0 +1,94 @@
+// Requests to the agent's public API. The token travels only in a header.
+import { signal } from './lib.js';
+import { settings } from './route.js';
+import { t } from './text.js';
+
+/** Longer than the agent waits for a leader or for another agent. */
+const ANSWER_MS_MAX = 20_000;
+
+export const token = signal(sessionStorage.getItem('token') ?? '');
+
+/** Drafts of keys end with the token too. @param {string} secret */
+export function setToken(secret) {
+  if (secret) sessionStorage.setItem('token', secret);
+  else sessionStorage.clear();
+  token.value = secret;
+}
+
+export class ApiError extends Error {
+  /** @param {string} request @param {number} status 0 without an answer. @param {string} body */
+  constructor(request, status, body, reason = '') {
+    super(reason ? `${body}\n${reason}` : body);
+    this.body = body;
+    this.request = request;
+    this.status = status;
+  }
+}
+
+/** Flags have 64 bits. @param {string} text */
+export const parseJson = (text, field = 'Flags') =>
+  JSON.parse(text.replace(new RegExp(`("${field}"\\s*:\\s*)(\\d+)`, 'g'), '$1"$2"'));
+
+/** @param {unknown} value */
+export const toJson = (value, indent = '') =>
+  JSON.stringify(value, null, indent).replace(/("[Ff]lags": ?)"(\d+)"/g, '$1$2');
+
+/** The data is null for an absent key.
+ * @param {string} method @param {string} path
+ * @param {{body?: unknown, signal?: AbortSignal, secret?: string}} options
+ * @returns {Promise<{data: any, headers: Headers}>} */
+export async function send(method, path, { body, signal: ends, secret = token.value } = {}) {
+  const request = `${method} /v1/${path}`;
+  let answer, text;
+  try {
+    answer = await fetch(`/v1/${path}`, {
+      method,
+      body: body instanceof Blob ? body : toBody(body),
+      headers: secret ? { 'X-Consul-Token': secret } : {},
+      // With a cache, a browser lets equal requests of several tabs wait for each other.
+      cache: 'no-store',
+      signal: AbortSignal.any([AbortSignal.timeout(ANSWER_MS_MAX), ...(ends ? [ends] : [])]),
+    });
+    text = await answer.text();
+  } catch {
+    throw new ApiError(request, 0, t('The agent does not answer.'));
+  }
+  const { ok, status, headers } = answer;
+  if (ok || (status === 404 && !text)) {
+    const isJson = text && headers.get('content-type')?.includes('json');
+    const parse = /^(kv|txn)/.test(path) ? parseJson : JSON.parse;
+    return { data: isJson ? parse(text) : null, headers };
+  }
+  throw new ApiError(request, status, text, headers.get('x-tribune-acl-reason') ?? '');
+}
+
+/** @param {unknown} body */
+const toBody = (body) => (body === undefined ? body : toJson(body));
+
+/** @param {string} path */
+export const get = async (path) => (await send('GET', path)).data;
+
+/** @type {import('@preact/signals').Signal<Set<string> | null>} The rights that the token lacks. */
+const missing = signal(settings.hasAcl ? null : new Set());
+
+/** Asks once, so that pages need not send requests that would be refused. */
+export async function loadRights() {
+  const secret = token.value;
+  const body = ['operator:read', 'agent:read', 'acl:read', 'acl:write'].map((right) => {
+    const [Resource, Access] = right.split(':');
+    return { Resource, Access, Segment: Resource === 'agent' ? settings.node : '' };
+  });
+  missing.value = null;
+  /** @type {{Resource: string, Access: string, Allow: boolean}[]} */
+  const answers = await send('POST', 'internal/acl/authorize', { body }).then(
+    ({ data }) => data,
+    () => [],
+  );
+  const refused = answers.filter((it) => !it.Allow).map((it) => `${it.Resource}:${it.Access}`);
+  if (secret === token.value) missing.value = new Set(refused);
+}
+
+/** Both are false until the rights are known. @param {string} right */
+export const may = (right) => missing.value?.has(right) === false;
+/** @param {string} right */
+export const lacks = (right) => missing.value?.has(right) === true;

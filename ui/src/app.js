@@ -1,0 +1,204 @@
+// The frame of every page: navigation, search, and how current the data is.
+import { loadRights, token } from './api.js';
+import { KeysPage } from './keys/page.js';
+import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
+import { freshness, isPaused, useLive } from './live.js';
+import { AccessPage } from './pages/access.js';
+import { BalancersPage } from './pages/balancers.js';
+import { ClusterPage } from './pages/cluster.js';
+import { NodesPage, ServicesPage } from './pages/lists.js';
+import { Account, LoginPage, finishSignOn } from './pages/login.js';
+import { NodePage } from './pages/node.js';
+import { NowPage } from './pages/now.js';
+import { ServicePage } from './pages/service.js';
+import { Head, failure } from './parts/basics.js';
+import { Dialogs } from './parts/dialog.js';
+import { link, param, route, settings } from './route.js';
+import { Search } from './search.js';
+import { clock, isChinese, relative, switchLanguage, t } from './text.js';
+
+/** Older data gets a warning. */
+const OLD_SECONDS = 15;
+/** How long the frame reports a change of server. */
+const NOTICE_MS = 60_000;
+
+/** The page for the address. `key` changes when it must start anew. */
+function page() {
+  const { datacenter, section, rest } = route.value;
+  const name = param('name') || rest[0];
+  const key = [token.value, section, section !== 'kv' && name].join();
+  if (datacenter && datacenter !== settings.datacenter) {
+    return missing(
+      t('This agent is in the datacenter {name}, and shows only that one.', {
+        name: settings.datacenter,
+      }),
+    );
+  }
+  const component = new Map(
+    /** @type {[string, unknown][]} */ ([
+      ['', NowPage],
+      ['overview', name === 'server-status' ? ClusterPage : NowPage],
+      ['services', name ? ServicePage : ServicesPage],
+      ['nodes', name ? NodePage : NodesPage],
+      ['kv', KeysPage],
+      ['balancers', BalancersPage],
+      ['cluster', ClusterPage],
+      ['acls', AccessPage],
+      ['login', LoginPage],
+    ]),
+  ).get(section);
+  return component
+    ? html`
+        <${component} key=${key} name=${name} />
+      `
+    : missing('');
+}
+
+/** @param {string} why */
+const missing = (why) => html`
+  <${Head} title=${t('No such page')} />
+  <p>
+    ${why}${' '}
+    <a href=${link('')}>${t('Now')}</a>
+  </p>
+`;
+
+function Freshness() {
+  const [now, setNow] = useState(Date.now());
+  useEffect(() => {
+    setInterval(() => setNow(Date.now()), 1000);
+  }, []);
+  const { at, error } = freshness.value;
+  const age = Math.max(0, now - at) / 1000;
+  const isOld = at > 0 && (age > OLD_SECONDS || error);
+  const text = at > 0 && t('Updated {when}', { when: relative(-age) });
+  return html`
+    <div class="freshness">
+      <span class=${isOld ? 'state warning' : 'quiet'}>${text}</span>
+      ${
+        at > 0 &&
+        html`
+          <button
+            class="plain"
+            onClick=${() => {
+              isPaused.value = !isPaused.value;
+            }}
+          >
+            ${isPaused.value ? t('Resume') : t('Pause')}
+          </button>
+        `
+      }
+    </div>
+  `;
+}
+
+/** What is wrong between this page and the leader. */
+function Notices() {
+  /** @type {Loaded<Connection>[]} */
+  const [{ data, error }] = useLive(['status/connection'], false);
+  const last = useRef({ server: '', before: '', at: 0 });
+  if (data?.Server && data.Server !== last.current.server) {
+    last.current = { server: data.Server, before: last.current.server, at: Date.now() };
+  }
+  const { server, before, at } = last.current;
+  const lost = freshness.value.error ?? error;
+  if (lost?.status === 0) {
+    return html`
+      ${failure(lost)}
+      <p class="notice">${t('The page keeps what it shows, and tries again.')}</p>
+    `;
+  }
+  return html`
+    <div role="status">
+      ${
+        data &&
+        !data.Leader &&
+        html`
+          <p class="notice warning">
+            ${t('This agent knows no leader. The data may be old, and changes fail.')}
+          </p>
+        `
+      }
+      ${
+        before &&
+        Date.now() - at < NOTICE_MS &&
+        html`
+          <p class="notice">
+            ${t('At {time}, this agent went from the server {before} to {server}.', { time: clock(at), before, server })}
+          </p>
+        `
+      }
+    </div>
+  `;
+}
+
+function App() {
+  const { section, rest } = route.value;
+  const main = useRef(/** @type {HTMLElement | null} */ (null));
+  const isFirst = useRef(true);
+  useEffect(() => {
+    if (settings.hasAcl) loadRights();
+  }, [token.value]);
+  useLayoutEffect(() => {
+    freshness.value = { at: 0 };
+    isPaused.value = false;
+    if (!isFirst.current && document.activeElement?.closest('.tree') === null) {
+      main.current?.focus({ preventScroll: true });
+      scrollTo(0, 0);
+    }
+    isFirst.current = false;
+  }, [section, rest.join('/'), param('name'), param('key')]);
+  const sections = [
+    ['', t('Now')],
+    ['services', t('Services')],
+    ['nodes', t('Nodes')],
+    ['kv', t('Keys')],
+    ['balancers', t('Load balancers')],
+    ['cluster', t('Cluster')],
+    ['acls', t('Access')],
+  ];
+  return html`
+    <header>
+      <button class="skip" onClick=${() => main.current?.focus()}>
+        ${t('Skip to the content')}
+      </button>
+      <a class="brand" href=${link('')}>
+        Tribune${' '}
+        <span class="quiet">${settings.datacenter}</span>
+      </a>
+      <nav class="sections" aria-label=${t('Sections')}>
+        ${sections.map(
+          ([path, title]) => html`
+            <a href=${link(path)} aria-current=${section === path && 'page'}>${title}</a>
+          `,
+        )}
+      </nav>
+      <${Search} />
+      <div class="account">
+        ${
+          settings.hasAcl &&
+          html`
+            <${Account} key=${token.value} />
+          `
+        }
+        <button class="plain" lang=${isChinese ? 'en' : 'zh-CN'} onClick=${switchLanguage}>
+          ${isChinese ? 'English' : '中文'}
+        </button>
+      </div>
+    </header>
+    <main ref=${main} tabindex="-1">
+      <${Freshness} />
+      <${Notices} />
+      ${page()}
+    </main>
+    <${Dialogs} />
+  `;
+}
+
+await finishSignOn();
+render(
+  html`
+    <${App} />
+  `,
+  document.getElementById('app') ?? document.body,
+);

@@ -1,0 +1,220 @@
+// Copy, rename, delete, export and import, of a key or a folder. Each first shows what it changes.
+import { parseJson, toJson } from '../api.js';
+import { html } from '../lib.js';
+import { ask } from '../parts/dialog.js';
+import { download } from '../parts/download.js';
+import { folderLink, go, keyLink } from '../route.js';
+import { t, user, visible } from '../text.js';
+import { read, write } from './store.js';
+
+const NAMED_MAX = 12;
+const FILE_BYTES_MAX = 256 << 20;
+
+/** @param {string} name */
+export const parentOf = (name) => name.replace(/[^/]*\/?$/, '');
+
+/** @param {string} title @param {{Key: string}[]} rows */
+const names = (title, rows) =>
+  rows.length > 0 &&
+  html`
+    <p>${title}</p>
+    <ul class="mono">
+      ${rows.slice(0, NAMED_MAX).map(
+        (row) => html`
+          <li>${user(row.Key)}</li>
+        `,
+      )}
+      ${
+        rows.length > NAMED_MAX &&
+        html`
+          <li>${t('and {n} more', { n: rows.length - NAMED_MAX })}</li>
+        `
+      }
+    </ul>
+  `;
+
+/** @param {KeyRow[]} rows */
+function locks(rows) {
+  const n = rows.filter((row) => row.Session).length;
+  return (
+    n > 0 &&
+    html`
+      <p class="notice warning">
+        ${t('{n} lock ends with its key.|{n} locks end with their keys.', { n })}
+      </p>
+    `
+  );
+}
+
+/** @param {KeyRow} row @returns {KeyChange} */
+const removal = (row) => ({ Verb: 'delete-cas', Key: row.Key, Index: row.ModifyIndex });
+
+/** Deletes only the keys that were shown. @param {string} name @param {boolean} isFolder */
+export async function remove(name, isFolder) {
+  const rows = await read(name, isFolder);
+  ask({
+    title: t('Delete {name}?', { name: visible(name, 80) }),
+    body: [
+      names(
+        t('{n} key is deleted for good:|{n} keys are deleted for good:', { n: rows.length }),
+        rows,
+      ),
+      locks(rows),
+    ],
+    button: t('Delete'),
+    isDangerous: true,
+    async run(_, progress) {
+      await write(
+        rows.map((row) => [removal(row)]),
+        progress,
+      );
+      go(folderLink(parentOf(name)));
+      return t('Done.');
+    },
+  });
+}
+
+/** Never replaces a key. @param {string} name @param {boolean} isFolder @param {boolean} moves */
+export async function copy(name, isFolder, moves) {
+  const shown = await read(name, isFolder);
+  const values = { name: visible(name, 80) };
+  ask({
+    title: moves ? t('Rename {name}', values) : t('Copy {name}', values),
+    body: [
+      names(t('{n} key:|{n} keys:', { n: shown.length }), shown),
+      moves && locks(shown),
+      moves &&
+        html`
+          <p>${t('Programs that read the old name find nothing afterwards.')}</p>
+        `,
+    ],
+    field: { label: t('New name'), value: name },
+    button: moves ? t('Rename') : t('Copy'),
+    async run(typed, progress) {
+      const target = typed
+        .trim()
+        .replace(/^\/+/, '')
+        .replace(/\/?$/, (slash) => (isFolder ? '/' : slash));
+      if (['', '/', name].includes(target)) throw new Error(t('Choose another name.'));
+      const [rows, present] = await Promise.all([read(name, isFolder), read(target, isFolder)]);
+      const there = new Map(present.map((row) => [row.Key, row]));
+      const groups = rows.map((row) => {
+        const Key = target + row.Key.slice(name.length);
+        const other = there.get(Key);
+        // An equal key is left from an attempt that broke off.
+        if (
+          other &&
+          (other.Value !== row.Value ||
+            other.Flags !== row.Flags ||
+            (isFolder && Key.startsWith(name)))
+        ) {
+          throw new Error(t('{name} exists already. Nothing was changed.', { name: visible(Key) }));
+        }
+        /** @type {KeyChange} */
+        const put = {
+          Verb: 'cas',
+          Key,
+          Index: other?.ModifyIndex ?? 0,
+          Value: row.Value ?? '',
+          Flags: row.Flags,
+        };
+        return moves ? [put, removal(row)] : [put];
+      });
+      await write(groups, progress);
+      go(isFolder ? folderLink(target) : keyLink(target));
+      return t('Done.');
+    },
+  });
+}
+
+/** In the format of `tribune kv export`. @param {string} prefix */
+export async function exportFolder(prefix) {
+  const rows = await read(prefix, true);
+  download(
+    prefix,
+    'json',
+    `${toJson(
+      rows.map((row) => ({ key: row.Key, flags: row.Flags, value: row.Value ?? '' })),
+      '\t',
+    )}\n`,
+  );
+}
+
+/** @param {File} file @returns {Promise<Omit<KeyRow, 'ModifyIndex'>[]>} */
+async function readExport(file) {
+  const refuse = (/** @type {string} */ why) =>
+    new Error(t('{name} is no export of keys: {why}', { name: visible(file.name), why }));
+  if (file.size > FILE_BYTES_MAX) throw refuse('> 256 MiB');
+  const content = new Uint8Array(await file.arrayBuffer());
+  // PowerShell writes UTF-16.
+  const encoding = { 255: 'utf-16le', 254: 'utf-16be' }[content[0]] ?? 'utf-8';
+  let entries;
+  try {
+    entries = parseJson(new TextDecoder(encoding, { fatal: true }).decode(content), '[Ff]lags');
+  } catch (error) {
+    throw refuse(String(error));
+  }
+  if (!Array.isArray(entries)) throw refuse(t('it is no list'));
+  const rows = entries.map((entry, at) => {
+    const {
+      key: Key = entry?.Key,
+      value = entry?.Value ?? '',
+      flags = entry?.Flags ?? '0',
+    } = entry ?? {};
+    try {
+      if (
+        typeof Key !== 'string' ||
+        !Key ||
+        typeof (value ?? '') !== 'string' ||
+        !/^\d+$/.test(flags) ||
+        BigInt(flags) >= 2n ** 64n
+      )
+        throw new Error();
+      return { Key, Value: btoa(atob(value ?? '')), Flags: String(BigInt(flags)) };
+    } catch {
+      throw refuse(
+        t('entry {n} needs a key, a value in base64, and flags as a number', { n: at + 1 }),
+      );
+    }
+  });
+  return [...new Map(rows.map((row) => [row.Key, row])).values()];
+}
+
+/** Keys that are not in the folder already go below it. @param {string} prefix @param {File} file */
+export async function importFolder(prefix, file) {
+  const entries = await readExport(file);
+  const start = entries.every((row) => row.Key.startsWith(prefix)) ? '' : prefix;
+  const there = new Map((await read(prefix, true)).map((row) => [row.Key, row]));
+  const changes = entries.flatMap(({ Key, Value, Flags }) => {
+    const old = there.get(start + Key);
+    /** @type {KeyChange} */
+    const change = {
+      Verb: 'cas',
+      Key: start + Key,
+      Index: old?.ModifyIndex ?? 0,
+      Value: Value ?? '',
+      Flags,
+    };
+    return old && (old.Value ?? '') === Value && old.Flags === Flags ? [] : [change];
+  });
+  const [added, replaced] = [changes.filter((it) => !it.Index), changes.filter((it) => it.Index)];
+  ask({
+    title: t('Import {name}?', { name: visible(file.name, 80) }),
+    body: [
+      names(t('New: {n}', { n: added.length }), added),
+      names(t('Replaced: {n}', { n: replaced.length }), replaced),
+      html`
+        <p>
+          ${t('Equal already: {n}. No key is deleted.', { n: entries.length - changes.length })}
+        </p>
+      `,
+    ],
+    button: t('Import'),
+    isDangerous: replaced.length > 0,
+    run: (_, progress) =>
+      write(
+        changes.map((it) => [it]),
+        progress,
+      ).then(() => t('Done.')),
+  });
+}

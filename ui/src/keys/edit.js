@@ -1,0 +1,234 @@
+// Editing a key: the text, then the difference, then the write. A draft survives a reload.
+import { html, useEffect, useRef, useState } from '../lib.js';
+import { refresh } from '../live.js';
+import { Head, failure } from '../parts/basics.js';
+import { ask, say } from '../parts/dialog.js';
+import { folderLink, go, keyLink } from '../route.js';
+import { t, user } from '../text.js';
+import { Difference, Editor } from './code.js';
+import { merge } from './diff.js';
+import { Conflict, read, toBase64, toText, writeOne } from './store.js';
+
+/** @typedef {{base: KeyRow | null, text: string, name: string}} Draft */
+
+/** A text area knows only \n. @param {KeyRow | null} row */
+const textOf = (row) => (toText(row?.Value) ?? '').replace(/\r\n?/g, '\n');
+
+/** @param {string} key @returns {Draft | null} */
+export const draftOf = (key) => JSON.parse(sessionStorage.getItem(`draft ${key}`) ?? 'null');
+
+/** The value that is saved. Windows line ends stay. @param {Draft} draft */
+const valueOf = ({ base, text }) =>
+  toText(base?.Value)?.includes('\r\n') ? text.replaceAll('\n', '\r\n') : text;
+
+/** Why a value that looks like JSON is none. @param {Draft} draft */
+function jsonError({ base, name, text }) {
+  const errorOf = (/** @type {string} */ json) => {
+    try {
+      return JSON.parse(json.replace(/^\uFEFF/, '')) && '';
+    } catch (error) {
+      return String(error);
+    }
+  };
+  return (
+    (name.endsWith('.json') || (/^\s*[{[]/.test(textOf(base)) && !errorOf(textOf(base)))) &&
+    errorOf(text)
+  );
+}
+
+/** @param {{name: string, row: KeyRow | null, isNew?: boolean}} props `name` is the folder for a new key. */
+export function Edit({ name, row, isNew }) {
+  const [draft, setDraft] = useState(() => draftOf(name) ?? { base: row, text: textOf(row), name });
+  const [isReview, setReview] = useState(false);
+  const [error, setError] = useState(/** @type {unknown} */ (null));
+  // What the last attempt to save found, which the page may not have yet.
+  const [found, setFound] = useState(/** @type {{row: KeyRow | null} | null} */ (null));
+  const isSaving = useRef(false);
+  const current =
+    found && (!found.row || found.row.ModifyIndex > (row?.ModifyIndex ?? 0)) ? found.row : row;
+  const hasConflict = !isSaving.current && current?.ModifyIndex !== draft.base?.ModifyIndex;
+  const isChanged = draft.text !== textOf(draft.base);
+  useEffect(() => {
+    try {
+      if (isChanged) sessionStorage.setItem(`draft ${name}`, JSON.stringify(draft));
+      else sessionStorage.removeItem(`draft ${name}`);
+    } catch {
+      say(t('The browser has no room for this draft. Do not leave the page before you save.'));
+    }
+  }, [draft]);
+  /** @param {string} address */
+  function leave(address) {
+    sessionStorage.removeItem(`draft ${name}`);
+    go(address, true);
+    refresh();
+  }
+  function cancel() {
+    const discard = async () => leave(isNew ? folderLink(name) : keyLink(name));
+    if (isChanged)
+      ask({
+        title: t('Discard your changes?'),
+        button: t('Discard'),
+        isDangerous: true,
+        run: discard,
+      });
+    else discard();
+  }
+  /** @param {Event} event */
+  async function submit(event) {
+    event.preventDefault();
+    const Key = isNew ? draft.name.trim().replace(/^\/+/, '') : name;
+    if (isNew && (!Key || Key === name)) return setError(new Error(t('Choose another name.')));
+    setError(null);
+    if (!isReview) return setReview(true);
+    if (hasConflict || isSaving.current) return;
+    isSaving.current = true;
+    try {
+      await writeOne({
+        Verb: 'cas',
+        Key,
+        Index: draft.base?.ModifyIndex ?? 0,
+        Value: toBase64(valueOf(draft)),
+        Flags: draft.base?.Flags,
+      });
+      leave(keyLink(Key));
+      say(t('Saved.'));
+    } catch (failed) {
+      const rows = failed instanceof Conflict && (await read(Key, false).catch(() => null));
+      isSaving.current = false;
+      if (rows) setFound({ row: rows[0] ?? null });
+      else setError(failed);
+    }
+  }
+  /** @param {string} text */
+  function rebase(text) {
+    setDraft({ ...draft, base: current, text });
+    setReview(true);
+  }
+  const merged =
+    hasConflict && current && toText(current.Value) !== null
+      ? merge(textOf(draft.base), draft.text, textOf(current))
+      : null;
+  const complaint = isReview && jsonError(draft);
+  return html`
+    <form
+      onSubmit=${submit}
+      onKeyDown=${(/** @type {KeyboardEvent} */ event) => (event.ctrlKey || event.metaKey) && event.key === 'Enter' && submit(event)}
+    >
+      <${Head}
+        title=${isNew ? t('New key') : name}
+        isCode=${!isNew}
+        note=${html`
+          <kbd>Ctrl</kbd>
+          ${' '}
+          <kbd>Enter</kbd>
+        `}
+      >
+        <button type="button" onClick=${cancel}>${t('Cancel')}</button>
+        ${
+          isReview &&
+          html`
+            <button type="button" onClick=${() => setReview(false)}>
+              ${t('Back to the text')}
+            </button>
+          `
+        }
+        <${Submit} isReview=${isReview} isRefused=${isReview && hasConflict} />
+      <//>
+      ${failure(error)}
+      ${
+        hasConflict &&
+        html`
+          <div class="notice warning" role="alert">
+            <p>
+              <b>
+                ${current ? t('Somebody else saved this key meanwhile.') : t('Somebody else deleted this key meanwhile.')}
+              </b>
+              ${' '}${t('Your text is not saved, and not lost. This is their change:')}
+            </p>
+            <${Difference} before=${textOf(draft.base)} after=${textOf(current)} />
+            <div class="actions">
+              ${
+                merged !== null &&
+                html`
+                  <button type="button" class="main" onClick=${() => rebase(merged)}>
+                    ${t('Combine both changes')}
+                  </button>
+                `
+              }
+              <button type="button" onClick=${() => rebase(draft.text)}>
+                ${t('Compare my text with theirs')}
+              </button>
+            </div>
+          </div>
+        `
+      }
+      ${
+        isNew &&
+        html`
+          <label>
+            ${t('name')}
+            <input
+              class="mono"
+              value=${draft.name}
+              spellcheck=${false}
+              readonly=${isReview}
+              ref=${focusOnce}
+              onInput=${(/** @type {{target: HTMLInputElement}} */ { target }) => {
+                setFound(null);
+                setDraft({ ...draft, base: null, name: target.value });
+              }}
+            />
+          </label>
+        `
+      }
+      ${
+        complaint &&
+        html`
+          <p class="notice warning">${t('This is not valid JSON.')}${' '}${user(complaint)}</p>
+        `
+      }
+      ${
+        isReview &&
+        valueOf({ ...draft, text: textOf(draft.base) }) !== (toText(draft.base?.Value) ?? '') &&
+        html`
+          <p class="notice warning">
+            ${t('The value has mixed line ends. Saving makes them equal.')}
+          </p>
+        `
+      }
+      ${
+        isReview
+          ? html`
+              <h2>${t('Your change')}</h2>
+              <${Difference} before=${textOf(draft.base)} after=${draft.text} />
+            `
+          : html`
+              <${Editor}
+                label=${t('Value')}
+                text=${draft.text}
+                hasFocus=${!isNew}
+                onText=${(/** @type {string} */ text) => setDraft({ ...draft, text })}
+              />
+            `
+      }
+    </form>
+  `;
+}
+
+/** @param {HTMLElement | null} element */
+const focusOnce = (element) => {
+  setTimeout(() => element?.focus());
+};
+
+/** @param {{isReview: boolean, isRefused: boolean}} props */
+function Submit({ isReview, isRefused }) {
+  const button = useRef(/** @type {HTMLButtonElement | null} */ (null));
+  useEffect(() => {
+    if (isReview) button.current?.focus();
+  }, [isReview, isRefused]);
+  return html`
+    <button ref=${button} class="main" aria-disabled=${isRefused}>
+      ${isReview ? t('Save') : t('Review')}
+    </button>
+  `;
+}

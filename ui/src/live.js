@@ -1,0 +1,109 @@
+// Keeps the data of a page current. Its first request waits for changes, and the others are
+// repeated now and then. A hidden tab sends nothing.
+import { ApiError, send, token } from './api.js';
+import { signal, useEffect, useState } from './lib.js';
+
+/** The shortest time between two requests for the same data, and for the other data. */
+const PACE_MS = 2000;
+const OTHERS_PACE_MS = 4000;
+/** The age of the data is known at least this often. */
+const WAIT = '5s';
+/** A browser has six connections to an agent. With more visible tabs than this, none waits. */
+const WAITING_TABS_MAX = 4;
+const TAB_SILENCE_MS_MAX = 15_000;
+
+export const isPaused = signal(false);
+/** When the data of the page was current, and why it is not any more. */
+export const freshness = signal(/** @type {{at: number, error?: ApiError}} */ ({ at: 0 }));
+const isVisible = signal(!document.hidden);
+const isCrowded = signal(false);
+const generation = signal(0);
+
+/** Loads everything again, after a write. */
+export const refresh = () => {
+  generation.value++;
+};
+
+const channel = new BroadcastChannel('tabs');
+const tabId = Math.random();
+/** @type {Map<number, number>} When each other visible tab was last heard. */
+const tabs = new Map();
+const announce = (isNew = false) =>
+  channel.postMessage({ tabId, isNew, isHidden: document.hidden });
+
+function countTabs() {
+  for (const [id, at] of tabs) if (Date.now() - at > TAB_SILENCE_MS_MAX) tabs.delete(id);
+  isCrowded.value = tabs.size >= WAITING_TABS_MAX;
+}
+
+channel.onmessage = (/** @type {MessageEvent} */ { data }) => {
+  tabs.set(data.tabId, data.isHidden ? 0 : Date.now());
+  if (data.isNew) announce();
+  countTabs();
+};
+announce(true);
+setInterval(() => {
+  announce();
+  countTabs();
+}, TAB_SILENCE_MS_MAX / 3);
+document.addEventListener('visibilitychange', () => {
+  isVisible.value = !document.hidden;
+  announce(true);
+});
+
+/** Repeats one request until `ends`.
+ * @param {string | (() => Promise<unknown>)} source @param {boolean} isFirst
+ * @param {AbortSignal} ends @param {(change: Loaded<unknown>) => void} update */
+async function follow(source, isFirst, ends, update) {
+  let more = '';
+  for (let round = 0; !ends.aborted && (round === 0 || !isPaused.peek()); round++) {
+    const began = Date.now();
+    try {
+      const { data, headers } =
+        typeof source === 'string'
+          ? await send('GET', `${source}${source.includes('?') ? '&' : '?'}stale${more}`, {
+              signal: ends,
+            })
+          : { data: await source(), headers: new Headers() };
+      if (ends.aborted) return;
+      const index = isFirst && !isCrowded.peek() && headers.get('x-consul-index');
+      more =
+        (String(source).startsWith('list/') ? '&cached' : '') +
+        (index ? `&index=${index}&wait=${WAIT}` : '');
+      update({ data, error: undefined });
+      if (isFirst)
+        freshness.value = { at: Date.now() - Number(headers.get('x-consul-lastcontact')) };
+    } catch (error) {
+      if (ends.aborted) return;
+      if (!(error instanceof ApiError)) throw error;
+      more = '';
+      // An outage keeps the old data. A refusal does not.
+      const isOutage = !error.status || error.status === 429 || error.status >= 500;
+      update(isOutage ? { error } : { error, data: undefined });
+      if (isFirst) freshness.value = { at: isOutage ? freshness.peek().at : 0, error };
+    }
+    const pause = (isFirst ? PACE_MS : OTHERS_PACE_MS) - (Date.now() - began);
+    await new Promise((done) => setTimeout(done, pause));
+  }
+}
+
+/** The data of some paths of the API, in their order. While a path changes, its old data stays.
+ * @param {(string | false | (() => Promise<unknown>))[]} sources
+ * @param {boolean} mayWait False for a part of the page other than the main one.
+ * @returns {Loaded<any>[]} */
+export function useLive(sources, mayWait = true) {
+  const [all, setAll] = useState(/** @type {Loaded<unknown>[]} */ ([]));
+  const states = [token, generation, isVisible, isPaused, isCrowded].map((it) => it.value);
+  useEffect(() => {
+    const control = new AbortController();
+    sources.forEach((source, at) => {
+      // A tab that opens in the background loads when it is shown.
+      if (!source || !isVisible.peek()) return;
+      follow(source, mayWait && at === 0, control.signal, (change) =>
+        setAll((old) => Object.assign([...old], { [at]: { ...old[at], ...change } })),
+      );
+    });
+    return () => control.abort();
+  }, [sources.join('\n'), ...states]);
+  return sources.map((source, at) => (source && all[at]) || {});
+}

@@ -1,0 +1,305 @@
+// Tokens, policies and roles, and who has a right.
+import { get, lacks, may, send } from '../api.js';
+import { Code, Editor } from '../keys/code.js';
+import { html, useState } from '../lib.js';
+import { refresh, useLive } from '../live.js';
+import { Copy, Head, Write, facts, failure, needs, refusal } from '../parts/basics.js';
+import { ask, say } from '../parts/dialog.js';
+import { Field, PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
+import { go, here, link, param, query, route, settings } from '../route.js';
+import { clock, t, user, visible } from '../text.js';
+
+/** The path of one row in the API, by the name of its list. */
+const ONE = new Map([
+  ['tokens', 'token'],
+  ['policies', 'policy'],
+  ['roles', 'role'],
+]);
+
+/** @param {AclRow} row */
+const idOf = (row) => row.AccessorID ?? row.ID ?? '';
+/** @param {AclRow} row */
+const nameOf = (row) => row.Name || row.Description || idOf(row);
+/** @param {string} list @param {AclRow} row */
+const anchor = (list, row) => html`
+  <a href=${link(`acls/${list}/${idOf(row)}`)}>${user(nameOf(row))}</a>
+`;
+/** @param {string} list @param {AclLink[] | undefined} rows */
+const anchors = (list, rows) => rows?.map((row, at) => [at > 0 && ', ', anchor(list, row)]);
+
+/** What a token or role grants besides policies and roles. @param {AclRow} row */
+const identities = (row) =>
+  Object.entries(row)
+    .filter(([name]) => /Identities|Templated/.test(name))
+    .flatMap(([, all]) => /** @type {any} */ (all) ?? [])
+    .map(
+      (it) =>
+        it.ServiceName ?? it.NodeName ?? `${it.TemplateName} ${it.TemplateVariables?.Name ?? ''}`,
+    )
+    .join(', ');
+
+export function AccessPage() {
+  const [first, id] = route.value.rest;
+  const list = first || 'tokens';
+  const tabs = [
+    ['tokens', t('Tokens')],
+    ['policies', t('Policies')],
+    ['roles', t('Roles')],
+    ['who', t('Who may?')],
+  ];
+  const content = !ONE.has(list) ? WhoMay : id ? Row : List;
+  return html`
+    <${Head} title=${t('Access')} />
+    ${
+      !settings.hasAcl
+        ? html`
+            <p class="notice warning">
+              ${t('Access control is off: everybody who reaches this agent may do everything.')}
+            </p>
+          `
+        : html`
+            <nav class="tabs" aria-label=${t('Access')}>
+              ${tabs.map(
+                ([path, title]) => html`
+                  <a href=${link(`acls/${path}`)} aria-current=${path === list && 'true'}>
+                    ${title}
+                  </a>
+                `,
+              )}
+            </nav>
+            ${lacks('acl:read') && needs('acl:read')}
+            ${
+              may('acl:read') &&
+              html`
+                <${content} key=${list + id} list=${list} id=${id} />
+              `
+            }
+          `
+    }
+  `;
+}
+
+/** @template Row @param {Row[] | undefined} all @param {Column<Row>[]} columns @param {(row: Row) => string} id */
+function paged(all, columns, id) {
+  const rows = all?.slice(offset(), offset() + PAGE_ROWS);
+  return html`
+    <${Table} rows=${rows} columns=${columns} id=${id} />
+    ${all && rows && pager(all.length, rows.length)}
+  `;
+}
+
+/** @param {{list: string}} props */
+function List({ list }) {
+  /** @type {Loaded<AclRow[]>[]} */
+  const [all] = useLive([`acl/${list}`]);
+  const search = param('search').toLowerCase();
+  const rows = all.data?.filter((row) =>
+    JSON.stringify({ ...row, SecretID: '' })
+      .toLowerCase()
+      .includes(search),
+  );
+  /** @type {Column<AclRow>[]} */
+  const columns = [
+    { title: t('name'), cell: (row) => anchor(list, row) },
+    list === 'tokens'
+      ? { title: 'Accessor', class: 'mono wide', cell: idOf }
+      : { title: t('description'), class: 'quiet', cell: (row) => user(row.Description ?? '') },
+  ];
+  if (list !== 'policies') {
+    columns.push({
+      title: t('rights from'),
+      cell: (row) => html`
+        ${anchors('policies', row.Policies)}${' '}${anchors('roles', row.Roles)}${' '}${user(identities(row))}
+      `,
+    });
+  }
+  return html`
+    <div class="controls">
+      <${Field} name="search" label=${t('Search')} />
+      ${
+        may('acl:write') &&
+        html`
+          <${Write} class="main" onClick=${() => go(link(`acls/${list}/create`))}>${t('Create')}<//>
+        `
+      }
+    </div>
+    ${refusal(all)}${paged(rows, columns, idOf)}
+  `;
+}
+
+/** @param {{list: string, id: string}} props */
+function Row({ list, id }) {
+  const isNew = id === 'create';
+  const path = `acl/${ONE.get(list)}${isNew ? '' : `/${encodeURIComponent(id)}`}`;
+  /** @type {Loaded<AclRow>[]} */
+  const [loaded] = useLive([!isNew && path]);
+  const row = isNew ? {} : loaded.data;
+  if (!row) return refusal(loaded);
+  if (!settings.isReadOnly && (isNew || param('mode') === 'edit'))
+    return html`
+      <${Form} list=${list} path=${path} row=${row} />
+    `;
+  const remove = () =>
+    ask({
+      title: t('Delete {name}?', { name: visible(nameOf(row), 80) }),
+      body: html`
+        <p>${t('Whoever depends on it loses these rights at once.')}</p>
+      `,
+      button: t('Delete'),
+      isDangerous: true,
+      run: () => send('DELETE', path).then(() => go(link(`acls/${list}`))),
+    });
+  return html`
+    <div class="head">
+      <h2>${user(nameOf(row))}</h2>
+      ${
+        may('acl:write') &&
+        html`
+          <div class="actions">
+            <${Write} class="danger" onClick=${remove}>${t('Delete')}<//>
+            <${Write} class="main" onClick=${() => go(here({ mode: 'edit' }))}>${t('Edit')}<//>
+          </div>
+        `
+      }
+    </div>
+    ${facts([
+      [row.AccessorID ? 'Accessor' : 'ID', idOf(row)],
+      [t('description'), row.Name && row.Description && user(row.Description, 1000)],
+      [t('Policies'), anchors('policies', row.Policies)],
+      [t('Roles'), anchors('roles', row.Roles)],
+      [t('identities'), identities(row) && user(identities(row), 1000)],
+      [t('valid until'), row.ExpirationTime && clock(row.ExpirationTime)],
+    ])}
+    ${
+      row.Rules &&
+      html`
+        <${Code} text=${row.Rules} />
+      `
+    }
+  `;
+}
+
+/** @param {{list: string, path: string, row: AclRow}} props */
+function Form({ list, path, row }) {
+  const [draft, setDraft] = useState(row);
+  const [error, setError] = useState(/** @type {unknown} */ (null));
+  const [secret, setSecret] = useState('');
+  /** @type {Loaded<AclRow[]>[]} */
+  const [policies, roles] = useLive(
+    [list !== 'policies' && 'acl/policies', list === 'tokens' && 'acl/roles'],
+    false,
+  );
+  /** @param {Event} event */
+  async function save(event) {
+    event.preventDefault();
+    try {
+      if (idOf(row) && (await get(path)).ModifyIndex !== draft.ModifyIndex) {
+        throw new Error(t('Somebody else changed this meanwhile. Cancel, and look at it again.'));
+      }
+      const { data } = await send('PUT', path, { body: draft });
+      if (list === 'tokens' && !idOf(row)) return setSecret(data.SecretID);
+      go(link(`acls/${list}/${idOf(data)}`), true);
+      refresh();
+      say(t('Saved.'));
+    } catch (failed) {
+      setError(failed);
+    }
+  }
+  /** @param {'Name' | 'Description'} name @param {string} label */
+  const text = (name, label) => html`
+    <label>
+      ${label}
+      <input
+        value=${draft[name] ?? ''}
+        required=${name === 'Name'}
+        onInput=${(/** @type {{target: HTMLInputElement}} */ { target }) => setDraft({ ...draft, [name]: target.value })}
+      />
+    </label>
+  `;
+  /** @param {'Policies' | 'Roles'} name @param {string} label @param {AclRow[] | undefined} all */
+  const choices = (name, label, all) =>
+    !!all?.length &&
+    html`
+      <fieldset>
+        <legend>${label}</legend>
+        ${all.map((it) => {
+          const others = (draft[name] ?? []).filter(({ ID }) => ID !== it.ID);
+          const isOn = others.length < (draft[name]?.length ?? 0);
+          return html`
+            <label class="choice" key=${it.ID}>
+              <input
+                type="checkbox"
+                checked=${isOn}
+                onChange=${() => setDraft({ ...draft, [name]: isOn ? others : [...others, { ID: it.ID }] })}
+              />
+              ${user(nameOf(it))}
+            </label>
+          `;
+        })}
+      </fieldset>
+    `;
+  if (secret)
+    return html`
+      <p role="status">${t('This is the secret of the new token. This page shows it only now.')}</p>
+      <${Copy} text=${secret} />
+    `;
+  return html`
+    <form class="narrow" onSubmit=${save}>
+      ${list !== 'tokens' && text('Name', t('name'))}${text('Description', t('description'))}
+      ${choices('Policies', t('Policies'), policies.data)}${choices('Roles', t('Roles'), roles.data)}
+      ${
+        list === 'policies' &&
+        html`
+          <p>${t('Rules')}</p>
+          <${Editor}
+            label=${t('Rules')}
+            text=${draft.Rules ?? ''}
+            onText=${(/** @type {string} */ Rules) => setDraft({ ...draft, Rules })}
+          />
+        `
+      }
+      ${failure(error)}
+      <div class="actions">
+        <a class="button" href=${link(`acls/${list}/${idOf(row)}`)}>${t('Cancel')}</a>
+        <button class="main">${t('Save')}</button>
+      </div>
+    </form>
+  `;
+}
+
+function WhoMay() {
+  const asked = {
+    resource: param('resource') || 'key',
+    access: param('access') || 'write',
+    name: param('of'),
+  };
+  /** @type {Loaded<Explanation[]>[]} */
+  const [tokens] = useLive([`acl/who-can${query(asked)}`], false);
+  /** @param {'resource' | 'access'} name @param {string} label @param {string[]} values */
+  const choice = (name, label, values) => html`
+    <select
+      aria-label=${label}
+      value=${asked[name]}
+      onChange=${(/** @type {{target: HTMLSelectElement}} */ { target }) => go(here({ [name]: target.value, offset: null }), true)}
+    >
+      ${values.map(
+        (value) => html`
+          <option>${value}</option>
+        `,
+      )}
+    </select>
+  `;
+  /** @type {Column<Explanation>[]} */
+  const columns = [
+    { title: t('name'), cell: (row) => anchor('tokens', row) },
+    { title: t('because'), class: 'cause', cell: (row) => user(row.Reason, 600) },
+  ];
+  return html`
+    <div class="controls">
+      ${choice('access', t('Access'), ['write', 'read'])}
+      ${choice('resource', t('Resource'), ['key', 'service', 'node', 'session', 'agent', 'event', 'operator', 'keyring', 'acl'])}
+      <${Field} name="of" label=${t('name')} />
+    </div>
+    ${refusal(tokens)}${paged(tokens.data, columns, idOf)}
+  `;
+}

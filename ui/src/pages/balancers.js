@@ -1,0 +1,109 @@
+// The load balancers of one agent: which instance gets requests, and why another gets none.
+import { get, lacks, may } from '../api.js';
+import { html, useEffect, useState } from '../lib.js';
+import { useLive } from '../live.js';
+import { Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
+import { Field, Table, offset, pager } from '../parts/table.js';
+import { named, param, serviceLink, settings } from '../route.js';
+import { clock, number, relative, seconds, t, user } from '../text.js';
+
+const ROWS_MAX = 200;
+
+/** @param {Balanced} instance @param {number} at When the agent answered. */
+export const whyOut = ({ Out, OutFor, RetryIn }, at = Date.now()) => [
+  RetryIn ? [t('failed'), ': ', user(Out.replace(/^.*? s: /, ''))] : user(Out),
+  OutFor && `, ${t('since {time}', { time: clock(at - seconds(OutFor) * 1000) })}`,
+  RetryIn && `, ${t('tried again {when}', { when: relative(seconds(RetryIn)) })}`,
+];
+
+/** @param {string} duration */
+const milliseconds = (duration) =>
+  seconds(duration) ? `${(seconds(duration) * 1000).toFixed(1)} ms` : '–';
+
+/** @param {number} at @returns {Column<Balanced>[]} */
+const columns = (at) => [
+  { title: t('instance'), cell: (row) => user(row.ID) },
+  { title: t('node'), class: 'wide', cell: (row) => nodeAnchor(row.Node) },
+  { title: t('address'), class: 'mono wide', cell: (row) => user(row.Address) },
+  {
+    title: t('gets requests'),
+    class: 'cause',
+    cell: (row) =>
+      row.Out ? [state('critical', t('no')), ': ', whyOut(row, at)] : state('passing', t('yes')),
+  },
+  { title: t('open'), class: 'number wide', cell: (row) => number(row.Open) },
+  { title: t('requests'), class: 'number', cell: (row) => number(row.Requests) },
+  { title: t('errors'), class: 'number', cell: (row) => number(row.Errors) },
+  { title: 'p50', class: 'number wide', cell: (row) => milliseconds(row.P50) },
+  { title: 'p99', class: 'number wide', cell: (row) => milliseconds(row.P99) },
+];
+
+export function BalancersPage() {
+  const node = param('node') === settings.node ? '' : param('node');
+  const [own] = useLive([!node && may('agent:read') && 'agent/load-balancers']);
+  // To ask another agent costs an event to all agents, so that is not repeated by itself.
+  const [remote, setRemote] = useState(/** @type {Loaded<Balancer[]> & {at?: number}} */ ({}));
+  const load = () =>
+    get(named('node/load-balancers', node))
+      .then(
+        (data) => ({ data, at: Date.now() }),
+        (error) => ({ error }),
+      )
+      .then((loaded) => param('node') === node && setRemote(loaded));
+  useEffect(() => {
+    setRemote({});
+    if (node) load();
+  }, [node]);
+  const { data, error, at = Date.now() } = /** @type {typeof remote} */ (node ? remote : own);
+  const longest = Math.max(0, ...(data?.map((it) => it.Instances.length) ?? []));
+  return html`
+    <${Head}
+      title=${t('Load balancers')}
+      note=${[nodeAnchor(node || settings.node), node && data && `, ${clock(at)}`]}
+    >
+      ${
+        node &&
+        html`
+          <button onClick=${load}>${t('Ask its agent again')}</button>
+        `
+      }
+      <${Field} name="node" label=${t('Those of another node')} onEnter />
+    <//>
+    ${!node && lacks('agent:read') && needs('agent:read')} ${refusal({ error })}
+    ${
+      data?.length === 0 &&
+      html`
+        <p class="empty">
+          ${t('This agent has no load balancer. A load_balancer block in its configuration adds one.')}
+        </p>
+      `
+    }
+    ${data?.map(({ Listen, Service, Filter, Instances }) => {
+      const out = Instances.filter((it) => it.Out);
+      const working = Instances.length - out.length;
+      const rows = [...out, ...Instances.filter((it) => !it.Out)].slice(
+        offset(),
+        offset() + ROWS_MAX,
+      );
+      return html`
+        <section class="dense" key=${Listen + Service + Filter}>
+          <h2>
+            <a href=${serviceLink(Service)}>${user(Service)}</a>
+            ${' '}
+            <span class="mono quiet">${Listen}${' '}${user(Filter)}</span>
+            ${' '}${state(
+              !working ? 'critical' : out.length ? 'warning' : 'passing',
+              t('{n} of {total} get requests', { n: working, total: Instances.length }),
+            )}
+          </h2>
+          <${Table}
+            rows=${rows}
+            columns=${columns(at)}
+            id=${(/** @type {Balanced} */ row) => `${row.Node}/${row.ID}`}
+          />
+        </section>
+      `;
+    })}
+    ${pager(longest, Math.max(0, Math.min(ROWS_MAX, longest - offset())))}
+  `;
+}

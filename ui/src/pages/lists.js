@@ -1,0 +1,130 @@
+// The lists of services and nodes. The server searches, sorts and cuts them into pages.
+import { html, useState } from '../lib.js';
+import { useLive } from '../live.js';
+import {
+  Head,
+  failure,
+  loginHint,
+  meaning,
+  nodeAnchor,
+  refusal,
+  state,
+  tagList,
+} from '../parts/basics.js';
+import { downloadCsv } from '../parts/download.js';
+import { Field, Table, pager, selection, share, statusTabs, sum } from '../parts/table.js';
+import { query, serviceLink } from '../route.js';
+import { number, t, user } from '../text.js';
+
+/** @returns {Column<{Status: Health}>} */
+export const healthColumn = () => ({
+  title: t('health'),
+  cell: (row) => state(row.Status),
+  text: (row) => row.Status,
+});
+
+/** @returns {Column<{Tags: string[]}>} */
+export const tagsColumn = () => ({
+  title: t('tags'),
+  class: 'wide',
+  cell: (row) => tagList(row.Tags),
+  text: (row) => row.Tags.join(' '),
+});
+
+/** @returns {Column<{Problem: Check | null}>} */
+export const problemColumn = () => ({
+  title: t('what is wrong'),
+  class: 'wide quiet cause',
+  cell: ({ Problem }) => Problem && meaning(Problem),
+  text: ({ Problem }) => (Problem ? `${Problem.Name}: ${Problem.Output}` : ''),
+});
+
+/** @template {{Name: string}} Row
+ * @param {{list: string, title: string, example: string, columns: Column<Row>[]}} props */
+function ListPage({ list, title, example, columns }) {
+  const wanted = selection();
+  /** @type {Loaded<Page<Row>>[]} */
+  const [page] = useLive([`list/${list}${query(wanted)}`]);
+  const [error, setError] = useState(null);
+  const { data } = page;
+  const isNarrowed = Object.values(wanted).some(Boolean);
+  return html`
+    <${Head} title=${title} note=${data && number(data.Total)}>
+      <button
+        onClick=${() => downloadCsv(list, wanted, columns).then(() => setError(null), setError)}
+      >
+        ${t('Download CSV')}
+      </button>
+    <//>
+    <div class="controls">
+      <${Field} name="search" label=${t('Search')} />
+      <${Field} name="filter" label=${t('Filter')} hint=${example} onEnter />
+      ${data && statusTabs(data.Counts)}
+    </div>
+    ${refusal(page)}${failure(error)}
+    <${Table}
+      rows=${data?.Rows}
+      columns=${columns}
+      id=${(/** @type {Row} */ row) => row.Name}
+      empty=${isNarrowed ? t('Nothing matches.') : t('None.')}
+    />
+    ${data && (data.Total ? pager(data.Total, data.Rows.length) : loginHint())}
+  `;
+}
+
+export function ServicesPage() {
+  /** @type {Column<Service>[]} */
+  const columns = [
+    {
+      title: t('name'),
+      cell: (row) => html`
+        <a href=${serviceLink(row.Name)}>${user(row.Name)}</a>
+      `,
+      text: (row) => row.Name,
+    },
+    healthColumn(),
+    {
+      title: t('passing'),
+      class: 'number',
+      text: (row) => row.Instances.Passing,
+      cell: ({ Instances }) => [
+        t('{n} of {total}', { n: Instances.Passing, total: sum(Instances) }),
+        share(Instances),
+      ],
+    },
+    tagsColumn(),
+    problemColumn(),
+  ];
+  return html`
+    <${ListPage}
+      list="services"
+      title=${t('Services')}
+      columns=${columns}
+      example='Service.Tags contains "v7"'
+    />
+  `;
+}
+
+export function NodesPage() {
+  /** @type {Column<CatalogNode>[]} */
+  const columns = [
+    { title: t('name'), cell: (row) => nodeAnchor(row.Name), text: (row) => row.Name },
+    healthColumn(),
+    {
+      title: t('address'),
+      class: 'mono',
+      cell: (row) => user(row.Address),
+      text: (row) => row.Address,
+    },
+    {
+      title: t('instances'),
+      class: 'number wide',
+      cell: (row) => number(row.Instances),
+      text: (row) => row.Instances,
+    },
+    problemColumn(),
+  ];
+  return html`
+    <${ListPage} list="nodes" title=${t('Nodes')} columns=${columns} example='Meta.rack == "a7"' />
+  `;
+}

@@ -1,0 +1,115 @@
+// Logging in with a token or by single sign-on, and logging out.
+import { get, send, setToken, token } from '../api.js';
+import { html, signal, useEffect, useState } from '../lib.js';
+import { Head, failure, loginLink } from '../parts/basics.js';
+import { say } from '../parts/dialog.js';
+import { arrival, go, link, param, route, settings } from '../route.js';
+import { t, user } from '../text.js';
+
+const error = signal(/** @type {unknown} */ (null));
+const report = (/** @type {unknown} */ failed) => {
+  error.value = failed;
+};
+
+/** Only a page of this UI. */
+const nextPage = () => (param('next').startsWith(link('')) ? param('next') : link(''));
+
+/** @param {string} method */
+async function beginSignOn(method) {
+  // Ties the provider's answer to this tab.
+  const login = {
+    AuthMethod: method,
+    ClientNonce: crypto.getRandomValues(new Uint32Array(4)).join('-'),
+  };
+  const body = { ...login, RedirectURI: `${location.origin}${settings.base}oidc/callback` };
+  const { data } = await send('POST', 'acl/oidc/auth-url', { body, secret: '' });
+  sessionStorage.setItem('sign-on', JSON.stringify({ login, next: nextPage() }));
+  if (/^https?:/.test(data.AuthURL)) location.assign(data.AuthURL);
+}
+
+/** Ends a single sign-on, if the provider has sent the browser here. */
+export async function finishSignOn() {
+  const { datacenter, params } = arrival;
+  if (datacenter !== 'oidc') return;
+  const begun = JSON.parse(sessionStorage.getItem('sign-on') ?? 'null');
+  sessionStorage.removeItem('sign-on');
+  try {
+    const refused = params.get('error_description') ?? params.get('error');
+    if (refused || !begun)
+      throw new Error(refused ?? t('This login did not begin in this tab. Try again.'));
+    const body = { ...begun.login, State: params.get('state'), Code: params.get('code') };
+    setToken((await send('POST', 'acl/oidc/callback', { body, secret: '' })).data.SecretID);
+    go(begun.next, true);
+  } catch (failed) {
+    report(failed);
+    go(link('login'), true);
+  }
+}
+
+export function LoginPage() {
+  const [methods, setMethods] = useState(/** @type {SignOnMethod[]} */ ([]));
+  useEffect(() => {
+    if (settings.hasAcl)
+      send('GET', 'acl/oidc/methods', { secret: '' }).then(({ data }) => setMethods(data), report);
+    document.querySelector('main input')?.closest('input')?.focus();
+    return () => report(null);
+  }, []);
+  /** @param {SubmitEvent} event */
+  async function submit(event) {
+    event.preventDefault();
+    const secret = String(
+      new FormData(/** @type {HTMLFormElement} */ (event.target)).get('secret'),
+    ).trim();
+    if (!/^[ -~]+$/.test(secret)) return report(new Error(t('A token has only ASCII characters.')));
+    await send('GET', 'acl/token/self?stale', { secret }).then(() => {
+      go(nextPage(), true);
+      setToken(secret);
+    }, report);
+  }
+  return html`
+    <${Head} title=${t('Log in')} />
+    <form class="narrow" onSubmit=${submit}>
+      ${failure(error.value)}
+      <label>
+        ${t('Secret of your token')}
+        <input name="secret" type="password" required autocomplete="current-password" />
+      </label>
+      <p class="quiet">${t('It stays in this tab, until you close it or log out.')}</p>
+      <div class="actions">
+        <button class="main">${t('Log in')}</button>
+        ${methods.map(
+          ({ Name, DisplayName }) => html`
+            <button type="button" onClick=${() => beginSignOn(Name).catch(report)}>
+              ${t('Log in with {name}', { name: DisplayName || Name })}
+            </button>
+          `,
+        )}
+      </div>
+    </form>
+  `;
+}
+
+export function Account() {
+  const [own, setOwn] = useState(/** @type {AclRow} */ ({}));
+  useEffect(() => {
+    if (token.value) get('acl/token/self?stale').then(setOwn, () => {});
+  }, []);
+  async function logOut() {
+    const secret = token.value;
+    setToken('');
+    // The token of a single sign-on has no other use.
+    if (own.AuthMethod)
+      await send('POST', 'acl/logout', { secret }).catch((failed) => say(failed.message));
+  }
+  if (!token.value)
+    return (
+      route.value.section !== 'login' &&
+      html`
+        <a class="button" href=${loginLink()}>${t('Log in')}</a>
+      `
+    );
+  return html`
+    <span class="quiet name">${user(own.Description || own.AccessorID || '', 24)}</span>
+    <button class="plain" onClick=${logOut}>${t('Log out')}</button>
+  `;
+}

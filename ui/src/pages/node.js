@@ -1,0 +1,180 @@
+// One node with its instances, checks and sessions.
+import { html } from '../lib.js';
+import { useLive } from '../live.js';
+import {
+  Head,
+  Write,
+  dashboard,
+  facts,
+  loginHint,
+  meaning,
+  refusal,
+  since,
+  state,
+} from '../parts/basics.js';
+import { PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
+import { fitsPath, instanceLink, query } from '../route.js';
+import { t, user } from '../text.js';
+import { maintain } from './actions.js';
+import { healthColumn, problemColumn, tagsColumn } from './lists.js';
+
+/** @param {{name: string}} props */
+export function NodePage({ name }) {
+  const [instances, nodes, checks, members, sessions] = useLive([
+    `list/instances${query({ node: name, offset: offset() || null })}`,
+    `list/nodes${query({ node: name })}`,
+    `list/checks${query({ node: name, limit: 2 * PAGE_ROWS })}`,
+    /^[\w.-]+$/.test(name) && `agent/members${query({ filter: `Name == "${name}"` })}`,
+    fitsPath(name) ? `session/node/${encodeURIComponent(name)}` : 'session/list',
+  ]);
+  /** @type {CatalogNode | undefined} */
+  const node = nodes.data?.Rows[0];
+  /** @type {Member | undefined} */
+  const member = members.data?.[0];
+  /** @type {Check[]} */
+  const rows = checks.data?.Rows ?? [];
+  const isOut = [node?.Problem, ...rows].some((it) => it?.CheckID === '_node_maintenance');
+  /** @type {Column<Instance>[]} */
+  const instanceColumns = [
+    {
+      title: t('service'),
+      cell: (row) => html`
+        <a href=${instanceLink(row)}>${user(row.Service)}</a>
+      `,
+    },
+    { title: t('instance'), class: 'wide', cell: (row) => user(row.ID) },
+    healthColumn(),
+    { title: t('address'), class: 'mono', cell: (row) => user(row.Address) },
+    tagsColumn(),
+    problemColumn(),
+  ];
+  /** @type {Column<Check>[]} */
+  const checkColumns = [
+    {
+      title: t('name'),
+      cell: (row) => [
+        user(row.Name),
+        html`
+          <br />
+          <span class="quiet">${user(row.ServiceID)}</span>
+        `,
+      ],
+    },
+    {
+      title: t('health'),
+      cell: (row) => [
+        state(row.Status),
+        html`
+          <br />
+          <span class="quiet">${since(row)}</span>
+        `,
+      ],
+    },
+    {
+      title: t('output'),
+      class: 'cause',
+      cell: (row) => html`
+        <span class="output mono">${user(row.Output, 1000)}</span>
+      `,
+    },
+  ];
+  /** @type {Column<Session>[]} */
+  const sessionColumns = [
+    { title: t('name'), cell: (row) => user(row.Name) },
+    { title: 'ID', class: 'mono', cell: (row) => row.ID },
+    { title: 'TTL', cell: (row) => user(row.TTL) },
+    {
+      title: t('at its end'),
+      class: 'wide',
+      cell: (row) => (row.Behavior === 'delete' ? t('keys are deleted') : t('locks are released')),
+    },
+  ];
+  const ownSessions = sessions.data?.filter(
+    (/** @type {Session} */ row) => row.Node === node?.Name,
+  );
+  return html`
+    <${Head} title=${name} note=${node && state(node.Status)}>
+      ${dashboard('node', name)}
+      ${
+        node &&
+        html`
+          <${Write} onClick=${() => maintain({ node: node.Name }, !isOut)}>
+            ${isOut ? t('End maintenance') : t('Maintenance')}
+          <//>
+        `
+      }
+    <//>
+    ${refusal([instances, nodes, checks, sessions].find((it) => it.error) ?? {})}
+    ${
+      nodes.data &&
+      !node &&
+      html`
+        <div class="notice warning">
+          <p>${t('The catalog has no such node.')}</p>
+          ${loginHint()}
+        </div>
+      `
+    }
+    ${
+      node &&
+      html`
+        ${
+          node.Problem &&
+          html`
+            <p class="notice ${node.Status}">
+              ${meaning(node.Problem)}${' '}
+              <span class="quiet">${since(node.Problem)}</span>
+            </p>
+          `
+        }
+        ${facts([
+          [t('address'), user(node.Address)],
+          [
+            t('role'),
+            member
+              ? member.Tags.role === 'consul'
+                ? t('server')
+                : t('client agent')
+              : members.data && t('no agent'),
+          ],
+          [
+            t('version'),
+            user(member?.Tags.build?.replaceAll(':', ' ') ?? node.Meta['consul-version'] ?? '–'),
+          ],
+          ['ID', node.ID && user(node.ID)],
+          ...Object.entries(node.Meta)
+            .filter(([key, value]) => value && !key.startsWith('consul-'))
+            .map(([key, value]) => /** @type {[string, View]} */ ([key, user(value)])),
+        ])}
+        <h2>${t('Services')}</h2>
+        <${Table}
+          rows=${instances.data?.Rows}
+          columns=${instanceColumns}
+          id=${(/** @type {Instance} */ row) => row.ID}
+        />
+        ${instances.data && pager(instances.data.Total, instances.data.Rows.length)}
+        <h2>${t('Checks')}</h2>
+        <${Table}
+          rows=${checks.data?.Rows}
+          columns=${checkColumns}
+          id=${(/** @type {Check} */ row) => row.CheckID}
+        />
+        ${others(checks.data?.Total - rows.length)}
+        <h2>${t('Sessions')}</h2>
+        <${Table}
+          rows=${ownSessions?.slice(0, 2 * PAGE_ROWS)}
+          columns=${sessionColumns}
+          id=${(/** @type {Session} */ row) => row.ID}
+        />
+        ${others(ownSessions?.length - 2 * PAGE_ROWS)}
+      `
+    }
+  `;
+}
+
+/** @param {number} n */
+const others = (n) =>
+  n > 0 &&
+  html`
+    <p class="quiet">${t('and {n} more', { n })}</p>
+  `;

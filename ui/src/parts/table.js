@@ -1,0 +1,160 @@
+// Tables, and the controls of lists. Their state is in the address.
+import { html, useEffect, useLayoutEffect, useRef } from '../lib.js';
+import { go, here, param } from '../route.js';
+import { number, t } from '../text.js';
+import { state } from './basics.js';
+
+export const PAGE_ROWS = 50;
+const TYPING_MS = 150;
+
+/** The parameters of a list's page. */
+export const offset = () => Math.max(0, Math.floor(Number(param('offset')))) || 0;
+export const selection = () => ({
+  search: param('search'),
+  status: param('status'),
+  filter: param('filter'),
+  offset: offset() || null,
+});
+
+/** A row that moves would lose the focus. */
+export function useKeptFocus() {
+  const focused = document.activeElement;
+  useLayoutEffect(() => {
+    if (document.activeElement === document.body && focused instanceof HTMLElement) {
+      focused.focus({ preventScroll: true });
+    }
+  });
+}
+
+/** @template Row
+ * @param {{rows?: Row[], columns: Column<Row>[], id: (row: Row) => string, empty?: View}} props */
+export function Table({ rows, columns, id, empty }) {
+  useKeptFocus();
+  if (!rows) return null;
+  if (!rows.length)
+    return html`
+      <p class="empty">${empty ?? t('None.')}</p>
+    `;
+  return html`
+    <table>
+      <thead>
+        <tr>
+          ${columns.map(
+            (it) => html`
+              <th scope="col" class=${it.class}>${it.title}</th>
+            `,
+          )}
+        </tr>
+      </thead>
+      <tbody>
+        ${rows.map(
+          (row) => html`
+            <tr key=${id(row)}>
+              ${columns.map(
+                (it) => html`
+                  <td class=${it.class}>${it.cell(row)}</td>
+                `,
+              )}
+            </tr>
+          `,
+        )}
+      </tbody>
+    </table>
+  `;
+}
+
+/** @param {number} total @param {number} shown */
+export function pager(total, shown) {
+  const from = offset();
+  if (!from && shown >= total) return null;
+  const before = Math.max(0, Math.min(from, total) - PAGE_ROWS);
+  return html`
+    <nav class="pager" aria-label=${t('Pages')}>
+      <span class="quiet">
+        ${shown > 0 && t('{from} to {to} of {total}', { from: from + 1, to: from + shown, total })}
+      </span>
+      ${
+        from > 0 &&
+        html`
+          <a class="button" href=${here({ offset: before || null })}>${t('Previous')}</a>
+        `
+      }
+      ${
+        from + shown < total &&
+        html`
+          <a class="button" href=${here({ offset: from + shown })}>${t('Next')}</a>
+        `
+      }
+    </nav>
+  `;
+}
+
+/** A field for a parameter of the address. It applies while typing, or else on Enter.
+ * @param {{name: string, label: string, hint?: string, onEnter?: boolean}} props */
+export function Field({ name, label, hint, onEnter }) {
+  const input = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const timer = useRef(0);
+  const value = param(name);
+  useLayoutEffect(() => {
+    if (input.current) input.current.value = value;
+  }, [value]);
+  useEffect(() => () => clearTimeout(timer.current), []);
+  const apply = () => go(here({ [name]: input.current?.value, offset: null }), true);
+  function onInput() {
+    clearTimeout(timer.current);
+    if (!onEnter || !input.current?.value) timer.current = window.setTimeout(apply, TYPING_MS);
+  }
+  return html`
+    <input
+      ref=${input}
+      type="search"
+      name=${name}
+      aria-label=${label}
+      spellcheck=${false}
+      placeholder=${hint ? `${label}: ${hint}` : label}
+      onInput=${onInput}
+      onKeyDown=${(/** @type {KeyboardEvent} */ event) => event.key === 'Enter' && apply()}
+    />
+  `;
+}
+
+/** @param {Counts} counts */
+export const sum = (counts) => counts.Passing + counts.Warning + counts.Critical;
+
+/** Links that select rows by their state. @param {Counts} counts */
+export function statusTabs(counts) {
+  /** @type {[string, number][]} */
+  const all = [
+    ['', sum(counts)],
+    ['critical', counts.Critical],
+    ['warning', counts.Warning],
+    ['passing', counts.Passing],
+  ];
+  return html`
+    <nav class="tabs" aria-label=${t('health')}>
+      ${all.map(
+        ([status, count]) => html`
+          <a
+            href=${here({ status, offset: null })}
+            aria-current=${param('status') === status && 'true'}
+          >
+            ${status ? state(status) : t('all')}${' '}${number(count)}
+          </a>
+        `,
+      )}
+    </nav>
+  `;
+}
+
+/** @param {Counts} counts */
+export const share = (counts) => html`
+  <span class="share" aria-hidden="true">
+    ${Object.entries(counts).map(
+      ([name, count]) =>
+        count > 0 &&
+        html`
+          <i class=${name.toLowerCase()} style=${{ flexGrow: count }} />
+        `,
+    )}
+  </span>
+`;

@@ -1,0 +1,200 @@
+// The answers of the API, as far as the UI reads them. JSDoc uses these types without an import.
+
+type View = import('preact').ComponentChildren;
+type Health = 'passing' | 'warning' | 'critical';
+type Params = Record<string, string | number | boolean | null | undefined>;
+type Counts = { Passing: number; Warning: number; Critical: number };
+type Page<Row> = { Total: number; Counts: Counts; Rows: Row[] };
+
+/** What the agent writes into index.html. */
+type Settings = {
+  base: string;
+  datacenter: string;
+  node: string;
+  domain: string;
+  dnsPort: number;
+  hasAcl: boolean;
+  isReadOnly: boolean;
+  dashboards: Record<string, string>;
+};
+
+/** The last data of a request, and the error of its last attempt. */
+type Loaded<Data> = { data?: Data; error?: import('./api.js').ApiError };
+
+/** A column of a table. With `text`, it is in the CSV file too. */
+type Column<Row> = {
+  title: string;
+  cell: (row: Row) => View;
+  text?: (row: Row) => string | number;
+  class?: string;
+};
+
+type Check = {
+  Node: string;
+  CheckID: string;
+  Name: string;
+  ServiceID: string;
+  ServiceName: string;
+  Status: Health;
+  Output: string;
+  Since: number;
+  Flapping: boolean;
+};
+type Service = {
+  Name: string;
+  Status: Health;
+  Instances: Counts;
+  Tags: string[];
+  Problem: Check | null;
+};
+type Instance = {
+  Node: string;
+  ID: string;
+  Service: string;
+  Address: string;
+  Status: Health;
+  Tags: string[];
+  Problem: Check | null;
+};
+type CatalogNode = {
+  Name: string;
+  ID: string;
+  Address: string;
+  Status: Health;
+  Instances: number;
+  Meta: Record<string, string>;
+  Problem: Check | null;
+};
+type Member = { Name: string; Addr: string; Status: number; Tags: Record<string, string> };
+type Session = { ID: string; Name: string; Node: string; TTL: string; Behavior: string };
+
+type Reason = {
+  Kind: string;
+  Notes?: string;
+  CheckID?: string;
+  Status?: string;
+  Tag?: string;
+  Why?: string;
+};
+type Verdict = { In: boolean; Reasons: Reason[]; Notes?: string[] };
+type Runs = {
+  Last?: { Ago: string; Took: string };
+  NextDueIn?: string;
+  ExpiresIn?: string;
+  DampedFor?: string;
+  RemovalIn?: string;
+};
+type WhyCheck = {
+  CheckID: string;
+  Name: string;
+  ServiceID: string;
+  Status: string;
+  Output: string;
+  Notes: string;
+  Runs?: Runs;
+};
+type WhyInstance = {
+  Node: string;
+  ID: string;
+  Address: string;
+  Port: number;
+  Tags: string[];
+  Passing: Verdict;
+  DNS: Verdict;
+  Checks: WhyCheck[];
+};
+type Why = {
+  Known: boolean;
+  Nearest: string[];
+  Removed?: { ID: string; CheckID: string; Ago: string };
+  Instances: WhyInstance[];
+  Total: number;
+  Balancers?: Balancer[];
+};
+type Balanced = {
+  Node: string;
+  ID: string;
+  Address: string;
+  Out: string;
+  OutFor?: string;
+  RetryIn?: string;
+  Open: number;
+  Requests: number;
+  Errors: number;
+  P50: string;
+  P99: string;
+};
+type Balancer = { Listen: string; Service: string; Filter: string; Instances: Balanced[] };
+
+type Connection = { Server: string; Leader: string };
+type RaftServer = { ID: string; Node: string; Address: string; Leader: boolean; Voter: boolean };
+type ServerState = {
+  Name: string;
+  Healthy: boolean;
+  NodeStatus: string;
+  Version: string;
+  LastContact: string;
+  LastIndex: number;
+  Reason?: string;
+  Disk?: string;
+};
+type Autopilot = { FailureTolerance: number; Servers: Record<string, ServerState> };
+type Election = { Leader: string; Previous: string; Since: string; Cause: string };
+type Backup = {
+  Interval: string;
+  LastSuccess: string;
+  Node: string;
+  Name: string;
+  IsLate: boolean;
+  Error: string;
+};
+type Certificate = { Usage: string; Subject: string; NotAfter: string; Status: string };
+type Certificates = { Certificates: Certificate[]; ExpiringNodes: Record<string, string> };
+
+type ListedKey = { Key: string; Keys: number; Bytes: number; Locked: boolean; Excerpt: string };
+/** `Value` is base64. `Flags` is a text: a number would lose digits. */
+type KeyRow = {
+  Key: string;
+  Value: string | null;
+  Flags: string;
+  ModifyIndex: number;
+  Session?: string;
+};
+/** One operation of a transaction. `Index` is 0 for a key that must not exist. */
+type KeyChange = {
+  Verb: 'cas' | 'delete-cas';
+  Key: string;
+  Index: number;
+  Value?: string;
+  Flags?: string;
+};
+/** Lines that replace those from `from` up to `to` of the old text. */
+type Hunk = { from: number; to: number; lines: string[] };
+
+type AclLink = { ID: string; Name?: string };
+type AclRow = {
+  ID?: string;
+  AccessorID?: string;
+  SecretID?: string;
+  Name?: string;
+  Description?: string;
+  Rules?: string;
+  Policies?: AclLink[];
+  Roles?: AclLink[];
+  ExpirationTime?: string;
+  AuthMethod?: string;
+  ModifyIndex?: number;
+  IDPLogoutURL?: string;
+};
+type Explanation = { AccessorID: string; Description: string; Reason: string };
+type SignOnMethod = { Name: string; DisplayName: string };
+
+/** A question before a change. `run` returns what the page says afterwards. */
+type Question = {
+  title: string;
+  body?: View;
+  button: string;
+  isDangerous?: boolean;
+  field?: { label: string; value?: string };
+  run: (value: string, progress: (text: string) => void) => Promise<string | void>;
+};

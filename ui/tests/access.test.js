@@ -1,0 +1,172 @@
+// Logging in, refusals, and the rows that a token may not see.
+import assert from 'node:assert/strict';
+import { generateKeyPairSync, sign } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { after, test } from 'node:test';
+
+import { ACL, Agent, ROOT_TOKEN, newAddress } from './agents.js';
+import { assertSound, launch, open } from './browser.js';
+
+const browser = await launch();
+const agent = await (await Agent.start('dev', { hcl: ACL })).ready();
+const secret = await agent.tokenWith(
+  'team',
+  `key_prefix "team/" { policy = "read" }
+  service "web" { policy = "read" } node "n1" { policy = "read" }`,
+);
+await Promise.all([
+  agent.put('kv/team/a', 'needle'),
+  agent.put('kv/other/a', 'needle'),
+  agent.register('web'),
+  agent.register('web', { node: 'n2', status: 'critical' }),
+  agent.register('vault'),
+]);
+after(() => browser.close());
+
+test('lists search and count only what the token may read', async () => {
+  const totals = (token) =>
+    Promise.all(
+      [
+        'services',
+        'services?status=failing',
+        'instances?search=web',
+        'nodes',
+        'checks?service=web',
+        'keys?search=needle',
+        'folder',
+      ].map(async (list) => (await agent.get(`list/${list}`, token)).Total),
+    );
+  assert.deepEqual(await totals(ROOT_TOKEN), [3, 1, 2, 3, 2, 2, 2]);
+  assert.deepEqual(await totals(secret), [1, 0, 1, 1, 1, 1, 1]);
+  assert.deepEqual(await totals(''), [0, 0, 0, 0, 0, 0, 0]);
+  assert.equal((await agent.get('list/nodes', secret)).Rows[0].Instances, 1);
+  await agent.get('list/keys?cached');
+  assert.equal((await agent.get('list/keys?cached', secret)).Total, 1);
+});
+
+test('a token stays in the tab, and a refusal names the missing right', async () => {
+  const page = await open(browser, agent, 'dc1/kv/team/');
+  await page.follow('Log in');
+  await page.getByLabel('Secret of your token').fill(` ${secret} `);
+  await page.keyboard.press('Enter');
+  await page.follow('a');
+  await page.press('Edit');
+  await page.getByLabel('Value').fill('thread');
+  await page.press('Review');
+  await assertSound(page);
+  await page.press('Save');
+  await page.sees('lacks permission \'key:write\' on "team/a"');
+  await page.sees(/PUT \/v1\/kv\/team\/a.* → 403/);
+  assert.deepEqual(
+    await page.evaluate(() => [sessionStorage.token, document.cookie, localStorage.length]),
+    [secret, '', 0],
+  );
+  await page.follow('Cluster');
+  await page.sees('operator:read');
+  await page.press('Log out', 'header');
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+});
+
+test('a new policy, role and token show in "who may write this key"', async () => {
+  const page = await open(browser, agent, 'dc1/acls/policies/create', { token: ROOT_TOKEN });
+  await page.getByLabel('name', { exact: true }).fill('writer');
+  await page.getByLabel('Rules').fill('key_prefix "team/" { policy = "read" }');
+  await page.press('Save');
+  await page.press('Edit');
+  await page.getByLabel('Rules').fill('key_prefix "team/" { policy = "write" }');
+  await assertSound(page);
+  await page.press('Save');
+  await page.getByRole('button', { name: 'Edit' }).waitFor();
+  for (const [list, field, name, choice] of [
+    ['roles', 'name', 'deployers', 'writer'],
+    ['tokens', 'description', 'pipeline', 'deployers'],
+  ]) {
+    await page.visit(`dc1/acls/${list}/create`);
+    await page.getByLabel(field, { exact: true }).fill(name);
+    await page.getByLabel(choice).check();
+    await page.press('Save');
+    await page.sees(/Saved|secret of the new token/);
+  }
+  await page.visit('dc1/kv/team/a/edit');
+  await page.follow('Who may write this key?');
+  await page.follow('pipeline');
+  await page.press('Edit');
+  await page.getByLabel('description').fill('renamed');
+  await page.press('Save');
+  await page.press('Delete');
+  await page.press('Delete', 'dialog');
+  await page.sees('rights from');
+  assert(
+    !(await agent.get('acl/tokens')).some((token) =>
+      ['pipeline', 'renamed'].includes(token.Description),
+    ),
+  );
+});
+
+/** An OpenID provider that lets everybody in. */
+async function startProvider() {
+  const address = newAddress();
+  const issuer = `http://${address}:9000`;
+  const { publicKey, privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
+  const encode = (value) => Buffer.from(JSON.stringify(value)).toString('base64url');
+  let nonce;
+  await once(
+    createServer((request, answer) => {
+      const { pathname, searchParams: asked } = new URL(request.url, issuer);
+      if (pathname === '/authorize') {
+        nonce = asked.get('nonce');
+        const back = new URLSearchParams({ code: 'the-code', state: asked.get('state') });
+        return answer.writeHead(302, { Location: `${asked.get('redirect_uri')}?${back}` }).end();
+      }
+      const now = Math.floor(Date.now() / 1000);
+      const signed = `${encode({ alg: 'RS256' })}.${encode({ iss: issuer, aud: 'tribune', sub: 'ada', nonce, iat: now, exp: now + 600 })}`;
+      answer.end(
+        JSON.stringify(
+          {
+            '/keys': { keys: [publicKey.export({ format: 'jwk' })] },
+            '/token': {
+              id_token: `${signed}.${sign('sha256', Buffer.from(signed), privateKey).toString('base64url')}`,
+            },
+          }[pathname] ?? {
+            issuer,
+            jwks_uri: `${issuer}/keys`,
+            authorization_endpoint: `${issuer}/authorize`,
+            token_endpoint: `${issuer}/token`,
+          },
+        ),
+      );
+    })
+      .listen(9000, address)
+      .unref(),
+    'listening',
+  );
+  return issuer;
+}
+
+test('single sign-on returns to the page, and leaves no code in the address', async () => {
+  await agent.put('acl/auth-method', {
+    Name: 'sso',
+    Type: 'oidc',
+    DisplayName: 'Our company',
+    Config: {
+      OIDCDiscoveryURL: await startProvider(),
+      OIDCClientID: 'tribune',
+      OIDCClientSecret: 'password',
+      AllowedRedirectURIs: [`${agent.url}/ui/oidc/callback`],
+    },
+  });
+  await agent.put('acl/binding-rule', { AuthMethod: 'sso', BindType: 'policy', BindName: 'team' });
+  assert.deepEqual(await agent.get('acl/oidc/methods', ''), [
+    { Name: 'sso', DisplayName: 'Our company' },
+  ]);
+  const page = await open(browser, agent, 'dc1/kv/team/');
+  await page.follow('Log in');
+  await page.press('Log in with Our company');
+  await page.sees('needle');
+  assert.equal(page.url(), `${agent.url}/ui/dc1/kv/team/`);
+  const token = await page.evaluate(() => sessionStorage.token);
+  await page.locator('.account .name').getByText(/./).waitFor();
+  await Promise.all([page.waitForResponse(/acl\/logout/), page.press('Log out', 'header')]);
+  await assert.rejects(agent.get('acl/token/self', token), /403/);
+});

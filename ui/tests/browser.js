@@ -1,0 +1,86 @@
+// Chromium, and what every page must satisfy.
+import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+
+import axe from 'axe-core';
+import { chromium } from 'playwright-core';
+
+export function launch() {
+  const places = process.env.PATH.split(delimiter).map((folder) => join(folder, 'chromium'));
+  const executablePath = process.env.CHROMIUM ?? places.find(existsSync);
+  assert(executablePath, 'install chromium, or set CHROMIUM to its path');
+  return chromium.launch({
+    executablePath,
+    args: ['--disable-gpu', '--disable-quic', '--no-proxy-server'],
+  });
+}
+
+/** A tab at a path below /ui/. `page.faults` has its errors, and its requests to other hosts. */
+export async function open(browser, agent, path = '', { token, context, ...options } = {}) {
+  context ??= await browser.newContext({
+    viewport: { width: 1400, height: 900 },
+    locale: 'en-US',
+    ...options,
+  });
+  const page = await context.newPage();
+  page.setDefaultTimeout(Number(process.env.DEADLINE_MS ?? 45_000));
+  page.faults = [];
+  page.on('pageerror', (error) => page.faults.push(error.stack));
+  page.on('dialog', (dialog) => page.faults.push(`a script ran: ${dialog.message()}`));
+  page.on(
+    'console',
+    (line) => line.type() === 'error' && page.faults.push(`${line.text()} ${line.location().url}`),
+  );
+  page.on('request', (request) => {
+    const url = request.url();
+    if (!url.replace('blob:', '').startsWith(`${agent.url}/`))
+      page.faults.push(`a request to ${url}`);
+    if (token && url.includes(token)) page.faults.push(`the token is in ${url}`);
+  });
+  if (token) await page.addInitScript((secret) => sessionStorage.setItem('token', secret), token);
+  page.visit = (next) => page.goto(`${agent.url}/ui/${next}`);
+  page.sees = (text) =>
+    page
+      .locator('main, dialog, .message')
+      .getByText(text)
+      .filter({ visible: true })
+      .first()
+      .waitFor();
+  page.press = (name, within = 'main') =>
+    page.locator(within).getByRole('button', { name, exact: true }).click();
+  page.follow = (name) => page.getByRole('link', { name, exact: true }).first().click();
+  await page.visit(path);
+  return page;
+}
+
+/** Fails if the page has had an error, is wider than the window, or has a serious finding of axe. */
+export async function assertSound(page) {
+  await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() =>
+    window.axe.run({
+      runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'],
+      resultTypes: ['violations'],
+      preload: false,
+    }),
+  );
+  const serious = violations
+    .filter((it) => ['serious', 'critical'].includes(it.impact))
+    .map((it) => `${it.id}: ${it.nodes[0].html.slice(0, 200)} ${it.nodes[0].failureSummary}`);
+  const excess = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+  assert.deepEqual(
+    [...page.faults, ...serious, ...(excess > 0 ? [`${excess} px too wide`] : [])],
+    [],
+    page.url().slice(0, 200),
+  );
+}
+
+/** Presses Tab until the focus is on something with this text, then Enter. */
+export async function tabTo(page, text) {
+  for (let presses = 0; presses < 60; presses++) {
+    if ((await page.evaluate(() => document.activeElement.textContent.trim())) === text)
+      return page.keyboard.press('Enter');
+    await page.keyboard.press('Tab');
+  }
+  assert.fail(`the keyboard does not reach "${text}"`);
+}

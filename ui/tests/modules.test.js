@@ -1,0 +1,45 @@
+// What needs no browser: differences of texts, and the translations.
+import assert from 'node:assert/strict';
+import { readFileSync, readdirSync } from 'node:fs';
+import { test } from 'node:test';
+
+import { hunks, merge } from '../src/keys/diff.js';
+import chinese from '../src/zh.js';
+
+test('the changes of two texts make one of the other, and a merge keeps both', (t) => {
+  let seed = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
+  t.diagnostic(`SEED=${seed}`);
+  const below = (end) => (seed = (seed * 48271) % 2147483647) % end;
+  const text = (letters) =>
+    Array.from({ length: 1 + below(9) }, () => letters[below(letters.length)]);
+  for (let round = 0; round < 2000; round++) {
+    const [before, after, rest, changed] = ['abc', 'abc', 'xyz', 'xyz'].map(text);
+    const applied = hunks(before, after).reduceRight(
+      (lines, it) => lines.toSpliced(it.from, it.to - it.from, ...it.lines),
+      before,
+    );
+    assert.deepEqual(applied, after);
+    const [base, mine, theirs, both] = [
+      [before, rest],
+      [after, rest],
+      [before, changed],
+      [after, changed],
+    ].map(([first, second]) => [...first, '-', ...second].join('\n'));
+    assert.equal(merge(base, mine, theirs), both);
+  }
+  assert.equal(merge('a\nb', 'x\nb', 'y\nb'), null);
+});
+
+test('every text has a translation with the same values, and no translation is unused', () => {
+  const source = new URL('../src/', import.meta.url);
+  const code = readdirSync(source, { recursive: true })
+    .filter((name) => name.endsWith('.js'))
+    .map((name) => readFileSync(new URL(name, source), 'utf8'))
+    .join('');
+  const texts = new Set(
+    [...code.matchAll(/\b(?:t|rich)\('([^']*)'/g)].map(([, text]) => text.split('|').at(-1)),
+  );
+  assert.deepEqual([...texts].sort(), Object.keys(chinese).sort());
+  const values = (text) => text.match(/{\w+}/g)?.sort();
+  for (const text of texts) assert.deepEqual(values(chinese[text]), values(text), text);
+});

@@ -1,0 +1,188 @@
+// Every page, with few and many rows, with and without access control, and with hostile texts.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { after, test } from 'node:test';
+
+import { ACL, Agent, until } from './agents.js';
+import { assertSound, launch, open } from './browser.js';
+
+const browser = await launch();
+after(() => browser.close());
+
+/** Each path with a text that appears once its data is there. */
+function pages(count, hasAcl) {
+  const services = count ? /^service-\d+$/ : 'consul';
+  return [
+    ['', count > 100 ? '100 things need you' : 'All is well'],
+    ['dc1/services', services],
+    ['dc1/services/service-0', count ? 'in health reads' : 'No instance is registered'],
+    ['dc1/nodes', count ? '10.1.0.0' : 'passing 1'],
+    [count ? 'dc1/nodes/node-0' : 'dc1/nodes/dev', services],
+    ['dc1/kv', count ? 'app/team-0/key-0' : '0 keys'],
+    ...(count
+      ? [
+          ['dc1/kv/app/team-0/key-0/edit', '"n0n"'],
+          ['dc1/kv/app/team-0/key-0/edit?mode=edit', 'Review'],
+        ]
+      : []),
+    ['dc1/balancers', count ? 'of 1 get requests' : 'of 0 get requests'],
+    ['dc1/cluster', 'leads since'],
+    ...(hasAcl
+      ? [
+          ['dc1/acls/tokens', 'global-management'],
+          ['dc1/acls/policies', 'builtin/global-read-only'],
+          ['dc1/acls/roles', 'None.'],
+          ['dc1/acls/who?of=app/a', /global-management/],
+          ['dc1/login', 'Secret of your token'],
+        ]
+      : [['dc1/acls', 'Access control is off']]),
+  ];
+}
+
+for (const hasAcl of [false, true]) {
+  test(`every page with 0, 1 and 10,000 services, ${hasAcl ? 'with' : 'without'} access control`, async (t) => {
+    const address = `127.78.${process.pid % 250}.${1 + hasAcl}`;
+    const hcl = `load_balancer { service = "service-0" listen = "${address}:8080" allow_on_server = true }
+      ${hasAcl ? ACL.replace('agent =', 'dns = "6f1c3b52-0d7e-4a49-9c55-2b8e7d10a3f4" agent =') : ''}`;
+    const agent = await (await Agent.start('dev', { hcl, address })).ready();
+    t.after(() => agent.kill());
+    for (const [services, keys] of [
+      [0, 0],
+      [1, 1],
+      [10_000, 100_000],
+    ]) {
+      await Promise.all([agent.addServices(services), agent.addKeys(keys)]);
+      const colorScheme = (services === 1) === hasAcl ? 'light' : 'dark';
+      const viewport = { width: { 0: 900, 1: 390 }[services] ?? 1400, height: 900 };
+      const page = await open(browser, agent, '', { token: agent.token, colorScheme, viewport });
+      for (const [path, text] of pages(services, hasAcl)) {
+        await page.visit(path);
+        await page.sees(text);
+        await assertSound(page);
+      }
+      await page.context().close();
+    }
+    const anonymous = await open(browser, agent);
+    for (const path of hasAcl
+      ? ['', 'dc1/services', 'dc1/nodes', 'dc1/kv', 'dc1/balancers', 'dc1/cluster', 'dc1/acls']
+      : []) {
+      await anonymous.visit(path);
+      await anonymous.sees('Log in to see more');
+      await assertSound(anonymous);
+    }
+    await anonymous.context().close();
+  });
+}
+
+test('texts of users stay text, and break no layout', async (t) => {
+  const agent = await (await Agent.start('dev')).ready();
+  t.after(() => agent.kill());
+  const names = [
+    '=<img src=x onerror=alert(1)>"\'</noscript><script>alert(2)</script>',
+    'invoice\u202Egnp.exe',
+    '..',
+    'w'.repeat(3000),
+  ];
+  const line = '<b>'.repeat(330_000);
+  for (const name of names) {
+    await agent.register(name, {
+      node: name,
+      status: 'critical',
+      output: name + line,
+      tags: [name],
+    });
+    await agent.transact([
+      {
+        KV: {
+          Verb: 'set',
+          Key: `${name}/${name}`,
+          Value: Buffer.from(name + line.slice(0, 300_000)).toString('base64'),
+        },
+      },
+    ]);
+  }
+  await agent.put('catalog/register', {
+    Node: 'n1',
+    Address: '10.0.0.1',
+    Service: { ID: 'long', Service: 'x'.repeat(1_000_000) },
+  });
+  const page = await open(browser, agent, '', { viewport: { width: 390, height: 800 } });
+  const assertText = async () => {
+    await assertSound(page);
+    assert.equal(await page.locator('main :is(img, script)').count(), 0);
+    assert(!(await page.locator('main').textContent()).includes('\u202E'));
+  };
+  await page.sees('⟨U+202E⟩');
+  await assertText();
+  for (const [list, detail] of [
+    ['services', 'not in DNS'],
+    ['nodes', 'Sessions'],
+    ['kv', 'Download the value'],
+  ]) {
+    for (const name of names) {
+      await page.visit(`dc1/${list}`);
+      await page
+        .locator('tbody a')
+        .filter({ hasText: name === '..' ? /^\.\./ : name.slice(0, 7) })
+        .first()
+        .click();
+      await page.sees(detail);
+      await page.sees('<b><b>');
+      await assertText();
+    }
+  }
+  const download = async (button) =>
+    (await Promise.all([page.waitForEvent('download'), page.press(button)]))[0];
+  assert.match((await download('Download the value')).suggestedFilename(), /^w{80}\.txt$/);
+  await page.visit('dc1/services');
+  await page.sees('xxxx');
+  await assertText();
+  assert(
+    readFileSync(await (await download('Download CSV')).path(), 'utf8').includes(
+      '\r\n"\'=<img src=x onerror=alert(1)>""\'',
+    ),
+  );
+  const plain = await open(browser, agent, '', { javaScriptEnabled: false });
+  assert.match(await plain.locator('body').innerText(), /onerror=alert[^]*critical answers/);
+  await Promise.all([page, plain].map((it) => it.context().close()));
+});
+
+test('Chinese, links of Consul, dashboards, and the setting that hides writes', async (t) => {
+  const hcl =
+    'ui_config { read_only = true dashboard_url_templates { service = "https://graphs.example/{{Datacenter}}?s={{ Service.Name }}" } }';
+  const agent = await (await Agent.start('dev', { hcl })).ready();
+  t.after(() => agent.kill());
+  await Promise.all([agent.register('a b'), agent.put('kv/app/a', '1')]);
+  const page = await open(
+    browser,
+    agent,
+    'dc1/services/a%20b/instances/n1/a%20b/health-checks?token=secret',
+  );
+  await page.sees('answers');
+  assert(!page.url().includes('secret'));
+  assert.equal(
+    await page.getByRole('link', { name: 'Open dashboard' }).getAttribute('href'),
+    'https://graphs.example/dc1?s=a%20b',
+  );
+  for (const [path, text] of [
+    ['services/a%20b/instances', 'answers'],
+    ['nodes/n1/health-checks', 'answers'],
+    ['kv/app/', '1 key'],
+    ['kv/app/create', '1 key'],
+    ['kv/app/a/edit?mode=edit', 'Download the value'],
+  ]) {
+    await page.visit(`dc1/${path}`);
+    await page.sees(text);
+    const buttons = await page.locator('main button').allInnerTexts();
+    assert.deepEqual(
+      buttons.filter((it) => /Maint|Drain|Dereg|Import|Rename|Delete|New|Edit|Review/.test(it)),
+      [],
+    );
+  }
+  await page.press('中文', 'header');
+  await until('Chinese', async () => (await page.locator('html').getAttribute('lang')) === 'zh-CN');
+  await page.follow('当前');
+  await page.sees('一切正常');
+  await assertSound(page);
+  await page.context().close();
+});
