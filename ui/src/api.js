@@ -71,21 +71,29 @@ export const get = async (path) => (await send('GET', path)).data;
 /** @type {import('@preact/signals').Signal<Set<string> | null>} The rights that the token lacks. */
 const missing = signal(settings.hasAcl ? null : new Set());
 
-/** Asks once, so that pages need not send requests that would be refused. */
-export async function loadRights() {
-  const secret = token.value;
+/** True if access control may have left rows out. Without a token, the agent does not say.
+ * @param {Headers} headers */
+export const isPartial = (headers) =>
+  headers.has('x-consul-results-filtered-by-acls') ||
+  (!token.value && headers.get('x-consul-default-acl-policy') === 'deny');
+
+/** Pages then need not send requests that would be refused. Without an answer, they try all. */
+export async function loadRights(secret = token.value) {
   const body = ['operator:read', 'agent:read', 'acl:read', 'acl:write'].map((right) => {
     const [Resource, Access] = right.split(':');
     return { Resource, Access, Segment: Resource === 'agent' ? settings.node : '' };
   });
   missing.value = null;
-  /** @type {{Resource: string, Access: string, Allow: boolean}[]} */
-  const answers = await send('POST', 'internal/acl/authorize', { body }).then(
-    ({ data }) => data,
-    () => [],
-  );
-  const refused = answers.filter((it) => !it.Allow).map((it) => `${it.Resource}:${it.Access}`);
-  if (secret === token.value) missing.value = new Set(refused);
+  while (secret === token.value) {
+    /** @type {{data?: {Resource: string, Access: string, Allow: boolean}[], status?: number}} */
+    const { data = [], status } = await send('POST', 'internal/acl/authorize', { body }).catch(
+      (error) => error,
+    );
+    const refused = data.filter((it) => !it.Allow).map((it) => `${it.Resource}:${it.Access}`);
+    if (secret === token.value) missing.value = new Set(refused);
+    if (status === undefined || status === 403) return;
+    await new Promise((done) => setTimeout(done, ANSWER_MS_MAX));
+  }
 }
 
 /** Both are false until the rights are known. @param {string} right */

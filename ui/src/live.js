@@ -1,6 +1,6 @@
 // Keeps the data of a page current. Its first request waits for changes, and the others are
 // repeated now and then. A hidden tab sends nothing.
-import { ApiError, send, token } from './api.js';
+import { ApiError, isPartial, send, token } from './api.js';
 import { signal, useEffect, useState } from './lib.js';
 
 /** The shortest time between two requests for the same data, and for the other data. */
@@ -70,7 +70,7 @@ async function follow(source, isFirst, ends, update) {
       more =
         (String(source).startsWith('list/') ? '&cached' : '') +
         (index ? `&index=${index}&wait=${WAIT}` : '');
-      update({ data, error: undefined });
+      update({ data, error: undefined, at: Date.now(), isPartial: isPartial(headers) });
       if (isFirst)
         freshness.value = { at: Date.now() - Number(headers.get('x-consul-lastcontact')) };
     } catch (error) {
@@ -92,7 +92,7 @@ async function follow(source, isFirst, ends, update) {
  * @param {boolean} mayWait False for a part of the page other than the main one.
  * @returns {Loaded<any>[]} */
 export function useLive(sources, mayWait = true) {
-  const [all, setAll] = useState(/** @type {Loaded<unknown>[]} */ ([]));
+  const [all, setAll] = useState(/** @type {(Loaded<unknown> & {path: string})[]} */ ([]));
   const states = [token, generation, isVisible, isPaused, isCrowded].map((it) => it.value);
   useEffect(() => {
     const control = new AbortController();
@@ -100,7 +100,11 @@ export function useLive(sources, mayWait = true) {
       // A tab that opens in the background loads when it is shown.
       if (!source || !isVisible.peek()) return;
       follow(source, mayWait && at === 0, control.signal, (change) =>
-        setAll((old) => Object.assign([...old], { [at]: { ...old[at], ...change } })),
+        setAll((old) => {
+          // Only the data of the same path outlasts an error.
+          const kept = old[at]?.path === String(source) ? old[at] : { path: String(source) };
+          return Object.assign([...old], { [at]: { ...kept, ...change } });
+        }),
       );
     });
     return () => control.abort();

@@ -7,7 +7,7 @@ export const settings = JSON.parse(
 );
 
 /** @param {string} part */
-function decode(part) {
+export function decode(part) {
   try {
     return decodeURIComponent(part);
   } catch {
@@ -68,6 +68,12 @@ export const instanceLink = (row) => serviceLink(row.Service, { node: row.Node, 
 
 /** @param {string} name */
 export const nodeLink = (name) => named(link('nodes'), name);
+
+/** The instance or the node of a check. @param {Check} row */
+export const checkLink = (row) =>
+  row.ServiceID
+    ? serviceLink(row.ServiceName, { node: row.Node, id: row.ServiceID })
+    : nodeLink(row.Node);
 
 /** @param {string} prefix */
 export const folderLink = (prefix) =>

@@ -1,8 +1,10 @@
 // The search box: services, instances, nodes, keys and sessions, also by what people paste.
-import { get } from './api.js';
+import { may, send } from './api.js';
 import { html, useEffect, useRef, useState } from './lib.js';
 import { failure, state } from './parts/basics.js';
 import {
+  checkLink,
+  decode,
   go,
   instanceLink,
   keyLink,
@@ -26,11 +28,13 @@ function nameIn(pasted) {
   const host = text.replace(/^[a-z]+:\/\/([^/?]*).*/, '$1');
   const [, rest] = host.match(/^(.+)\.(?:service|node)\./) ?? [];
   const isDns = rest && host.includes(`.${settings.domain}`);
-  return key ?? (isDns ? rest.replace(/^_(.*)\._.*|.*\./, '$1') : host);
+  return key ? decode(key) : isDns ? rest.replace(/^_(.*)\._.*|.*\./, '$1') : host;
 }
 
-/** @param {string} typed @returns {Promise<{found: Found[], error?: unknown}>} */
-async function find(typed) {
+/** @param {string} typed @param {AbortSignal} [signal]
+ * @returns {Promise<{found: Found[], error?: unknown}>} */
+async function find(typed, signal) {
+  const get = async (/** @type {string} */ path) => (await send('GET', path, { signal })).data;
   const whole = typed.trim().replace(/^["'`]|["'`,;]+$/g, '');
   const name = nameIn(whole) || whole;
   /** @template Row @param {string} kind @param {(row: Row) => Found} show */
@@ -44,9 +48,10 @@ async function find(typed) {
     };
     return [
       ...page.Rows.map(show),
-      ...(page.Total > EACH_MAX && kind !== 'instances' ? [more] : []),
+      ...(page.Total > EACH_MAX && !['instances', 'checks'].includes(kind) ? [more] : []),
     ];
   };
+  const isUuid = /^[\da-f]{8}(-[\da-f]{4}){4}[\da-f]{8}$/i.test(name);
   const results = await Promise.allSettled([
     list('services', (/** @type {Service} */ it) => ({
       kind: t('service'),
@@ -82,7 +87,30 @@ async function find(typed) {
       note: `${it.Node} ${it.Address}`,
       status: it.Status,
     })),
-    /^[\da-f]{8}(-[\da-f]{4}){4}[\da-f]{8}$/i.test(name)
+    list(
+      'checks',
+      (/** @type {Check} */ it) => ({
+        kind: t('check'),
+        name: it.CheckID,
+        href: checkLink(it),
+        note: it.Output,
+        status: it.Status,
+      }),
+      whole,
+    ),
+    isUuid && may('acl:read') && settings.hasAcl
+      ? get('acl/tokens?stale').then((/** @type {AclRow[]} */ all) =>
+          all
+            .filter((it) => it.AccessorID === name)
+            .map((it) => ({
+              kind: t('token'),
+              name,
+              href: link(`acls/tokens/${name}`),
+              note: it.Description,
+            })),
+        )
+      : [],
+    isUuid
       ? get(`session/info/${name}?stale`).then((/** @type {Session[]} */ all) =>
           all.map((it) => ({
             kind: t('session'),
@@ -120,16 +148,16 @@ export function Search() {
     [],
   );
   useEffect(() => {
-    let isCurrent = true;
+    const control = new AbortController();
     const timer = setTimeout(async () => {
-      const next = typed.trim() ? { ...(await find(typed)), typed } : { found: [] };
-      if (isCurrent) {
+      const next = typed.trim() ? { ...(await find(typed, control.signal)), typed } : { found: [] };
+      if (!control.signal.aborted) {
         setResult(next);
         setChosen(0);
       }
     }, TYPING_MS);
     return () => {
-      isCurrent = false;
+      control.abort();
       clearTimeout(timer);
     };
   }, [typed]);
@@ -202,8 +230,8 @@ export function Search() {
           )}
         </div>
         ${
-          !result.found.length &&
-          (failure(result.error) ??
+          failure(result.error) ??
+          (!result.found.length &&
             html`
               <p class="empty" role="status">${t('Nothing matches.')}</p>
             `)

@@ -19,7 +19,14 @@ type Settings = {
 };
 
 /** The last data of a request, and the error of its last attempt. */
-type Loaded<Data> = { data?: Data; error?: import('./api.js').ApiError };
+type Loaded<Data> = {
+  data?: Data;
+  error?: import('./api.js').ApiError;
+  /** When the data came. */
+  at?: number;
+  /** True if access control may have left rows out. */
+  isPartial?: boolean;
+};
 
 /** A column of a table. With `text`, it is in the CSV file too. */
 type Column<Row> = {

@@ -67,6 +67,12 @@ export default {
   'Your change': '你的修改',
   'value': '值',
   'Also affects {names}.': '同时影响 {names}。',
+  'All that you may see is well': '你有权查看的内容一切正常',
+  '{n} more certificates end soon.': '还有 {n} 个证书即将到期。',
+  'Keys for which you lack key:read are left out.': '不包括你没有 key:read 权限的键。',
+  'A folder cannot go into itself.': '不能把文件夹放入其自身。',
+  'check': '检查',
+  'token': '令牌',
   'Value': '值',
   'Save': '保存',
   'Review': '查看差异',
@@ -104,8 +110,8 @@ export default {
   'Whoever depends on it loses these rights at once.': '依赖它的人将立即失去这些权限。',
   'identities': '身份',
   'valid until': '有效期至',
-  'Somebody else changed this meanwhile. Cancel, and look at it again.':
-    '其他人已修改了此项。请取消后重新查看。',
+  'Somebody else changed this meanwhile. If you save again, this replaces their version:':
+    '其他人已修改了此项。再次保存将替换对方的版本：',
   'This is the secret of the new token. This page shows it only now.':
     '这是新令牌的密钥。本页面只显示这一次。',
   'Rules': '规则',
@@ -167,7 +173,7 @@ export default {
   '{name} handed over.': '{name} 已移交。',
   '{name} leads since {time}.': '{name} 自 {time} 起担任 leader。',
   'unknown': '未知',
-  'full': '已满',
+  'full, or almost': '已满或将满',
   'stalled': '停滞',
   'not writable': '无法写入',
   'role': '角色',
@@ -234,8 +240,8 @@ export default {
   '{n} more checks are flapping.': '还有 {n} 个检查正在抖动。',
   '{n} things need you': '有 {n} 件事需要处理',
   'All is well': '一切正常',
-  'This token may read no node: it needs node:read and service:read.':
-    '此令牌无法读取任何节点：需要 node:read 和 service:read。',
+  'This token may read no service: it needs node:read and service:read.':
+    '此令牌无法读取任何服务：需要 node:read 和 service:read。',
   'Access control is on.': '访问控制已开启。',
   'Show all': '显示全部',
   'Show why': '查看原因',
@@ -265,7 +271,8 @@ export default {
   'not in health reads': '不在健康查询中',
   'in the load balancer': '在负载均衡中',
   'not in the load balancer': '不在负载均衡中',
-  'no load balancer at this agent': '此 agent 无负载均衡',
+  'not balanced by this agent': '此 agent 未对其做负载均衡',
+  'load balancers need agent:read': '查看负载均衡需要 agent:read',
   'Checks and actions': '检查和操作',
   'of the node': '属于节点',
   'It has no checks, so it always passes.': '它没有检查，因此始终正常。',

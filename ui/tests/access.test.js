@@ -62,6 +62,8 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
     await page.evaluate(() => [sessionStorage.token, document.cookie, localStorage.length]),
     [secret, '', 0],
   );
+  await page.follow('Now');
+  await page.sees('All that you may see is well');
   await page.follow('Cluster');
   await page.sees('operator:read');
   await page.press('Log out', 'header');

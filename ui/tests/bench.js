@@ -1,15 +1,16 @@
 // What the UI costs a server with 10,000 services. Set TRIBUNE to a release build.
+import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { Agent, checkOf, range } from './agents.js';
+import { ACL, Agent, checkOf, range } from './agents.js';
 import { launch, open } from './browser.js';
 
 const VIEWERS = 50;
 const SECONDS = 20;
 const median = (all) => all.toSorted((a, b) => a - b)[all.length >> 1];
 
-const agent = await (await Agent.start('s1', { flags: '-server -bootstrap' })).ready();
+const agent = await (await Agent.start('s1', { flags: '-server -bootstrap', hcl: ACL })).ready();
 await Promise.all([agent.addServices(10_000), agent.addKeys(100_000)]);
 const proc = (name) => readFileSync(`/proc/${agent.child.pid}/${name}`, 'utf8');
 const cpuSeconds = () =>
@@ -20,7 +21,7 @@ const cpuSeconds = () =>
 const memoryMb = () => proc('status').match(/VmRSS:\s*(\d+)/)[1] / 1000;
 
 const browser = await launch();
-const page = await open(browser, agent);
+const page = await open(browser, agent, '', { token: agent.token });
 const times = [];
 while (times.length < 15) {
   await page.follow('Cluster');
@@ -58,15 +59,31 @@ async function measure() {
   return { percent: ((cpuSeconds() - cpu) / (Date.now() - at)) * 1e5, mb: memoryMb() };
 }
 
-// Real pages, each in a browser profile of its own.
-for (const [what, pathOf] of [
-  ['Now and Services', (n) => (n % 2 ? '' : 'dc1/services')],
-  ['50 different pages of Services', (n) => `dc1/services?offset=${n * 50}`],
+// Real pages, each in a browser profile and with a token of its own.
+const rules =
+  'node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } key_prefix "" { policy = "read" } operator = "read"';
+const SOME_PAGES = ['', 'dc1/services', 'dc1/services/service-7', 'dc1/nodes', 'dc1/kv'];
+for (const [what, denied, pathOf] of [
+  ['Now, Services, a service, Nodes and Keys', '', (n) => SOME_PAGES[n % 5]],
+  ['50 different pages of Services', '', (n) => `dc1/services?offset=${n * 50}`],
+  [
+    'the same, for tokens that may not read some services',
+    'service_prefix "service-5" { policy = "deny" }',
+    (n) => `dc1/services?offset=${n * 50}`,
+  ],
 ]) {
+  const tokens = await Promise.all(
+    range(VIEWERS).map(() => agent.tokenWith(randomUUID(), `${rules} ${denied}`)),
+  );
   const alone = await measure();
   const pages = [];
   for (const n of range(VIEWERS))
-    pages.push(await open(browser, agent, pathOf(n), { viewport: { width: 400, height: 200 } }));
+    pages.push(
+      await open(browser, agent, pathOf(n), {
+        token: tokens[n],
+        viewport: { width: 400, height: 200 },
+      }),
+    );
   let answers = 0;
   pages.forEach((it) => it.on('response', () => answers++));
   const viewed = await measure();

@@ -27,7 +27,10 @@ export async function open(browser, agent, path = '', { token, context, ...optio
   page.setDefaultTimeout(Number(process.env.DEADLINE_MS ?? 45_000));
   page.faults = [];
   page.on('pageerror', (error) => page.faults.push(error.stack));
-  page.on('dialog', (dialog) => page.faults.push(`a script ran: ${dialog.message()}`));
+  page.on('dialog', (dialog) => {
+    if (dialog.type() !== 'beforeunload') page.faults.push(`a script ran: ${dialog.message()}`);
+    dialog.accept();
+  });
   page.on(
     'console',
     (line) => line.type() === 'error' && page.faults.push(`${line.text()} ${line.location().url}`),

@@ -92,6 +92,15 @@ test('another agent obeys only a token with the right, and keeps its own guards'
   assert.equal((await c2.get('agent/checks'))._node_maintenance, undefined);
 });
 
+test('maintenance takes effect although the token of the instance has ended', async () => {
+  const token = await c2.tokenWith('job', 'service "job" { policy = "write" }');
+  await c2.call('PUT', 'agent/service/register', { Name: 'job' }, token);
+  await c2.call('DELETE', `acl/token/${(await c2.get('acl/token/self', token)).AccessorID}`);
+  assert.equal((await c1.get('health/service/job?passing')).length, 1);
+  await c1.put('node/maintenance/c2?service-id=job&enable=true');
+  assert.deepEqual(await c1.get('health/service/job?passing'), []);
+});
+
 test('the load balancer says why an instance gets no requests, since when, and until when', async (t) => {
   const page = await tab(t, 'dc1/balancers');
   await page.sees('1 of 1 get requests');

@@ -37,7 +37,7 @@ test('every text has a translation with the same values, and no translation is u
     .map((name) => readFileSync(new URL(name, source), 'utf8'))
     .join('');
   const texts = new Set(
-    [...code.matchAll(/\b(?:t|rich)\('([^']*)'/g)].map(([, text]) => text.split('|').at(-1)),
+    [...code.matchAll(/\b(?:t|rich)\(\s*'([^']*)'/g)].map(([, text]) => text.split('|').at(-1)),
   );
   assert.deepEqual([...texts].sort(), Object.keys(chinese).sort());
   const values = (text) => text.match(/{\w+}/g)?.sort();

@@ -26,12 +26,15 @@ function pages(count, hasAcl) {
         ]
       : []),
     ['dc1/balancers', count ? 'of 1 get requests' : 'of 0 get requests'],
+    ['dc1/kv/create', 'Review'],
     ['dc1/cluster', 'leads since'],
     ...(hasAcl
       ? [
           ['dc1/acls/tokens', 'global-management'],
           ['dc1/acls/policies', 'builtin/global-read-only'],
           ['dc1/acls/roles', 'None.'],
+          ['dc1/acls/policies/00000000-0000-0000-0000-000000000001', 'key_prefix'],
+          ['dc1/acls/tokens/create', 'global-management'],
           ['dc1/acls/who?of=app/a', /global-management/],
           ['dc1/login', 'Secret of your token'],
         ]

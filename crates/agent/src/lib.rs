@@ -22,7 +22,6 @@ mod participant;
 mod pool;
 mod profile;
 mod readiness;
-mod relay;
 mod reload;
 pub mod rlimit;
 mod run;

@@ -258,7 +258,7 @@ impl Agent {
         let api = Api::new(config.clone(), cluster.clone(), Some(local.clone()), operation);
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));
         let handle = Arc::new(ApiHandle::new(api));
-        spawn_until(shutdown, tasks, crate::relay::serve(handle.clone()));
+        spawn_until(shutdown, tasks, crate::http::relay::serve(handle.clone()));
         let listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
         spawn_until(shutdown, tasks, tls::expiry::warn(own_tls.clone(), pool.clone()));
         telemetry::register_gauges(&registry, config.clone(), cluster.clone(), pool, own_tls);

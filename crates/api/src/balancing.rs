@@ -30,7 +30,7 @@ pub struct BalancedInstance {
     pub address: String,
     /// Why it gets no requests now. Empty if it gets some.
     pub out: String,
-    /// How long it has failed or been critical. Zero if it is out for another reason.
+    /// How long it has failed, or been critical or drained. Zero if it is out for another reason.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub out_for: GoDuration,
     /// The time until an instance that failed gets a request again.

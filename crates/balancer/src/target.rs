@@ -29,6 +29,8 @@ pub struct Instance {
     /// Its share of the requests, relative to the others. With 0 it gets some only if nobody else
     /// can.
     pub weight: u32,
+    /// True if it gets requests only while no other instance can take them, however far that is.
+    pub is_drained: bool,
     pub region: String,
     pub zone: String,
 }
@@ -68,17 +70,14 @@ impl Instance {
         let weights = service.weights.unwrap_or(Weights::ONE);
         let is_drained =
             row.checks.iter().any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK));
-        let weight = match (is_drained, has_warning) {
-            (true, _) => 0,
-            (false, true) => weights.warning,
-            (false, false) => weights.passing,
-        };
+        let weight = if has_warning { weights.warning } else { weights.passing };
         let locality = service.locality.as_ref().or(node.locality.as_ref());
         Instance {
             id: id_of(row),
             node: node.node.clone(),
             address: row.address(),
             weight: u32::try_from(weight).unwrap_or(1),
+            is_drained,
             region: locality.map(|locality| locality.region.clone()).unwrap_or_default(),
             zone: locality.map(|locality| locality.zone.clone()).unwrap_or_default(),
         }
@@ -119,7 +118,7 @@ struct Outcomes {
     /// How often it was ejected since it last worked.
     ejections: AtomicU32,
     ejected_until_ms: AtomicU64,
-    /// When it was first ejected since it last worked, or when a check became critical.
+    /// When it was first ejected since it last worked, became critical, or was drained.
     out_since_ms: AtomicU64,
     latencies: Latencies,
     /// Why it was ejected last.
@@ -139,14 +138,18 @@ pub enum RequestResult {
 
 impl Target {
     pub fn new(instance: Instance, since: Duration) -> Target {
-        let since_ms = AtomicU64::new(to_ms(since));
-        Target { instance, outcomes: Arc::new(Outcomes { since_ms, ..Outcomes::default() }) }
+        let [since_ms, out_since_ms] = [to_ms(since); 2].map(AtomicU64::new);
+        let outcomes = Outcomes { since_ms, out_since_ms, ..Outcomes::default() };
+        Target { instance, outcomes: Arc::new(outcomes) }
     }
 
     /// The same instance with a new weight or place. If it has moved, it is a new one.
     pub(crate) fn renewed(&self, instance: Instance, now: Duration) -> Target {
         if instance.address != self.instance.address {
             return Target::new(instance, now);
+        }
+        if instance.is_drained && !self.instance.is_drained {
+            self.mark_out(now);
         }
         Target { instance, outcomes: self.outcomes.clone() }
     }
@@ -239,9 +242,10 @@ impl Target {
             out.to_owned()
         };
         let [p50, p99] = outcomes.latencies.p50_and_p99(now).map(Into::into);
+        let has_start = left_ms > 0 || self.instance.is_drained && !out.is_empty();
         BalancedInstance {
             out,
-            out_for: if left_ms > 0 { self.out_for(now) } else { Duration::ZERO }.into(),
+            out_for: if has_start { self.out_for(now) } else { Duration::ZERO }.into(),
             retry_in: Duration::from_millis(left_ms).into(),
             open: self.open(),
             requests: outcomes.requests.load(Relaxed),

@@ -5,7 +5,7 @@ import { ask } from '../parts/dialog.js';
 import { download } from '../parts/download.js';
 import { folderLink, go, keyLink } from '../route.js';
 import { t, user, visible } from '../text.js';
-import { read, write } from './store.js';
+import { read, readVisible, write } from './store.js';
 
 const NAMED_MAX = 12;
 const FILE_BYTES_MAX = 256 << 20;
@@ -46,12 +46,16 @@ function locks(rows) {
   );
 }
 
+const leftOut = () => html`
+  <p class="notice warning">${t('Keys for which you lack key:read are left out.')}</p>
+`;
+
 /** @param {KeyRow} row @returns {KeyChange} */
 const removal = (row) => ({ Verb: 'delete-cas', Key: row.Key, Index: row.ModifyIndex });
 
 /** Deletes only the keys that were shown. @param {string} name @param {boolean} isFolder */
 export async function remove(name, isFolder) {
-  const rows = await read(name, isFolder);
+  const { rows, isPartial } = await readVisible(name, isFolder);
   ask({
     title: t('Delete {name}?', { name: visible(name, 80) }),
     body: [
@@ -60,6 +64,7 @@ export async function remove(name, isFolder) {
         rows,
       ),
       locks(rows),
+      isPartial && leftOut(),
     ],
     button: t('Delete'),
     isDangerous: true,
@@ -76,12 +81,13 @@ export async function remove(name, isFolder) {
 
 /** Never replaces a key. @param {string} name @param {boolean} isFolder @param {boolean} moves */
 export async function copy(name, isFolder, moves) {
-  const shown = await read(name, isFolder);
+  const { rows: shown, isPartial } = await readVisible(name, isFolder);
   const values = { name: visible(name, 80) };
   ask({
     title: moves ? t('Rename {name}', values) : t('Copy {name}', values),
     body: [
       names(t('{n} key:|{n} keys:', { n: shown.length }), shown),
+      isPartial && leftOut(),
       moves && locks(shown),
       moves &&
         html`
@@ -95,6 +101,9 @@ export async function copy(name, isFolder, moves) {
         .trim()
         .replace(/^\/+/, '')
         .replace(/\/?$/, (slash) => (isFolder ? '/' : slash));
+      // A second attempt would take the new keys for old ones.
+      const isInside = isFolder && target.startsWith(name);
+      if (isInside && target !== name) throw new Error(t('A folder cannot go into itself.'));
       if (['', '/', name].includes(target)) throw new Error(t('Choose another name.'));
       const [rows, present] = await Promise.all([read(name, isFolder), read(target, isFolder)]);
       const there = new Map(present.map((row) => [row.Key, row]));
@@ -129,15 +138,11 @@ export async function copy(name, isFolder, moves) {
 
 /** In the format of `tribune kv export`. @param {string} prefix */
 export async function exportFolder(prefix) {
-  const rows = await read(prefix, true);
-  download(
-    prefix,
-    'json',
-    `${toJson(
-      rows.map((row) => ({ key: row.Key, flags: row.Flags, value: row.Value ?? '' })),
-      '\t',
-    )}\n`,
-  );
+  const { rows, isPartial } = await readVisible(prefix, true);
+  const entries = rows.map((row) => ({ key: row.Key, flags: row.Flags, value: row.Value ?? '' }));
+  const run = async () => download(prefix, 'json', `${toJson(entries, '\t')}\n`);
+  if (isPartial) ask({ title: t('Export'), body: leftOut(), button: t('Export'), run });
+  else run();
 }
 
 /** @param {File} file @returns {Promise<Omit<KeyRow, 'ModifyIndex'>[]>} */

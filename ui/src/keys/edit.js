@@ -3,6 +3,7 @@ import { html, useEffect, useRef, useState } from '../lib.js';
 import { refresh } from '../live.js';
 import { Head, failure } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
+import { draftOf, dropDraft, useKeptDraft } from '../parts/draft.js';
 import { folderLink, go, keyLink } from '../route.js';
 import { t, user } from '../text.js';
 import { Difference, Editor } from './code.js';
@@ -13,9 +14,6 @@ import { Conflict, read, toBase64, toText, writeOne } from './store.js';
 
 /** A text area knows only \n. @param {KeyRow | null} row */
 const textOf = (row) => (toText(row?.Value) ?? '').replace(/\r\n?/g, '\n');
-
-/** @param {string} key @returns {Draft | null} */
-export const draftOf = (key) => JSON.parse(sessionStorage.getItem(`draft ${key}`) ?? 'null');
 
 /** The value that is saved. Windows line ends stay. @param {Draft} draft */
 const valueOf = ({ base, text }) =>
@@ -38,7 +36,9 @@ function jsonError({ base, name, text }) {
 
 /** @param {{name: string, row: KeyRow | null, isNew?: boolean}} props `name` is the folder for a new key. */
 export function Edit({ name, row, isNew }) {
-  const [draft, setDraft] = useState(() => draftOf(name) ?? { base: row, text: textOf(row), name });
+  const [draft, setDraft] = useState(
+    /** @returns {Draft} */ () => draftOf(`kv/${name}`) ?? { base: row, text: textOf(row), name },
+  );
   const [isReview, setReview] = useState(false);
   const [error, setError] = useState(/** @type {unknown} */ (null));
   // What the last attempt to save found, which the page may not have yet.
@@ -48,17 +48,10 @@ export function Edit({ name, row, isNew }) {
     found && (!found.row || found.row.ModifyIndex > (row?.ModifyIndex ?? 0)) ? found.row : row;
   const hasConflict = !isSaving.current && current?.ModifyIndex !== draft.base?.ModifyIndex;
   const isChanged = draft.text !== textOf(draft.base);
-  useEffect(() => {
-    try {
-      if (isChanged) sessionStorage.setItem(`draft ${name}`, JSON.stringify(draft));
-      else sessionStorage.removeItem(`draft ${name}`);
-    } catch {
-      say(t('The browser has no room for this draft. Do not leave the page before you save.'));
-    }
-  }, [draft]);
+  useKeptDraft(`kv/${name}`, isChanged && draft);
   /** @param {string} address */
   function leave(address) {
-    sessionStorage.removeItem(`draft ${name}`);
+    dropDraft(`kv/${name}`);
     go(address, true);
     refresh();
   }

@@ -3,6 +3,7 @@ import { html, useMemo, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, Write, failure, loginHint, refusal } from '../parts/basics.js';
 import { download } from '../parts/download.js';
+import { draftOf } from '../parts/draft.js';
 import { Field, Table, offset, pager } from '../parts/table.js';
 import {
   encodePath,
@@ -20,10 +21,10 @@ import {
 import { bytes, number, t, user } from '../text.js';
 import { copy, exportFolder, importFolder, parentOf, remove } from './actions.js';
 import { Code } from './code.js';
-import { Edit, draftOf } from './edit.js';
+import { Edit } from './edit.js';
 import { read, toBytes, toText } from './store.js';
 
-const TREE_ROWS_MAX = 100;
+const TREE_ROWS_STEP = 100;
 const TREE_DEPTH_MAX = 12;
 
 /** Consul's paths are kv/FOLDER/, kv/KEY/edit and kv/FOLDER/create. */
@@ -69,10 +70,15 @@ export function KeysPage() {
 /** The folders on the way to `open` are unfolded.
  * @param {{prefix: string, open: string, current: string, depth: number}} props */
 function Tree({ prefix, open, current, depth }) {
+  const [from, setFrom] = useState(0);
   /** @type {Loaded<Page<ListedKey>>[]} */
-  const [{ data }] = useLive([`list/folder${query({ prefix, limit: TREE_ROWS_MAX })}`], false);
+  const [{ data }] = useLive(
+    [`list/folder${query({ prefix, offset: from, limit: TREE_ROWS_STEP })}`],
+    false,
+  );
   const rows =
     data?.Rows.filter((row) => row.Key !== prefix).map(({ Key, Keys }) => ({ Key, Keys })) ?? [];
+  const rest = data ? data.Total - from - data.Rows.length : 0;
   const onWay = open.startsWith(prefix) && open.slice(prefix.length).match(/^[^/]*\//)?.[0];
   if (onWay && !rows.some((row) => row.Key === prefix + onWay))
     rows.push({ Key: prefix + onWay, Keys: 0 });
@@ -109,7 +115,24 @@ function Tree({ prefix, open, current, depth }) {
         data &&
         data.Total > data.Rows.length &&
         html`
-          <li class="quiet">${t('and {n} more', { n: data.Total - data.Rows.length })}</li>
+          <li>
+            ${
+              from > 0 &&
+              html`
+                <button class="plain" onClick=${() => setFrom(Math.max(0, from - TREE_ROWS_STEP))}>
+                  ${t('Previous')}
+                </button>
+              `
+            }
+            ${
+              rest > 0 &&
+              html`
+                <button class="plain" onClick=${() => setFrom(data.Total - rest)}>
+                  ${t('and {n} more', { n: rest })}
+                </button>
+              `
+            }
+          </li>
         `
       }
     </ul>
@@ -206,7 +229,7 @@ function Key({ name, isEditing }) {
   const row = loaded.data?.[0] ?? null;
   const [text, content] = useMemo(() => [toText(row?.Value), toBytes(row?.Value)], [row?.Value]);
   const isLoaded = loaded.data !== undefined;
-  const hasDraft = !settings.isReadOnly && draftOf(name);
+  const hasDraft = !settings.isReadOnly && draftOf(`kv/${name}`);
   if (isEditing && (hasDraft || (isLoaded && text !== null))) {
     return isLoaded
       ? html`

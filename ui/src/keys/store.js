@@ -1,5 +1,5 @@
 // Reads and writes keys. Every write names the version that it replaces, so none is lost.
-import { ApiError, get, send } from '../api.js';
+import { ApiError, isPartial, send } from '../api.js';
 import { encodePath, fitsPath, query } from '../route.js';
 import { t, visible } from '../text.js';
 
@@ -26,14 +26,22 @@ export function toText(base64) {
 }
 
 /** A transaction reads the names that no path can hold.
- * @param {string} Key @param {boolean} isFolder @returns {Promise<KeyRow[]>} */
-export async function read(Key, isFolder) {
-  if (fitsPath(Key)) return (await get(`kv/${encodePath(Key)}${isFolder ? '?recurse' : ''}`)) ?? [];
-  const { data } = await send('PUT', 'txn?stale', { body: [{ KV: { Verb: 'get-tree', Key } }] });
+ * @param {string} Key @param {boolean} isFolder */
+export async function readVisible(Key, isFolder) {
+  const { data, headers } = fitsPath(Key)
+    ? await send('GET', `kv/${encodePath(Key)}${isFolder ? '?recurse' : ''}`)
+    : await send('PUT', 'txn?stale', { body: [{ KV: { Verb: 'get-tree', Key } }] });
   /** @type {KeyRow[]} */
-  const rows = (data.Results ?? []).map((/** @type {{KV: KeyRow}} */ it) => it.KV);
-  return rows.filter((row) => isFolder || row.Key === Key);
+  const rows =
+    (fitsPath(Key) ? data : data.Results?.map((/** @type {{KV: KeyRow}} */ it) => it.KV)) ?? [];
+  return {
+    rows: rows.filter((row) => isFolder || row.Key === Key),
+    isPartial: isFolder && isPartial(headers),
+  };
 }
+
+/** @param {string} key @param {boolean} isFolder */
+export const read = async (key, isFolder) => (await readVisible(key, isFolder)).rows;
 
 /** Somebody else has changed or created a key. */
 export class Conflict extends Error {}

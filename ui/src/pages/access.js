@@ -1,10 +1,11 @@
 // Tokens, policies and roles, and who has a right.
 import { get, lacks, may, send } from '../api.js';
-import { Code, Editor } from '../keys/code.js';
+import { Code, Difference, Editor } from '../keys/code.js';
 import { html, useState } from '../lib.js';
 import { refresh, useLive } from '../live.js';
 import { Copy, Head, Write, facts, failure, needs, refusal } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
+import { draftOf, dropDraft, useKeptDraft } from '../parts/draft.js';
 import { Field, PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
 import { go, here, link, param, query, route, settings } from '../route.js';
 import { clock, t, user, visible } from '../text.js';
@@ -37,6 +38,17 @@ const identities = (row) =>
         it.ServiceName ?? it.NodeName ?? `${it.TemplateName} ${it.TemplateVariables?.Name ?? ''}`,
     )
     .join(', ');
+
+/** What the form can change. @param {AclRow} row */
+const asText = (row) =>
+  [
+    row.Name,
+    row.Description,
+    ...[...(row.Policies ?? []), ...(row.Roles ?? [])].map(nameOf),
+    row.Rules,
+  ]
+    .filter(Boolean)
+    .join('\n');
 
 export function AccessPage() {
   const [first, id] = route.value.rest;
@@ -133,7 +145,7 @@ function Row({ list, id }) {
   const path = `acl/${ONE.get(list)}${isNew ? '' : `/${encodeURIComponent(id)}`}`;
   /** @type {Loaded<AclRow>[]} */
   const [loaded] = useLive([!isNew && path]);
-  const row = isNew ? {} : loaded.data;
+  const row = isNew ? {} : (loaded.data ?? (param('mode') === 'edit' && draftOf(path)));
   if (!row) return refusal(loaded);
   if (!settings.isReadOnly && (isNew || param('mode') === 'edit'))
     return html`
@@ -181,7 +193,11 @@ function Row({ list, id }) {
 
 /** @param {{list: string, path: string, row: AclRow}} props */
 function Form({ list, path, row }) {
-  const [draft, setDraft] = useState(row);
+  // A write without the secret keeps it.
+  const [first] = useState({ ...row, SecretID: undefined });
+  const [draft, setDraft] = useState(/** @returns {AclRow} */ () => draftOf(path) ?? first);
+  const [theirs, setTheirs] = useState(/** @type {AclRow | null} */ (null));
+  useKeptDraft(path, draft !== first && draft);
   const [error, setError] = useState(/** @type {unknown} */ (null));
   const [secret, setSecret] = useState('');
   /** @type {Loaded<AclRow[]>[]} */
@@ -193,10 +209,11 @@ function Form({ list, path, row }) {
   async function save(event) {
     event.preventDefault();
     try {
-      if (idOf(row) && (await get(path)).ModifyIndex !== draft.ModifyIndex) {
-        throw new Error(t('Somebody else changed this meanwhile. Cancel, and look at it again.'));
-      }
+      /** @type {AclRow} */
+      const newest = idOf(row) ? await get(path) : row;
+      if (newest.ModifyIndex !== (theirs ?? draft).ModifyIndex) return setTheirs(newest);
       const { data } = await send('PUT', path, { body: draft });
+      dropDraft(path);
       if (list === 'tokens' && !idOf(row)) return setSecret(data.SecretID);
       go(link(`acls/${list}/${idOf(data)}`), true);
       refresh();
@@ -230,7 +247,7 @@ function Form({ list, path, row }) {
               <input
                 type="checkbox"
                 checked=${isOn}
-                onChange=${() => setDraft({ ...draft, [name]: isOn ? others : [...others, { ID: it.ID }] })}
+                onChange=${() => setDraft({ ...draft, [name]: isOn ? others : [...others, { ID: it.ID, Name: it.Name }] })}
               />
               ${user(nameOf(it))}
             </label>
@@ -258,9 +275,26 @@ function Form({ list, path, row }) {
           />
         `
       }
+      ${
+        theirs &&
+        html`
+          <div class="notice warning" role="alert">
+            <p>
+              ${t('Somebody else changed this meanwhile. If you save again, this replaces their version:')}
+            </p>
+            <${Difference} before=${asText(theirs)} after=${asText(draft)} />
+          </div>
+        `
+      }
       ${failure(error)}
       <div class="actions">
-        <a class="button" href=${link(`acls/${list}/${idOf(row)}`)}>${t('Cancel')}</a>
+        <a
+          class="button"
+          onClick=${() => dropDraft(path)}
+          href=${link(`acls/${list}/${idOf(row)}`)}
+        >
+          ${t('Cancel')}
+        </a>
         <button class="main">${t('Save')}</button>
       </div>
     </form>
@@ -274,7 +308,7 @@ function WhoMay() {
     name: param('of'),
   };
   /** @type {Loaded<Explanation[]>[]} */
-  const [tokens] = useLive([`acl/who-can${query(asked)}`], false);
+  const [tokens] = useLive([`acl/who-can${query(asked)}`]);
   /** @param {'resource' | 'access'} name @param {string} label @param {string[]} values */
   const choice = (name, label, values) => html`
     <select

@@ -11,7 +11,7 @@ const CHECKED_MAX = 30;
 
 /** @typedef {{node: string, service?: string, id?: string}} Target A node, or an instance on it. */
 
-/** The number of instances that are in DNS now, and the services that have no others.
+/** The number of instances that are in DNS now, and the services without another that passes.
  * @param {Target} target */
 async function impactOf({ node, service, id }) {
   /** @type {Page<Instance>} */
@@ -22,17 +22,16 @@ async function impactOf({ node, service, id }) {
     names.slice(0, CHECKED_MAX).map(async (name) => {
       /** @type {Page<Instance>} */
       const { Counts } = await get(`list/instances${query({ service: name, limit: 0, stale: 1 })}`);
-      return Counts.Passing + Counts.Warning <= used.filter((row) => row.Service === name).length
-        ? [name]
-        : [];
+      const passing = used.filter((row) => row.Service === name && row.Status === 'passing');
+      return Counts.Passing <= passing.length ? [name] : [];
     }),
   );
   const count = id ? used.length : page.Counts.Passing + page.Counts.Warning;
   return { count, last: last.flat(), isPartial: names.length > CHECKED_MAX };
 }
 
-/** @param {{target: Target}} props */
-function Impact({ target }) {
+/** @param {{target: Target, isDrain?: boolean}} props */
+function Impact({ target, isDrain }) {
   const [impact, setImpact] = useState(
     /** @type {Awaited<ReturnType<impactOf>> | Error | null} */ (null),
   );
@@ -41,7 +40,7 @@ function Impact({ target }) {
   }, []);
   if (!impact || impact instanceof Error) return failure(impact);
   return html`
-    <p>
+    <p hidden=${isDrain}>
       ${t('{n} instance leaves DNS, health reads and load balancers.|{n} instances leave DNS, health reads and load balancers.', { n: impact.count })}
     </p>
     ${
@@ -101,6 +100,12 @@ export const drain = (target, enable) =>
       ? t('Drain {name}?', nameOf(target))
       : t('End the drain of {name}?', nameOf(target)),
     body: html`
+      ${
+        enable &&
+        html`
+          <${Impact} target=${target} isDrain />
+        `
+      }
       <p>
         ${
           enable

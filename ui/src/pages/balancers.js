@@ -10,10 +10,11 @@ import { clock, number, relative, seconds, t, user } from '../text.js';
 const ROWS_MAX = 200;
 
 /** @param {Balanced} instance @param {number} at When the agent answered. */
-export const whyOut = ({ Out, OutFor, RetryIn }, at = Date.now()) => [
+export const whyOut = ({ Out, OutFor, RetryIn }, at) => [
   RetryIn ? [t('failed'), ': ', user(Out.replace(/^.*? s: /, ''))] : user(Out),
   OutFor && `, ${t('since {time}', { time: clock(at - seconds(OutFor) * 1000) })}`,
-  RetryIn && `, ${t('tried again {when}', { when: relative(seconds(RetryIn)) })}`,
+  RetryIn &&
+    `, ${t('tried again {when}', { when: relative(seconds(RetryIn) - (Date.now() - at) / 1000) })}`,
 ];
 
 /** @param {string} duration */
@@ -42,7 +43,7 @@ export function BalancersPage() {
   const node = param('node') === settings.node ? '' : param('node');
   const [own] = useLive([!node && may('agent:read') && 'agent/load-balancers']);
   // To ask another agent costs an event to all agents, so that is not repeated by itself.
-  const [remote, setRemote] = useState(/** @type {Loaded<Balancer[]> & {at?: number}} */ ({}));
+  const [remote, setRemote] = useState(/** @type {Loaded<Balancer[]>} */ ({}));
   const load = () =>
     get(named('node/load-balancers', node))
       .then(
@@ -54,7 +55,7 @@ export function BalancersPage() {
     setRemote({});
     if (node) load();
   }, [node]);
-  const { data, error, at = Date.now() } = /** @type {typeof remote} */ (node ? remote : own);
+  const { data, error, at = 0 } = /** @type {typeof remote} */ (node ? remote : own);
   const longest = Math.max(0, ...(data?.map((it) => it.Instances.length) ?? []));
   return html`
     <${Head}

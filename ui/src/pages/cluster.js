@@ -51,7 +51,11 @@ function serverColumns(known, backup) {
   const ifKnown = (show) => (/** @type {RaftServer} */ row) =>
     known?.Servers[row.ID] ? show(known.Servers[row.ID]) : t('unknown');
   /** @type {Record<string, string>} */
-  const disks = { full: t('full'), stalled: t('stalled'), unwritable: t('not writable') };
+  const disks = {
+    full: t('full, or almost'),
+    stalled: t('stalled'),
+    unwritable: t('not writable'),
+  };
   return [
     {
       title: t('name'),

@@ -38,7 +38,9 @@ export async function finishSignOn() {
     if (refused || !begun)
       throw new Error(refused ?? t('This login did not begin in this tab. Try again.'));
     const body = { ...begun.login, State: params.get('state'), Code: params.get('code') };
-    setToken((await send('POST', 'acl/oidc/callback', { body, secret: '' })).data.SecretID);
+    const { data } = await send('POST', 'acl/oidc/callback', { body, secret: '' });
+    setToken(data.SecretID);
+    sessionStorage.setItem('signed-on', data.SecretID);
     go(begun.next, true);
   } catch (failed) {
     report(failed);
@@ -96,10 +98,10 @@ export function Account() {
   }, []);
   async function logOut() {
     const secret = token.value;
+    // Only the token of a single sign-on in this tab has no other use.
+    const isOwn = sessionStorage.getItem('signed-on') === secret;
     setToken('');
-    // The token of a single sign-on has no other use.
-    if (own.AuthMethod)
-      await send('POST', 'acl/logout', { secret }).catch((failed) => say(failed.message));
+    if (isOwn) await send('POST', 'acl/logout', { secret }).catch((failed) => say(failed.message));
   }
   if (!token.value)
     return (

@@ -4,7 +4,7 @@ import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '../parts/basics.js';
 import { sum, useKeptFocus } from '../parts/table.js';
-import { link, nodeLink, serviceLink, settings } from '../route.js';
+import { checkLink, link, nodeLink, serviceLink, settings } from '../route.js';
 import { clock, number, rich, t, user } from '../text.js';
 import { lastBackup, tolerance } from './cluster.js';
 
@@ -81,9 +81,7 @@ function ofNode(row, failing) {
 const ofFlapping = (check) => ({
   id: `check ${check.Node} ${check.CheckID}`,
   status: 'warning',
-  href: check.ServiceID
-    ? serviceLink(check.ServiceName, { node: check.Node, id: check.ServiceID })
-    : nodeLink(check.Node),
+  href: checkLink(check),
   what: rich('The check {name} on {node} is flapping.', {
     name: bold(check.Name),
     node: user(check.Node),
@@ -103,9 +101,17 @@ function ofCluster({ data, error }, certificates, backup) {
     what,
     why,
   });
-  const problems = error?.status
-    ? [problem('leader', true, t('The state of the servers is unknown.'), user(error.message, 600))]
-    : [];
+  const problems =
+    error?.status && error.status !== 403
+      ? [
+          problem(
+            'leader',
+            true,
+            t('The state of the servers is unknown.'),
+            user(error.message, 600),
+          ),
+        ]
+      : [];
   const all = data && !error?.status ? Object.values(data.Servers) : [];
   for (const { Name, Reason } of all.filter((it) => !it.Healthy || it.Disk)) {
     problems.push(
@@ -134,6 +140,16 @@ function ofCluster({ data, error }, certificates, backup) {
       ),
     );
   });
+  if (ends.length > SHOWN_MAX) {
+    problems.push(
+      problem(
+        'certificates',
+        false,
+        t('{n} more certificates end soon.', { n: ends.length - SHOWN_MAX }),
+        '',
+      ),
+    );
+  }
   if (backup?.IsLate || backup?.Error) {
     problems.push(
       problem(
@@ -175,16 +191,13 @@ export function NowPage() {
       (n) => t('{n} more services fail.', { n }),
       link('services'),
     ),
-    ...ofList(
-      flapping.data,
-      ofFlapping,
-      (n) => t('{n} more checks are flapping.', { n }),
-      link('nodes/'),
-    ),
+    ...ofList(flapping.data, ofFlapping, (n) => t('{n} more checks are flapping.', { n }), ''),
   ].sort((one, other) => Number(other.status === 'critical') - Number(one.status === 'critical'));
   const count = problems.reduce((total, it) => total + (it.count ?? 1), 0);
   const lists = [services, nodes, flapping];
-  const isBlind = settings.hasAcl && nodes.data && !sum(nodes.data.Counts);
+  const isBlind =
+    settings.hasAcl && [nodes, services].some((it) => it.data && !sum(it.data.Counts));
+  const isPartial = lists.some((it) => it.isPartial) || lacks('operator:read');
   const all = [...lists, servers, certificates, backup];
   const isWell =
     !isBlind &&
@@ -194,11 +207,13 @@ export function NowPage() {
   const title = count
     ? t('{n} thing needs you|{n} things need you', { n: count })
     : isWell
-      ? t('All is well')
+      ? isPartial
+        ? t('All that you may see is well')
+        : t('All is well')
       : t('Now');
   return html`
     <${Head} title=${title} />
-    ${refusal([...lists, certificates, backup].find((it) => it.error) ?? {})}
+    ${refusal(lists.find((it) => it.error) ?? [certificates, backup].find((it) => it.error) ?? {})}
     ${
       isBlind &&
       html`
@@ -206,7 +221,7 @@ export function NowPage() {
           <p>
             ${
               token.value
-                ? t('This token may read no node: it needs node:read and service:read.')
+                ? t('This token may read no service: it needs node:read and service:read.')
                 : t('Access control is on.')
             }
           </p>
@@ -224,7 +239,12 @@ export function NowPage() {
               <br />
               <span class="quiet">${it.why}</span>
             </p>
-            <a href=${it.href}>${it.count ? t('Show all') : t('Show why')}</a>
+            ${
+              it.href &&
+              html`
+                <a href=${it.href}>${it.count ? t('Show all') : t('Show why')}</a>
+              `
+            }
           </li>
         `,
       )}

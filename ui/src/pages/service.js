@@ -1,5 +1,5 @@
 // One service: for each instance, who gets it, and if not, why not.
-import { get } from '../api.js';
+import { get, lacks } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import {
@@ -67,6 +67,7 @@ export function ServicePage({ name }) {
             service=${name}
             instance=${it}
             why=${data}
+            at=${why.at}
             failing=${failing.data?.Rows ?? []}
           />
         `,
@@ -155,8 +156,8 @@ function explain(
   `;
 }
 
-/** @param {{service: string, instance: WhyInstance, why: Why, failing: Check[]}} props */
-function InstanceCard({ service, instance, why, failing }) {
+/** @param {{service: string, instance: WhyInstance, why: Why, at: number, failing: Check[]}} props */
+function InstanceCard({ service, instance, why, at, failing }) {
   const { Node, ID, Address, Port, DNS, Passing } = instance;
   const key = `${Node}/${ID}`;
   const isOpen = param('open') ? param('open') === key : why.Instances.length === 1;
@@ -170,7 +171,9 @@ function InstanceCard({ service, instance, why, failing }) {
   const lines = [
     ...[...reasons.values()].slice(0, 10).map((it) => explain(it, instance, failing)),
     ...[...(DNS.Notes ?? []), ...(Passing.Notes ?? [])].map((note) => user(note, 400)),
-    ...balanced.filter((it) => it.Out && !reasons.size).map((it) => [`${it.Listen}: `, whyOut(it)]),
+    ...balanced
+      .filter((it) => it.Out && !reasons.size)
+      .map((it) => [`${it.Listen}: `, whyOut(it, at)]),
   ];
   /** @param {boolean} isIn @param {string} yes @param {string} no */
   const verdict = (isIn, yes, no) => (isIn ? state('passing', yes) : state('critical', no));
@@ -196,7 +199,9 @@ function InstanceCard({ service, instance, why, failing }) {
                 t('not in the load balancer'),
               )
             : html`
-                <span class="quiet">${t('no load balancer at this agent')}</span>
+                <span class="quiet">
+                  ${lacks('agent:read') ? t('load balancers need agent:read') : t('not balanced by this agent')}
+                </span>
               `
         }
         <button
@@ -221,15 +226,15 @@ function InstanceCard({ service, instance, why, failing }) {
       ${
         isOpen &&
         html`
-          <${Details} service=${service} instance=${instance} />
+          <${Details} service=${service} instance=${instance} at=${at} />
         `
       }
     </li>
   `;
 }
 
-/** @param {{service: string, instance: WhyInstance}} props */
-function Details({ service, instance: { Node, ID, Checks } }) {
+/** @param {{service: string, instance: WhyInstance, at: number}} props */
+function Details({ service, instance: { Node, ID, Checks }, at }) {
   const has = (/** @type {string} */ id) => Checks.some((it) => it.CheckID === id);
   const [isOut, isDrained] = [has(`_service_maintenance:${ID}`), has(`_service_drain:${ID}`)];
   const target = { node: Node, service, id: ID };
@@ -237,9 +242,7 @@ function Details({ service, instance: { Node, ID, Checks } }) {
   const isRemote =
     Node !== settings.node &&
     Checks.some((it) => it.CheckID === 'serfHealth' && it.Status === 'passing');
-  const [remote, setRemote] = useState(
-    /** @type {Loaded<Record<string, Runs>> & {at?: number}} */ ({}),
-  );
+  const [remote, setRemote] = useState(/** @type {Loaded<Record<string, Runs>>} */ ({}));
   const load = () =>
     get(named('node/runs', Node, { 'service-id': ID })).then(
       (data) => setRemote({ data, at: Date.now() }),
@@ -259,7 +262,7 @@ function Details({ service, instance: { Node, ID, Checks } }) {
               <b>${user(check.Name)}</b>
               <span class="quiet">
                 ${' '}${!check.ServiceID && `${t('of the node')} `}
-                ${check.Runs ? runs(check.Runs) : runs(remote.data?.[check.CheckID], remote.at)}
+                ${check.Runs ? runs(check.Runs, at) : runs(remote.data?.[check.CheckID], remote.at)}
               </span>
               <span class="output mono">
                 ${user(check.Output || check.Notes, OUTPUT_CHARS_MAX)}
@@ -300,7 +303,7 @@ function Details({ service, instance: { Node, ID, Checks } }) {
 }
 
 /** @param {Runs | undefined} all @param {number} at When the agent answered. */
-function runs(all, at = Date.now()) {
+function runs(all, at = 0) {
   const time = (/** @type {string} */ duration, sign = 1) => ({
     time: clock(at + sign * seconds(duration) * 1000),
   });

@@ -75,6 +75,20 @@ pub async fn stream_denied(api: Arc<Api>, caller: Caller) {
     }
 }
 
+/// For a route of Tribune's own that does the same as this path of Consul's API.
+///
+/// # Errors
+/// 403 if `block_endpoints` has that path, or one below it.
+pub fn refuse_blocked(api: &Api, path: &str) -> Result<(), HttpError> {
+    let overlaps = |ban: &&String| {
+        path.starts_with(ban.as_str()) || path.ends_with('/') && ban.starts_with(path)
+    };
+    api.config.http.block_endpoints.iter().find(overlaps).map_or(Ok(()), |ban| {
+        let text = format!("http_config.block_endpoints has {ban:?}, and this route does the same");
+        Err(HttpError::new(StatusCode::FORBIDDEN, text))
+    })
+}
+
 /// Runs a handler while access control is on.
 pub(super) async fn run(
     api: &Arc<Api>,

@@ -21,7 +21,7 @@ use super::wire::reply::Reply;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpError {
-    pub(crate) status: StatusCode,
+    pub(super) status: StatusCode,
     pub(crate) text: Cow<'static, str>,
     /// True to add the headers of a read.
     pub(super) has_meta: bool,

@@ -14,6 +14,7 @@ mod meta;
 pub mod operation;
 mod options;
 mod redirect;
+pub mod relay;
 pub mod routes;
 mod serve;
 #[cfg(test)]
@@ -90,6 +91,7 @@ pub struct Api {
     fragments: Arc<Fragments>,
     overview: Arc<endpoints::internal::Overview>,
     lists: Arc<endpoints::list::SharedLists>,
+    relays: Arc<relay::Relays>,
 }
 
 pub type ReplyFuture = Pin<Box<dyn Future<Output = Result<Reply, HttpError>> + Send>>;
@@ -123,6 +125,7 @@ impl Api {
             fragments: Arc::default(),
             overview: Arc::default(),
             lists: Arc::default(),
+            relays: Arc::default(),
         }
     }
 

@@ -181,12 +181,10 @@ impl Selection {
         let mut has_closer = false;
         let mut instances = Vec::new();
         for group in &self.groups {
-            let has_weight = |target: &Target| target.instance.weight > 0;
-            let others_work = group.targets.iter().any(|it| has_weight(it) && !it.is_ejected(now));
-            let out = |target: &Target| match (has_closer, others_work && !has_weight(target)) {
-                (true, _) => "closer instances get the requests",
-                (false, true) => "it is drained, or its weight is 0",
-                (false, false) => "",
+            let out = |target: &Target| match (has_closer, target.instance.is_drained) {
+                (true, true) => "it is drained",
+                (true, false) => "closer instances get the requests",
+                (false, _) => "",
             };
             let group =
                 group.targets.iter().map(|target| target.status(open_max, now, out(target)));

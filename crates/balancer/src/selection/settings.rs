@@ -55,6 +55,7 @@ impl SelectionSettings {
         let is_zone = is_region && !own_place.zone.is_empty() && own_place.zone == instance.zone;
         let is_node = own_place.node.eq_ignore_ascii_case(&instance.node);
         match self.prefer {
+            _ if instance.is_drained => 4,
             Prefer::Node if is_node => 0,
             Prefer::Node | Prefer::Zone if is_zone => 1,
             Prefer::Node | Prefer::Zone | Prefer::Region if is_region => 2,

@@ -209,3 +209,16 @@ fn a_selection_with_other_settings_goes_on_with_what_is_known() {
     assert_eq!(zones, ["a", "b"]);
     assert!(next.is_known && next.targets().last().unwrap().is_ejected(NOW));
 }
+
+#[test]
+fn a_drained_instance_is_the_last_resort_even_if_it_is_the_closest() {
+    let drained = Instance { is_drained: true, ..instance(0, 1, "a") };
+    let before = selection(Policy::RoundRobin, Prefer::Node, &[(1, "a"), (1, "b")]);
+    let after = before.update_all(vec![drained.clone(), instance(1, 1, "b")], Vec::new(), NOW);
+    let outs = |selection: &Selection| -> Vec<_> {
+        selection.status(2 * NOW).into_iter().map(|it| (it.out, it.out_for.to_std())).collect()
+    };
+    let works = (String::new(), Duration::ZERO);
+    assert_eq!(outs(&after), [works.clone(), ("it is drained".to_owned(), NOW)]);
+    assert_eq!(outs(&after.update_all(vec![drained], Vec::new(), NOW)), [works]);
+}

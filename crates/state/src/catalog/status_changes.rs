@@ -3,26 +3,39 @@
 
 use std::fmt;
 
+use super::rows::{CheckRow, CheckStatus};
+
 /// A check flaps if all its remembered changes are this recent.
 const FLAPPING_PERIOD_S: u32 = 10 * 60;
 
-/// The times of the last changes in seconds since 1970, newest first; 0 if unknown. All values are
-/// equal, so that rows compare by what is replicated.
+/// Times are in seconds since 1970, and 0 if unknown. All values are equal, so that rows compare by
+/// what is replicated.
 #[derive(Clone, Copy, Default)]
-pub struct StatusChanges([u32; 4]);
+pub struct StatusChanges {
+    created_s: u32,
+    /// The newest comes first.
+    changed_s: [u32; 4],
+}
 
 impl StatusChanges {
-    pub(super) fn add(&mut self, wall_ms: u64) {
-        self.0.rotate_right(1);
-        self.0[0] = u32::try_from(wall_ms / 1000).unwrap_or_default();
+    /// Those of a check with this status after an entry of this time.
+    pub(super) fn after(old: Option<&CheckRow>, status: &CheckStatus, wall_ms: u64) -> Self {
+        let now_s = u32::try_from(wall_ms / 1000).unwrap_or_default();
+        let Some(old) = old else { return StatusChanges { created_s: now_s, changed_s: [0; 4] } };
+        let mut changes = old.changes;
+        if old.status != *status {
+            changes.changed_s.rotate_right(1);
+            changes.changed_s[0] = now_s;
+        }
+        changes
     }
 
     pub(crate) fn since_s(self) -> u32 {
-        self.0[0]
+        self.changed_s[0].max(self.created_s)
     }
 
     pub(crate) fn is_flapping(self, now_s: u32) -> bool {
-        self.0.iter().all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
+        self.changed_s.iter().all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::node::{put_node, remove_node};
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
+use super::status_changes::StatusChanges;
 use super::virtual_address;
 use super::watch_indexes::{touch_checked, touch_instance, touch_instances_on};
 use crate::event::Event;
@@ -249,10 +250,7 @@ pub(crate) fn put_check(
     row.create_index = writer.index;
     row.modify_index = writer.index;
     let old = catalog.check(node, &row.id).cloned();
-    row.changes = old.as_ref().map(|old| old.changes).unwrap_or_default();
-    if old.as_ref().is_none_or(|old| old.status != row.status) {
-        row.changes.add(writer.tables.system.stamp_ms);
-    }
+    row.changes = StatusChanges::after(old.as_deref(), &row.status, writer.tables.system.stamp_ms);
     if let Some(old) = old {
         row.create_index = old.create_index;
         row.modify_index = old.modify_index;

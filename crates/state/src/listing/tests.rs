@@ -81,7 +81,8 @@ proptest! {
         let matching = values.iter().filter(|(key, value)| has(key) || has(value));
         let mut matching: Vec<_> = matching.map(|(key, _)| (key.clone(), 1)).collect();
         matching.sort_by_key(|(key, _)| !has(key));
-        let query = ListQuery { search, offset, limit, ..ListQuery::of(List::Keys(prefix.clone())) };
+        let list = List::Keys(prefix.clone());
+        let query = ListQuery { search, offset, limit, ..ListQuery::of(list) };
         for (page, expected) in [
             (keys::folder(rows.iter(), &prefix, &query), Vec::from_iter(folder)),
             (keys::matches(rows.iter(), &query), matching),
@@ -102,7 +103,9 @@ fn a_check_flaps_after_four_changes_in_ten_minutes() {
         let Listed::Checks(page) = ask(store, query) else { panic!("no checks") };
         page.rows.first().map(|row| row.since)
     };
-    for (at, status) in [(1000, "passing"), (1010, "critical"), (1020, "passing")] {
+    for (at, status) in
+        [(990, "critical"), (1000, "passing"), (1010, "critical"), (1020, "passing")]
+    {
         register(&mut store, at, ["n", "web", status]);
         register(&mut store, at + 1, ["n", "web", status]);
     }

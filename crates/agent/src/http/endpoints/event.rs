@@ -24,8 +24,7 @@ use tribune_state::{Caller, query};
 use crate::backup::resync;
 use crate::http::meta::{INDEX, mark_filtered};
 use crate::http::options::{self, Options};
-use crate::http::{Api, Call, HttpError, Reply, access, lookup};
-use crate::relay;
+use crate::http::{Api, Call, HttpError, Reply, access, lookup, relay};
 
 /// Source: Consul 2.1 documentation, `consul event`.
 const EVENTS_MAX: usize = 256;
@@ -121,7 +120,7 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             }
             Ok(event) if event.name == relay::EVENT && !event.payload.starts_with(b"{") => {
                 if event.payload.eq_ignore_ascii_case(api.config.node.name.as_bytes()) {
-                    api.operation.relays.has_request.notify_one();
+                    api.relays.has_request.notify_one();
                 }
             }
             Ok(event) => remember(&api, event).await,

@@ -1,7 +1,8 @@
 //! `/v1/list/`: pages of lists, with a search. Consul has no such routes.
 //!
 //! A list walks a whole table, and in a busy cluster it changes all the time. So a blocking query
-//! waits only for the index, and readers who ask for `cached` share one answer for a second.
+//! waits only for the index, and readers who ask for `cached` share one answer: while it is
+//! current, and for a second longer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,18 +17,22 @@ use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection}
 use tribune_state::{Caller, Index, query};
 
 use crate::http::filter::filter;
+use crate::http::meta::Meta;
 use crate::http::options::{Options, parse_u64};
 use crate::http::wire::params::Params;
-use crate::http::{Api, Call, HttpError, Reply};
+use crate::http::{Api, Call, HttpError, Reply, access};
 
-/// How long an answer is shared.
+/// How long an answer is shared although the data has changed.
 const SHARED_TIME: Duration = Duration::from_secs(1);
-/// The most answers that are shared at a time. Others are made for each request.
-const SHARED_MAX: usize = 64;
+/// How long an answer is kept after it was last found current. Viewers come back sooner.
+const KEPT_TIME: Duration = Duration::from_secs(10);
+/// The most answers that are shared at a time, and the longest. Others are made for each request.
+const SHARED_MAX: usize = 256;
+const SHARED_BYTES_MAX: usize = 64 << 10;
 /// Longer than any name that people paste.
 const SEARCH_BYTES_MAX: usize = 1024;
 /// The time in a query moves in these steps, so that queries stay equal for a while.
-const TIME_STEP_S: u32 = 30;
+const TIME_STEP_S: u32 = 60;
 
 const VIEW: usize = 0;
 
@@ -56,37 +61,40 @@ pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
+    let same_data = match list {
+        List::Services | List::Instances => "/v1/health/service/",
+        List::Nodes => "/v1/catalog/nodes",
+        List::Checks => "/v1/health/state/",
+        List::Keys(_) | List::Folder(_) => "/v1/kv/",
+    };
+    access::refuse_blocked(api, same_data)?;
     let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
-    // A shared answer must be news to a reader who waited, unless nothing has changed.
-    let mut index_min = Index(0);
-    if let Some(wait) = options.read.wait {
-        let newest = *api.read(query::list_index(wanted.source()), &options).await?;
-        index_min = newest.min(Index(wait.index.0.saturating_add(1)));
-    }
+    let newest = api.read(query::list_index(wanted.source()), &options).await?;
     let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
     let slot = api.lists.slot(&wanted, &at_once);
     let mut shared = slot.lock().await;
-    let listed = match &*shared {
+    let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
+    let listed = match shared.take() {
+        Some((_, listed)) if listed.shared().answer().index >= *newest => (Instant::now(), listed),
+        // An older answer must still be news to a reader who waited.
         Some((at, listed))
-            if at.elapsed() < SHARED_TIME && listed.shared().answer().index >= index_min =>
+            if at.elapsed() < SHARED_TIME && listed.shared().answer().index > seen =>
         {
-            listed.clone()
+            (at, listed)
         }
-        _ => {
-            let listed = Arc::new(api.read(query::list(wanted), &at_once).await?);
-            shared.insert((Instant::now(), listed)).1.clone()
-        }
+        _ => (Instant::now(), api.read(query::list(wanted), &at_once).await?),
     };
-    drop(shared);
-    let (answer, layout) = (listed.shared(), api.layout(&call.params));
-    let reply = match &**listed {
+    let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
+    let reply = match &*listed.1 {
         Listed::Services(page) => api.encode(answer, VIEW, layout, || page),
         Listed::Instances(page) => api.encode(answer, VIEW, layout, || page),
         Listed::Nodes(page) => api.encode(answer, VIEW, layout, || page),
         Listed::Checks(page) => api.encode(answer, VIEW, layout, || page),
         Listed::Keys(page) => api.encode(answer, VIEW, layout, || page),
     };
-    Ok(api.meta(answer, &at_once).put(reply))
+    let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
+    *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
+    Ok(Meta { index, is_filtered, ..api.meta(newest.shared(), &at_once) }.put(reply))
 }
 
 fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
@@ -151,18 +159,18 @@ pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> 
     Ok((number("offset", u32::MAX as usize)?.unwrap_or(0), number("limit", ROWS_MAX)?))
 }
 
-/// The answers of the last second, by query and token.
+/// The last answers, by query and token.
 #[derive(Default)]
 pub struct SharedLists(Mutex<BTreeMap<(ListQuery, Caller, bool), Slot>>);
 
-/// An answer with its time. Whoever holds the lock makes the next one, and others wait for it.
-type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Rows<Listed>>)>>>;
+/// An answer with the time at which it was current. Whoever holds the lock makes the next one, and others wait for it.
+type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Rows<Listed>)>>>;
 
 impl SharedLists {
     /// A request that may not share gets a slot of its own.
     fn slot(&self, query: &ListQuery, options: &Options) -> Slot {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = |(at, _): &(Instant, _)| at.elapsed() < SHARED_TIME;
+        let is_recent = |(at, _): &(Instant, _)| at.elapsed() < KEPT_TIME;
         slots.retain(|_, slot| {
             Arc::strong_count(slot) > 1
                 || slot.try_lock().is_ok_and(|answer| answer.as_ref().is_some_and(is_recent))

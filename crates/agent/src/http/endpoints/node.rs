@@ -1,5 +1,5 @@
 //! `/v1/node/`: what `/v1/agent/` does, for any node. Consul has no such routes. The agent of the
-//! node carries a request out: see `crate::relay`. A node without an agent has only its rows in the
+//! node carries a request out: see `crate::http::relay`. A node without an agent has only its rows in the
 //! catalog, so these change instead.
 
 use std::sync::Arc;
@@ -16,8 +16,7 @@ use tribune_state::{Command, NodeName, Outcome, query};
 
 use super::agent::local::enable;
 use crate::http::wire::reply::TYPE_JSON;
-use crate::http::{Api, Call, HttpError, Reply, access, options};
-use crate::relay;
+use crate::http::{Api, Call, HttpError, Reply, access, options, relay};
 
 pub async fn maintain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (enable, reason) = (enable(&call)?, call.params.get("reason").to_owned());
@@ -46,13 +45,14 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
     let request = find(api, call, work).await?;
     call.notes.name("node", request.node.as_str());
     access::rights(api, &call.caller).await?.require(request.need())?;
+    access::refuse_blocked(api, &relay::own_route(&request))?;
     let node = &request.node;
     let members = api.operation.pool.watch();
     let is_it = |name: &str| name.eq_ignore_ascii_case(node.as_str());
     let status = members.borrow().values().find(|it| is_it(&it.name)).map(|it| it.status);
     let answer = match status {
         _ if is_it(&api.config.node.name) => relay::carry_out(api, &request).await,
-        Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request).await?,
+        Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request.clone()).await?,
         // When it comes back, the agent replaces the rows of its node.
         Some(MemberStatus::Failed) if request.work != NodeWork::Deregister => {
             let text = format!("the agent of {:?} has failed: start it first", node.as_str());
@@ -62,6 +62,8 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
     };
     let RelayedAnswer { status, body } = answer;
     match StatusCode::from_u16(status) {
+        // The agent writes with tokens of its own, and these may have ended.
+        Ok(StatusCode::OK) if request.work.is_write() => in_catalog(api, call, request).await,
         Ok(StatusCode::OK) => Ok(Reply::bytes(StatusCode::OK, TYPE_JSON, body.into())),
         Ok(status) if status.is_client_error() => Err(HttpError::new(status, body)),
         _ => Err(HttpError::internal(body)),
@@ -92,6 +94,7 @@ async fn find(api: &Api, call: &Call, work: NodeWork) -> Result<RelayedRequest, 
     Ok(RelayedRequest { id, node, instance, work })
 }
 
+/// Makes the change in the catalog with the caller's token, unless the catalog has it.
 async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<Reply, HttpError> {
     let RelayedRequest { node, instance, work, .. } = request;
     let service_id = instance.map(|(_, id)| id);
@@ -123,6 +126,17 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
             return Err(HttpError::new(StatusCode::NOT_FOUND, text));
         }
     };
+    let read = Read::of(&call.caller);
+    let infos = api.cluster.read(query::node_info(node.clone()), read).await?;
+    let is_there = infos.iter().any(|info| match &row {
+        Some(row) => info.checks.iter().any(|it| it.id == row.id),
+        None => info.services.iter().any(|it| Some(&it.id) == service_id.as_ref()),
+    });
+    if is_there == enable {
+        return Ok(Reply::done());
+    }
+    let path = if enable { "/v1/catalog/register" } else { "/v1/catalog/deregister" };
+    access::refuse_blocked(api, path)?;
     let command = match row {
         Some(row) if enable => {
             let node = NodeRow { node, ..NodeRow::default() };

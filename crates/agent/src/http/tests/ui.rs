@@ -54,6 +54,18 @@ async fn lists_refuse_parameters_that_they_cannot_follow() {
     script(&api(""), &exchanges).await;
 }
 
+#[tokio::test]
+async fn blocked_endpoints_stay_blocked_in_the_new_routes() {
+    let api = api(r#"http_config { block_endpoints = ["/v1/kv/secret", "/v1/agent/maint"] }"#);
+    let exchanges = [
+        ("PUT /v1/catalog/register", r#"{"Node":"n","Address":"a"}"#, S::OK, "*"),
+        ("GET /v1/list/nodes", "", S::OK, "*"),
+        ("GET /v1/list/keys", "", S::FORBIDDEN, "*"),
+        ("PUT /v1/node/maintenance/n?enable=true", "", S::FORBIDDEN, "*"),
+    ];
+    script(&api, &exchanges).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn only_readers_who_allow_it_get_an_answer_of_the_last_second() {
     let api = api("");
@@ -80,7 +92,10 @@ async fn a_node_without_an_agent_changes_in_the_catalog() {
     for (request, expected) in [
         ("maintenance/db%2F1?enable=true&reason=disk", json!(["critical", "disk"])),
         ("maintenance/?name=db/1&enable=false", json!(["passing", null])),
-        ("drain/db%2F1?service-id=db&enable=true", json!(["warning", crate::relay::DRAIN_NOTES])),
+        (
+            "drain/db%2F1?service-id=db&enable=true",
+            json!(["warning", crate::http::relay::DRAIN_NOTES]),
+        ),
         ("deregister/db%2F1?service-id=db", json!([null, null])),
     ] {
         assert_eq!(ask(&api, &format!("PUT /v1/node/{request}"), "").await.0, 200, "{request}");

@@ -23,7 +23,7 @@ use tribune_runtime::cluster::relay::{
 use tribune_runtime::cluster::{ClusterError, Signal, SignalOutcome};
 use tribune_state::Caller;
 
-use crate::http::{Api, HttpError};
+use crate::http::{Api, HttpError, access};
 use crate::listeners::ApiHandle;
 
 /// Its payload is the name of a node.
@@ -66,10 +66,12 @@ pub async fn ask(
     caller: &Caller,
     request: RelayedRequest,
 ) -> Result<RelayedAnswer, HttpError> {
-    let Relays { reads, writes, .. } = &*api.operation.relays;
+    let Relays { reads, writes, .. } = &*api.relays;
     let (turns, node) = (if request.work.is_write() { writes } else { reads }, &request.node);
+    let _turn = timeout(ANSWER_TIME_MAX, turns.acquire()).await.map_err(|_| {
+        HttpError::busy("too many requests for other nodes are under way: try again later")
+    })?;
     let asking = async {
-        let _turn = turns.acquire().await;
         let mut event_due = Instant::now();
         loop {
             if let SignalOutcome::Relayed(Some(answer)) =
@@ -102,7 +104,7 @@ async fn signal(api: &Api, relay: Relay, caller: Caller) -> Result<SignalOutcome
 
 /// Answers the requests of other agents. Never returns.
 pub async fn serve(handle: Arc<ApiHandle>) {
-    let relays = handle.api().operation.relays.clone();
+    let relays = handle.api().relays.clone();
     loop {
         relays.has_request.notified().await;
         if let Err(error) = answer_all(&handle.api()).await {
@@ -118,9 +120,10 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
         return Ok(());
     };
     for request in requests {
-        let http = &api.config.http;
-        let answer = if request.work.is_write() && !http.allow_write_from.is_empty() {
+        let answer = if request.work.is_write() && !api.config.http.allow_write_from.is_empty() {
             refusal("allow_write_http_from")
+        } else if access::refuse_blocked(api, &own_route(&request)).is_err() {
+            refusal("block_endpoints")
         } else {
             carry_out(api, &request).await
         };
@@ -131,10 +134,6 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
 
 /// Carries out a request for this node. The caller has the right for it.
 pub async fn carry_out(api: &Api, request: &RelayedRequest) -> RelayedAnswer {
-    let route = own_route(request);
-    if api.config.http.block_endpoints.iter().any(|blocked| route.starts_with(blocked)) {
-        return refusal("block_endpoints");
-    }
     match run(api, request).await {
         Ok(body) => RelayedAnswer { status: StatusCode::OK.as_u16(), body },
         Err(error) => RelayedAnswer { status: error.status.as_u16(), body: error.text.into() },
@@ -147,7 +146,7 @@ fn refusal(setting: &str) -> RelayedAnswer {
 }
 
 /// The path of the agent's own API that does the same.
-fn own_route(request: &RelayedRequest) -> String {
+pub fn own_route(request: &RelayedRequest) -> String {
     let id = request.instance.as_ref().map(|(_, id)| id.as_str());
     match (&request.work, id.unwrap_or_default()) {
         (NodeWork::Maintain { .. }, "") => "/v1/agent/maintenance".to_owned(),
