@@ -82,11 +82,12 @@ fn read_rows(
 ) -> io::Result<()> {
     let mut decoder = RowDecoder::default();
     while let part @ [_, ..] = state.fill_buf()? {
-        for row in decoder.decode(part).map_err(invalid)? {
+        let visited = decoder.decode(part, |row| {
             contents.count_record(record_name(&row), row.bytes() as u64);
             contents.count_taken(&row);
-            visit(row)?;
-        }
+            visit(row)
+        });
+        visited.map_err(invalid)??;
         let length = part.len();
         state.consume(length);
     }

@@ -126,6 +126,9 @@ proptest! {
         *at.get_mut(&mut state) = byte;
         let (rows, _) = rows_of(&of_consul(&state)).unwrap_or_default();
         rows.iter().for_each(|row| row.put(&mut bytes));
-        prop_assert_eq!(RowDecoder::default().decode(&bytes), Ok(rows));
+        let mut rows = rows.into_iter();
+        let is_next = |row| if rows.next().as_ref() == Some(&row) { Ok(()) } else { Err(()) };
+        prop_assert_eq!(RowDecoder::default().decode(&bytes, is_next), Ok(Ok(())));
+        prop_assert_eq!(rows.next(), None);
     }
 }

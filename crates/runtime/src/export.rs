@@ -47,9 +47,9 @@ impl Export {
         let index = view.index().0;
         let started = background::spawn("export", move || {
             let _permit = permit;
-            let rows = || view.backup_rows().filter(|row| has_secrets || !row.is_secret());
-            let _ = counted.send(rows().map(|row| row.bytes() as u64).sum());
-            let mut rows = rows().peekable();
+            let _ = counted.send(view.backup_bytes(has_secrets));
+            let rows = view.backup_rows().filter(|row| has_secrets || !row.is_secret());
+            let mut rows = rows.peekable();
             while rows.peek().is_some() {
                 let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
                 while let Some(row) = rows.next_if(|_| part.len() < PART_BYTES) {

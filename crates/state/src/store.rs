@@ -257,7 +257,8 @@ impl Store {
 
     /// The state as it is now; it never changes.
     pub fn view(&self) -> View {
-        View::new(Arc::new(self.tables.clone()), self.at, self.chain)
+        let tables = Tables { backup: self.tables.backup.for_view(), ..self.tables.clone() };
+        View::new(Arc::new(tables), self.at, self.chain)
     }
 
     /// The position of the last entry applied.

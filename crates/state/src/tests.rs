@@ -450,6 +450,19 @@ proptest! {
     }
 
     #[test]
+    fn the_length_of_a_backup_is_known_without_its_rows(commands in vec(command(), 0..60)) {
+        let mut store = fresh();
+        for command in commands {
+            apply(&mut store, command);
+        }
+        for view in [store.view(), restored(&store).view()] {
+            let mut bytes = Vec::new();
+            view.backup_rows().for_each(|row| row.put(&mut bytes));
+            prop_assert_eq!(view.backup_bytes(true), bytes.len() as u64);
+        }
+    }
+
+    #[test]
     fn a_snapshot_holds_the_whole_state(
         commands in vec(command(), 0..60),
         after in vec(command(), 0..10),

@@ -149,10 +149,20 @@ impl View {
 
     /// The content of a backup.
     pub fn backup_rows(&self) -> impl Iterator<Item = backup::Row> {
-        // Servers that do not know access control cannot restore the CA.
-        let has_acl = self.acl().is_initialized();
-        backup::rows(&self.tables)
-            .filter(move |row| has_acl || !matches!(row, backup::Row::CaRoot(_)))
+        backup::rows(&self.tables).filter(|row| self.is_in_backup(row))
+    }
+
+    /// The length of [`View::backup_rows`], with or without the secret ones. It visits no key,
+    /// instance or check.
+    pub fn backup_bytes(&self, has_secrets: bool) -> u64 {
+        backup::bytes(&self.tables, |row| {
+            self.is_in_backup(row) && (has_secrets || !row.is_secret())
+        })
+    }
+
+    /// Servers that do not know access control cannot restore the CA.
+    fn is_in_backup(&self, row: &backup::Row) -> bool {
+        !matches!(row, backup::Row::CaRoot(_)) || self.acl().is_initialized()
     }
 
     /// How scheduled backups go; none without them.

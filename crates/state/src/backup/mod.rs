@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::rows::rows;
+pub(crate) use self::rows::{BackupBytes, bytes, rows};
 pub use self::rows::{INDEX_MAX, RESTORE_BYTES_MAX, ROW_BYTES_MAX, Row, RowDecoder};
 pub use self::staged::RestoreProgress;
 use self::staged::StagedRestore;
@@ -98,6 +98,12 @@ impl BackupTables {
             std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
         });
         history.map(Record::Backup).into_iter().chain(staged)
+    }
+
+    /// These tables with only what a snapshot needs of a restore.
+    pub fn for_view(&self) -> BackupTables {
+        let staged = self.staged.as_ref().map(|staged| Arc::new(staged.for_view()));
+        BackupTables { history: self.history.clone(), staged }
     }
 
     pub fn load_progress(&mut self, progress: RestoreProgress) {

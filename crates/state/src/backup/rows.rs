@@ -13,7 +13,7 @@ use crate::codec::{append, encoded_bytes};
 use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
 use crate::ids::Index;
-use crate::kv::KvRow;
+use crate::kv::{KvRow, KvTables};
 use crate::session::SessionRow;
 use crate::store::Tables;
 use crate::system::{AutopilotRow, FeatureGates};
@@ -135,6 +135,27 @@ impl Row {
     }
 }
 
+/// The sum of [`Row::bytes`] over large tables. An archive begins with its length, and to visit
+/// millions of rows for that takes seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BackupBytes(u64);
+
+impl BackupBytes {
+    pub fn add(&mut self, row: &impl Serialize) {
+        self.0 += Self::of(row);
+    }
+
+    /// Counts a row that its table has removed or replaced, if there was one.
+    pub fn remove(&mut self, row: Option<&impl Serialize>) {
+        self.0 -= row.map_or(0, Self::of);
+    }
+
+    /// The length, the number of the variant, and the fields.
+    fn of(row: &impl Serialize) -> u64 {
+        (size_of::<u32>() + size_of::<u8>() + encoded_bytes(row)) as u64
+    }
+}
+
 /// Decodes rows from bytes that arrive in parts of any length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowDecoder {
@@ -143,13 +164,18 @@ pub struct RowDecoder {
 }
 
 impl RowDecoder {
-    /// The rows that end in the next part.
+    /// Passes the rows that end in the next part to `visit`, until that fails. They come one by
+    /// one, so that each row reuses the memory that the one before has freed.
     ///
     /// # Errors
-    /// What is wrong with one of them.
-    pub fn decode(&mut self, part: &[u8]) -> Result<Vec<Row>, String> {
+    /// What is wrong with any row of the part. The inner result is that of `visit`.
+    pub fn decode<E>(
+        &mut self,
+        part: &[u8],
+        mut visit: impl FnMut(Row) -> Result<(), E>,
+    ) -> Result<Result<(), E>, String> {
         self.rest.extend_from_slice(part);
-        let (mut rest, mut rows) = (self.rest.as_slice(), Vec::new());
+        let (mut rest, mut visited) = (self.rest.as_slice(), Ok(()));
         while let Some((length, after)) = rest.split_first_chunk() {
             let length = u32::from_le_bytes(*length) as usize;
             if length > ROW_BYTES_MAX {
@@ -160,11 +186,11 @@ impl RowDecoder {
                 return Err("a row is damaged, or a later version wrote it".to_owned());
             };
             row.check()?;
-            rows.push(row);
+            visited = visited.and_then(|()| visit(row));
             rest = after;
         }
         self.rest = rest.to_vec();
-        Ok(rows)
+        Ok(visited)
     }
 
     /// To be called after the last part.
@@ -192,4 +218,14 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
             Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0).map(Row::AclBootstrap),
         )
         .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
+}
+
+/// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,
+/// instances and checks.
+pub(crate) fn bytes(tables: &Tables, is_saved: impl Fn(&Row) -> bool) -> u64 {
+    let mut others = Tables { kv: KvTables::default(), ..tables.clone() };
+    others.catalog.services.clear();
+    others.catalog.checks.clear();
+    let others: u64 = rows(&others).filter(is_saved).map(|row| row.bytes() as u64).sum();
+    others + tables.kv.backup_bytes.0 + tables.catalog.backup_bytes.0
 }

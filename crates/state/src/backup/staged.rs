@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
+use crate::catalog::CatalogTables;
 use crate::ids::Index;
 use crate::kv::Lock;
 use crate::store::Tables;
@@ -34,6 +35,17 @@ impl StagedRestore {
         StagedRestore { progress, tables: Tables::default() }
     }
 
+    /// The rows without the secondary indexes of the catalog. Rows arrive in the order of their
+    /// tables, but each part changes those indexes all over. If a view shared them, each row would
+    /// copy a path of the tree, which takes longer the larger the tree is.
+    pub fn for_view(&self) -> StagedRestore {
+        let CatalogTables { nodes, services, checks, .. } = self.tables.catalog.clone();
+        let mut catalog = CatalogTables::default();
+        (catalog.nodes, catalog.services, catalog.checks) = (nodes, services, checks);
+        let tables = Tables { catalog, ..self.tables.clone() };
+        StagedRestore { progress: self.progress.clone(), tables }
+    }
+
     /// Loads a part, unless it has arrived before.
     pub fn add(&mut self, offset: u64, part: &[u8]) -> Result<(), String> {
         if offset < self.progress.bytes {
@@ -44,7 +56,10 @@ impl StagedRestore {
         if self.progress.bytes > RESTORE_BYTES_MAX {
             return Err(format!("it has more than {RESTORE_BYTES_MAX} bytes"));
         }
-        self.progress.decoder.decode(part)?.into_iter().try_for_each(|row| self.load(row))
+        let mut decoder = std::mem::take(&mut self.progress.decoder);
+        let loaded = decoder.decode(part, |row| self.load(row));
+        self.progress.decoder = decoder;
+        loaded?
     }
 
     /// The tables with their highest index, if all bytes have arrived.

@@ -45,7 +45,12 @@ fn lock(store: &mut Store, key: &str, number: u128) -> SessionId {
 }
 
 fn rows_of(store: &Store) -> Vec<Row> {
-    store.view().backup_rows().collect()
+    let rows: Vec<_> = store.view().backup_rows().collect();
+    assert_eq!(
+        store.view().backup_bytes(true),
+        rows.iter().map(|row| row.bytes() as u64).sum::<u64>()
+    );
+    rows
 }
 
 fn commands(id: u64, rows: &[Row], scope: RestoreScope) -> Vec<Command> {
@@ -101,6 +106,40 @@ fn a_prefix_leaves_other_keys_and_locks_alone() {
     let view = store.view();
     let rows = view.kv().under(&Key::default()).map(|row| [row.key(), row.value()].join(&b'='));
     assert_eq!(rows.collect::<Vec<_>>().join(&b' '), b"a/1=old a/2=held b=new");
+}
+
+#[test]
+fn a_view_shares_no_secondary_index_with_a_restore_but_a_restart_has_them() {
+    let (node, service) = (NodeRow { node: "n".into(), ..Default::default() }, "web".into());
+    let row = ServiceRow { node: "n".into(), id: "1".into(), service, ..Default::default() };
+    let backup = [Row::Node(node.into()), Row::Service(row.into())];
+    let mut staged = StagedRestore::new(1);
+    backup.iter().for_each(|row| staged.load(row.clone()).unwrap());
+    let shared = staged.for_view().tables;
+    assert!(rows(&shared).eq(backup.clone()));
+    assert_eq!(shared.catalog.instances(&"web".into()).count(), 0);
+
+    let mut store = Store::default();
+    restore(&mut store, &backup, ALL);
+    assert_eq!(rows_of(&store), backup);
+    assert_eq!(store.view().catalog().instances(&"web".into()).count(), 1);
+}
+
+#[test]
+fn a_backup_without_secrets_is_shorter_by_them() {
+    let secret = Row::AclBootstrap(Index(1));
+    let mut tables = crate::store::Tables::default();
+    tables.acl.indexes.bootstrap = Index(1);
+    let view = crate::View::new(Arc::new(tables), LogIndex(1), 0);
+    assert_eq!((view.backup_bytes(true), view.backup_bytes(false)), (secret.bytes() as u64, 0));
+}
+
+#[test]
+fn a_damaged_row_is_reported_before_a_refused_one_of_the_same_part() {
+    let mut part = Vec::new();
+    Row::Check(Arc::default()).put(&mut part);
+    part.extend([1, 0, 0, 0, u8::MAX]);
+    assert!(StagedRestore::new(1).add(0, &part).unwrap_err().contains("damaged"));
 }
 
 #[test]

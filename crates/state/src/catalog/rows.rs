@@ -12,6 +12,7 @@ use super::query::{Instance, InstanceStatus};
 use super::status_changes::StatusChanges;
 use super::virtual_address::VirtualAddresses;
 use super::watch_indexes::WatchIndexes;
+use crate::backup::BackupBytes;
 use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{OtherFields, Tags, TextMap, share, share_map, share_some};
 use crate::table::{Set, Table, rows_of, seconds_of};
@@ -229,6 +230,8 @@ pub struct CatalogTables {
     pub(crate) virtuals: VirtualAddresses,
     /// The index that each read waits on.
     pub(crate) indexes: WatchIndexes,
+    /// Of the instances and checks.
+    pub(crate) backup_bytes: BackupBytes,
 }
 
 pub(crate) type InstanceKey = (NodeName, ServiceId);
@@ -279,7 +282,8 @@ impl CatalogTables {
             self.virtuals.add_endpoint(&row, &destination);
             self.by_connect.insert((destination, key.clone()));
         }
-        self.services.insert(key, row.clone());
+        self.backup_bytes.add(&row);
+        self.backup_bytes.remove(self.services.insert(key, row.clone()).as_ref());
         row
     }
 
@@ -288,7 +292,8 @@ impl CatalogTables {
         let row = Arc::new(row);
         let node = row.node.folded();
         self.checks_of.insert(((node.clone(), row.service_id.clone()), row.id.clone()));
-        self.checks.insert((node, row.id.clone()), row.clone());
+        self.backup_bytes.add(&row);
+        self.backup_bytes.remove(self.checks.insert((node, row.id.clone()), row.clone()).as_ref());
         row
     }
 
@@ -332,6 +337,7 @@ impl CatalogTables {
     pub(crate) fn unload_service(&mut self, node: &NodeName, id: &ServiceId) {
         let key = (node.folded(), id.clone());
         let Some(row) = self.services.remove(&key) else { return };
+        self.backup_bytes.remove(Some(&row));
         self.by_service.remove(&(row.service.folded(), key.clone()));
         if let Some(destination) = row.connect_destination() {
             self.by_connect.remove(&(destination.clone(), key));
@@ -344,6 +350,7 @@ impl CatalogTables {
     pub(crate) fn unload_check(&mut self, node: &NodeName, id: &CheckId) -> Option<Arc<CheckRow>> {
         let node = node.folded();
         let row = self.checks.remove(&(node.clone(), id.clone()))?;
+        self.backup_bytes.remove(Some(&row));
         self.checks_of.remove(&((node, row.service_id.clone()), id.clone()));
         Some(row)
     }

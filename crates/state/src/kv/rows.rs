@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
 use crate::table::{Set, Table};
 
@@ -185,6 +186,7 @@ pub struct KvTables {
     pub(crate) index: Index,
     /// The smallest index of any prefix: it rises when tombstones are reaped and at a restore.
     pub(crate) floor: Index,
+    pub(crate) backup_bytes: BackupBytes,
 }
 
 impl KvTables {
@@ -286,6 +288,8 @@ impl KvTables {
     /// Puts a row in place of the one before, if there is one.
     pub(crate) fn put(&mut self, row: Arc<KvRow>) {
         let old = self.rows.insert(KvItem(row.clone()));
+        self.backup_bytes.add(&row);
+        self.backup_bytes.remove(old.as_ref().map(|old| &old.0));
         let (before, after) = (old.and_then(|old| old.0.session()), row.session());
         if before == after {
             return;
@@ -301,6 +305,7 @@ impl KvTables {
     /// Leaves a tombstone in place of a row. False if there was no row.
     pub(crate) fn remove(&mut self, key: &Key, tombstone: Tombstone) -> bool {
         let Some(KvItem(row)) = self.rows.remove(full_key(key).as_slice()) else { return false };
+        self.backup_bytes.remove(Some(&row));
         if let Some(session) = row.session() {
             self.held.remove(&(session, key.clone()));
         }
