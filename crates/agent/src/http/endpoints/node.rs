@@ -9,6 +9,7 @@ use tribune_api::messages;
 use tribune_runtime::cluster::Read;
 use tribune_runtime::cluster::relay::{NodeWork, RelayedAnswer, RelayedRequest};
 use tribune_runtime::gossip::MemberStatus;
+use tribune_state::acl::{Access, Resource, Rights};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register,
 };
@@ -42,9 +43,9 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
 async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError> {
     options::refuse_tenancy(call)?;
     options::own_datacenter(&call.params, &api.config)?;
-    let request = find(api, call, work).await?;
-    call.notes.name("node", request.node.as_str());
-    access::rights(api, &call.caller).await?.require(request.need())?;
+    let rights = access::rights(api, &call.caller).await?;
+    let request = find(api, call, &rights, work).await?;
+    rights.require(request.need())?;
     access::refuse_blocked(api, &relay::own_route(&request))?;
     let node = &request.node;
     let members = api.operation.pool.watch();
@@ -71,23 +72,34 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
 }
 
 /// The request for the node and the instance that the call names.
-async fn find(api: &Api, call: &Call, work: NodeWork) -> Result<RelayedRequest, HttpError> {
+async fn find(
+    api: &Api,
+    call: &Call,
+    rights: &Rights,
+    work: NodeWork,
+) -> Result<RelayedRequest, HttpError> {
     let name = NodeName::from(call.name_or(messages::MISSING_NODE_NAME)?);
     let id = call.params.find("service-id");
-    if id.is_none() && matches!(work, NodeWork::Drain { .. } | NodeWork::Deregister) {
+    let needs_id = matches!(work, NodeWork::Drain { .. } | NodeWork::Deregister);
+    call.notes.name("node", name.as_str());
+    // A refusal names its right, while a row that is hidden only seems absent.
+    let access = if work.is_write() { Access::Write } else { Access::Read };
+    if (needs_id || id.is_some()) && !rights.allows_any(Resource::Service, access) {
+        return Err(rights.denial(Resource::Service.need(access, "")).into());
+    }
+    rights.require(Resource::Node.read(&name))?;
+    if needs_id && id.is_none() {
         return Err(HttpError::bad("the parameter service-id is missing"));
     }
-    let absent = |what: String| {
-        let text = format!("the catalog has no {what}, or the token may not read it");
-        HttpError::new(StatusCode::NOT_FOUND, text)
-    };
+    let absent = |what| HttpError::new(StatusCode::NOT_FOUND, format!("the catalog has no {what}"));
     let read = if work.is_write() { Read::of(&call.caller) } else { Read::stale(&call.caller) };
     let found = api.cluster.read(query::node(name.clone()), read).await?;
     let (node, services) =
         found.as_ref().ok_or_else(|| absent(format!("node {:?}", name.as_str())))?;
     let instance = id.map(|id| {
         let row = services.iter().find(|row| row.id.as_str() == id);
-        let row = row.ok_or_else(|| absent(format!("instance {id:?} on {:?}", name.as_str())))?;
+        let row =
+            row.ok_or_else(|| absent(format!("instance {id:?} there that the token may read")))?;
         Ok::<_, HttpError>((row.service.clone(), row.id.clone()))
     });
     let (id, node, instance) = (uuid::Uuid::new_v4(), node.node.clone(), instance.transpose()?);
