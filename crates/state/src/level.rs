@@ -122,7 +122,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 7 is above 6, the highest that this program knows"
+            "the level cannot rise: level 8 is above 7, the highest that this program knows"
         );
     }
 }

@@ -89,8 +89,7 @@ pub struct Api {
     answers: Arc<MemoryBudget>,
     cached: Arc<CachedReads>,
     fragments: Arc<Fragments>,
-    overview: Arc<endpoints::internal::Overview>,
-    lists: Arc<endpoints::list::SharedLists>,
+    summaries: Arc<endpoints::Summaries>,
     relays: Arc<relay::Relays>,
 }
 
@@ -123,8 +122,7 @@ impl Api {
             answers: MemoryBudget::new(ANSWERS_BYTES_MAX),
             cached: Arc::default(),
             fragments: Arc::default(),
-            overview: Arc::default(),
-            lists: Arc::default(),
+            summaries: Arc::default(),
             relays: Arc::default(),
         }
     }

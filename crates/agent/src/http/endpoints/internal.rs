@@ -150,12 +150,12 @@ impl Default for Overview {
 
 pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let is_due = api.overview.lock().0.elapsed() >= OVERVIEW_PERIOD;
+    let is_due = api.summaries.overview.lock().0.elapsed() >= OVERVIEW_PERIOD;
     if is_due {
         let counted = overview(&lookup::ask(&api, &call.caller, lookup::census(&api)).await?);
-        *api.overview.lock() = (Instant::now(), counted);
+        *api.summaries.overview.lock() = (Instant::now(), counted);
     }
-    Ok(Reply::json(&api.overview.lock().1, api.layout(&call.params)))
+    Ok(Reply::json(&api.summaries.overview.lock().1, api.layout(&call.params)))
 }
 
 fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {

@@ -71,7 +71,7 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
     let newest = api.read(query::list_index(wanted.source()), &options).await?;
     let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
-    let slot = api.lists.slot(&wanted, &at_once);
+    let slot = api.summaries.lists.slot(&wanted, &at_once);
     let mut shared = slot.lock().await;
     let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
     let listed = match shared.take() {
@@ -163,7 +163,8 @@ pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> 
 #[derive(Default)]
 pub struct SharedLists(Mutex<BTreeMap<(ListQuery, Caller, bool), Slot>>);
 
-/// An answer with the time at which it was current. Whoever holds the lock makes the next one, and others wait for it.
+/// An answer with the time at which it was current. Whoever holds the lock makes the next one,
+/// and others wait for it.
 type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Rows<Listed>)>>>;
 
 impl SharedLists {

@@ -17,3 +17,10 @@ pub mod session;
 pub mod status;
 pub mod txn;
 pub mod unsupported;
+
+/// Answers that walk whole tables, and that requests share for a while.
+#[derive(Default)]
+pub(super) struct Summaries {
+    overview: internal::Overview,
+    lists: list::SharedLists,
+}

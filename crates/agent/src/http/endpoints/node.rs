@@ -1,5 +1,5 @@
 //! `/v1/node/`: what `/v1/agent/` does, for any node. Consul has no such routes. The agent of the
-//! node carries a request out: see `crate::http::relay`. A node without an agent has only its rows in the
+//! node carries a request out: see `relay`. A node without an agent has only its rows in the
 //! catalog, so these change instead.
 
 use std::sync::Arc;

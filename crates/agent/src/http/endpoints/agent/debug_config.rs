@@ -318,6 +318,7 @@ mod tests {
         "telemetry.prefix_filter",
         "connect.enabled",
         "ui_config.content_path",
+        "ui_config.read_only",
         "flap.",
         "load_balancer",
         "watches",
