@@ -71,7 +71,8 @@ function Freshness() {
   const { at, error } = freshness.value;
   const age = Math.max(0, now - at) / 1000;
   const isOld = at > 0 && (age > OLD_SECONDS || error);
-  const text = at > 0 && t('Updated {when}', { when: relative(-age) });
+  const text =
+    at > 0 && (age < 2 ? t('Updated just now') : t('Updated {when}', { when: relative(-age) }));
   return html`
     <div class="freshness">
       <span class=${isOld ? 'state warning' : 'quiet'}>${text}</span>

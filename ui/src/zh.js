@@ -73,6 +73,18 @@ export default {
   'A folder cannot go into itself.': '不能把文件夹放入其自身。',
   'check': '检查',
   'token': '令牌',
+  'Updated just now': '刚刚更新',
+  'Your text does not have their change. Saving replaces it.':
+    '你的文本不包含对方的修改。保存将覆盖它。',
+  'You both changed the same lines, so the changes cannot be combined.':
+    '双方修改了相同的行，因此无法合并。',
+  'Ctrl+Enter saves': 'Ctrl+Enter 保存',
+  'Ctrl+Enter shows the difference': 'Ctrl+Enter 查看差异',
+  'A filter looks like {example}.': '过滤条件示例：{example}。',
+  'There is only one server.': '只有一台服务器。',
+  'it has {name} twice': '{name} 出现了两次',
+  'The name is not UTF-8. Use the HTTP API for this key.':
+    '名称不是 UTF-8。请使用 HTTP API 操作此键。',
   'Value': '值',
   'Save': '保存',
   'Review': '查看差异',
@@ -119,7 +131,7 @@ export default {
   'Resource': '资源',
   '{n} instances leave DNS, health reads and load balancers.':
     '{n} 个实例将退出 DNS、健康查询和负载均衡。',
-  'No healthy instance will be left of: {names}': '以下服务将没有健康的实例：{names}',
+  'These services will have no passing instance: {names}': '以下服务将没有健康的实例：{names}',
   'Only the first {n} services were checked.': '只检查了前 {n} 个服务。',
   'Take {name} out for maintenance?': '让 {name} 进入维护？',
   'Nothing is stopped or removed. You can end the maintenance here.':
@@ -151,7 +163,7 @@ export default {
   'open': '进行中',
   'requests': '请求',
   'errors': '错误',
-  'Ask its agent again': '再次询问其 agent',
+  'Refresh': '刷新',
   'Those of another node': '查看其他节点',
   'This agent has no load balancer. A load_balancer block in its configuration adds one.':
     '此 agent 没有负载均衡。可在配置中添加 load_balancer 块。',
@@ -249,7 +261,7 @@ export default {
   'Servers, certificates and backups': '服务器、证书和备份',
   '{n} passing': '{n} 个正常',
   '{n} of {total} instances pass': '{total} 个实例中有 {n} 个正常',
-  'As asked with the tag': '按此标签查询',
+  'Explain a query for a tag': '按此标签查询',
   'Show all instances': '显示所有实例',
   'Ask as a client does': '像客户端一样查询',
   'No instance is registered under this name, so it is not in DNS.':
@@ -262,8 +274,8 @@ export default {
   'It lacks the tag {name}.': '它没有标签 {name}。',
   'Its agent has not written it to the catalog yet.': '其 agent 尚未将它写入目录。',
   'It is drained.': '它已排空。',
-  'The check {name} of its node is {status}': '其节点的检查 {name} 状态为 {status}',
-  'Its check {name} is {status}': '其检查 {name} 状态为 {status}',
+  'The check {name} of its node is {status}': '其节点的检查 {name} 状态：{status}',
+  'Its check {name} is {status}': '其检查 {name} 状态：{status}',
   'no output yet': '暂无输出',
   'in DNS': '在 DNS 中',
   'not in DNS': '不在 DNS 中',
@@ -271,7 +283,7 @@ export default {
   'not in health reads': '不在健康查询中',
   'in the load balancer': '在负载均衡中',
   'not in the load balancer': '不在负载均衡中',
-  'not balanced by this agent': '此 agent 未对其做负载均衡',
+  'no load balancer here': '此处无负载均衡',
   'load balancers need agent:read': '查看负载均衡需要 agent:read',
   'Checks and actions': '检查和操作',
   'of the node': '属于节点',

@@ -41,7 +41,7 @@ test('the three main tasks need at most five clicks each', async (t) => {
   await page.follow('Nodes');
   await page.follow('dev');
   await page.press('Maintenance');
-  await page.sees('No healthy instance will be left of: consul');
+  await page.sees('These services will have no passing instance: consul');
   await assertSound(page);
   await page.press('Start maintenance', 'dialog');
   await page.sees('End maintenance');
@@ -161,7 +161,7 @@ test('a folder is copied, renamed, exported, deleted and imported', async (t) =>
     page
       .locator('[type=file]')
       .setInputFiles({ name: 'keys.json', mimeType: 'application/json', buffer });
-  await choose(Buffer.from('[{"key": "a", "value": "not base64!"}]'));
+  await choose(Buffer.from('[{"key": "a", "value": "hello world"}]'));
   await page.sees('entry 1 needs');
   await choose(Buffer.from(`\uFEFF${text.replaceAll('\n', '\r\n')}`, 'utf16le'));
   await page.sees('New: 151');

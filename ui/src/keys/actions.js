@@ -50,12 +50,24 @@ const leftOut = () => html`
   <p class="notice warning">${t('Keys for which you lack key:read are left out.')}</p>
 `;
 
+/** JSON has no names that are not UTF-8, so a change would miss such a key.
+ * @param {string} name @param {boolean} isFolder */
+async function readToMove(name, isFolder) {
+  const found = await readVisible(name, isFolder);
+  const lost = found.rows.find((row) => row.Key.includes('\uFFFD'));
+  if (lost)
+    throw new Error(
+      `${visible(lost.Key)}: ${t('The name is not UTF-8. Use the HTTP API for this key.')}`,
+    );
+  return found;
+}
+
 /** @param {KeyRow} row @returns {KeyChange} */
 const removal = (row) => ({ Verb: 'delete-cas', Key: row.Key, Index: row.ModifyIndex });
 
 /** Deletes only the keys that were shown. @param {string} name @param {boolean} isFolder */
 export async function remove(name, isFolder) {
-  const { rows, isPartial } = await readVisible(name, isFolder);
+  const { rows, isPartial } = await readToMove(name, isFolder);
   ask({
     title: t('Delete {name}?', { name: visible(name, 80) }),
     body: [
@@ -81,7 +93,7 @@ export async function remove(name, isFolder) {
 
 /** Never replaces a key. @param {string} name @param {boolean} isFolder @param {boolean} moves */
 export async function copy(name, isFolder, moves) {
-  const { rows: shown, isPartial } = await readVisible(name, isFolder);
+  const { rows: shown, isPartial } = await readToMove(name, isFolder);
   const values = { name: visible(name, 80) };
   ask({
     title: moves ? t('Rename {name}', values) : t('Copy {name}', values),
@@ -104,7 +116,9 @@ export async function copy(name, isFolder, moves) {
       // A second attempt would take the new keys for old ones.
       const isInside = isFolder && target.startsWith(name);
       if (isInside && target !== name) throw new Error(t('A folder cannot go into itself.'));
-      if (['', '/', name].includes(target)) throw new Error(t('Choose another name.'));
+      const isUnchanged = typed === name.replace(/[\r\n]/g, '');
+      if (isUnchanged || ['', '/', name].includes(target))
+        throw new Error(t('Choose another name.'));
       const [rows, present] = await Promise.all([read(name, isFolder), read(target, isFolder)]);
       const there = new Map(present.map((row) => [row.Key, row]));
       const groups = rows.map((row) => {
@@ -138,7 +152,7 @@ export async function copy(name, isFolder, moves) {
 
 /** In the format of `tribune kv export`. @param {string} prefix */
 export async function exportFolder(prefix) {
-  const { rows, isPartial } = await readVisible(prefix, true);
+  const { rows, isPartial } = await readToMove(prefix, true);
   const entries = rows.map((row) => ({ key: row.Key, flags: row.Flags, value: row.Value ?? '' }));
   const run = async () => download(prefix, 'json', `${toJson(entries, '\t')}\n`);
   if (isPartial) ask({ title: t('Export'), body: leftOut(), button: t('Export'), run });
@@ -175,14 +189,20 @@ async function readExport(file) {
         BigInt(flags) >= 2n ** 64n
       )
         throw new Error();
-      return { Key, Value: btoa(atob(value ?? '')), Flags: String(BigInt(flags)) };
+      // atob also takes spaces and missing padding, and so takes plain words for base64.
+      const Value = (value ?? '').replace(/[\r\n]/g, '');
+      if (btoa(atob(Value)) !== Value) throw new Error();
+      return { Key, Value, Flags: String(BigInt(flags)) };
     } catch {
       throw refuse(
         t('entry {n} needs a key, a value in base64, and flags as a number', { n: at + 1 }),
       );
     }
   });
-  return [...new Map(rows.map((row) => [row.Key, row])).values()];
+  const names = new Set();
+  const twice = rows.find((row) => names.size === names.add(row.Key).size);
+  if (twice) throw refuse(t('it has {name} twice', { name: visible(twice.Key) }));
+  return rows;
 }
 
 /** Keys that are not in the folder already go below it. @param {string} prefix @param {File} file */
@@ -191,11 +211,12 @@ export async function importFolder(prefix, file) {
   const start = entries.every((row) => row.Key.startsWith(prefix)) ? '' : prefix;
   const there = new Map((await read(prefix, true)).map((row) => [row.Key, row]));
   const changes = entries.flatMap(({ Key, Value, Flags }) => {
-    const old = there.get(start + Key);
+    const name = start ? start + Key.replace(/^\/+/, '') : Key;
+    const old = there.get(name);
     /** @type {KeyChange} */
     const change = {
       Verb: 'cas',
-      Key: start + Key,
+      Key: name,
       Index: old?.ModifyIndex ?? 0,
       Value: Value ?? '',
       Flags,

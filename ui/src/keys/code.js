@@ -59,7 +59,8 @@ export function Editor({ text, label, onText, hasFocus }) {
   const area = useRef(/** @type {HTMLTextAreaElement | null} */ (null));
   useLayoutEffect(() => {
     if (!hasFocus) return;
-    area.current?.setSelectionRange(0, 0);
+    const start = Number(text.startsWith('\uFEFF'));
+    area.current?.setSelectionRange(start, start);
     area.current?.focus({ preventScroll: true });
   }, []);
   return html`

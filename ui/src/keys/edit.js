@@ -1,5 +1,5 @@
 // Editing a key: the text, then the difference, then the write. A draft survives a reload.
-import { html, useEffect, useRef, useState } from '../lib.js';
+import { html, useLayoutEffect, useRef, useState } from '../lib.js';
 import { refresh } from '../live.js';
 import { Head, failure } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
@@ -10,7 +10,7 @@ import { Difference, Editor } from './code.js';
 import { merge } from './diff.js';
 import { Conflict, read, toBase64, toText, writeOne } from './store.js';
 
-/** @typedef {{base: KeyRow | null, text: string, name: string}} Draft */
+/** @typedef {{base: KeyRow | null, text: string, name: string, replaces?: boolean}} Draft */
 
 /** A text area knows only \n. @param {KeyRow | null} row */
 const textOf = (row) => (toText(row?.Value) ?? '').replace(/\r\n?/g, '\n');
@@ -36,8 +36,9 @@ function jsonError({ base, name, text }) {
 
 /** @param {{name: string, row: KeyRow | null, isNew?: boolean}} props `name` is the folder for a new key. */
 export function Edit({ name, row, isNew }) {
+  const place = `${isNew ? 'new' : 'kv'}/${name}`;
   const [draft, setDraft] = useState(
-    /** @returns {Draft} */ () => draftOf(`kv/${name}`) ?? { base: row, text: textOf(row), name },
+    /** @returns {Draft} */ () => draftOf(place) ?? { base: row, text: textOf(row), name },
   );
   const [isReview, setReview] = useState(false);
   const [error, setError] = useState(/** @type {unknown} */ (null));
@@ -48,10 +49,10 @@ export function Edit({ name, row, isNew }) {
     found && (!found.row || found.row.ModifyIndex > (row?.ModifyIndex ?? 0)) ? found.row : row;
   const hasConflict = !isSaving.current && current?.ModifyIndex !== draft.base?.ModifyIndex;
   const isChanged = draft.text !== textOf(draft.base);
-  useKeptDraft(`kv/${name}`, isChanged && draft);
+  useKeptDraft(place, isChanged && draft);
   /** @param {string} address */
   function leave(address) {
-    dropDraft(`kv/${name}`);
+    dropDraft(place);
     go(address, true);
     refresh();
   }
@@ -92,9 +93,9 @@ export function Edit({ name, row, isNew }) {
       else setError(failed);
     }
   }
-  /** @param {string} text */
-  function rebase(text) {
-    setDraft({ ...draft, base: current, text });
+  /** @param {string} text @param {boolean} replaces */
+  function rebase(text, replaces) {
+    setDraft({ ...draft, base: current, text, replaces });
     setReview(true);
   }
   const merged =
@@ -110,11 +111,7 @@ export function Edit({ name, row, isNew }) {
       <${Head}
         title=${isNew ? t('New key') : name}
         isCode=${!isNew}
-        note=${html`
-          <kbd>Ctrl</kbd>
-          ${' '}
-          <kbd>Enter</kbd>
-        `}
+        note=${isReview ? t('Ctrl+Enter saves') : t('Ctrl+Enter shows the difference')}
       >
         <button type="button" onClick=${cancel}>${t('Cancel')}</button>
         ${
@@ -129,6 +126,15 @@ export function Edit({ name, row, isNew }) {
       <//>
       ${failure(error)}
       ${
+        draft.replaces &&
+        !hasConflict &&
+        html`
+          <p class="notice warning">
+            ${t('Your text does not have their change. Saving replaces it.')}
+          </p>
+        `
+      }
+      ${
         hasConflict &&
         html`
           <div class="notice warning" role="alert">
@@ -139,16 +145,25 @@ export function Edit({ name, row, isNew }) {
               ${' '}${t('Your text is not saved, and not lost. This is their change:')}
             </p>
             <${Difference} before=${textOf(draft.base)} after=${textOf(current)} />
+            ${
+              current &&
+              merged === null &&
+              html`
+                <p>
+                  ${toText(current.Value) === null ? t('The value is no text.') : t('You both changed the same lines, so the changes cannot be combined.')}
+                </p>
+              `
+            }
             <div class="actions">
               ${
                 merged !== null &&
                 html`
-                  <button type="button" class="main" onClick=${() => rebase(merged)}>
+                  <button type="button" class="main" onClick=${() => rebase(merged, false)}>
                     ${t('Combine both changes')}
                   </button>
                 `
               }
-              <button type="button" onClick=${() => rebase(draft.text)}>
+              <button type="button" onClick=${() => rebase(draft.text, true)}>
                 ${t('Compare my text with theirs')}
               </button>
             </div>
@@ -216,7 +231,7 @@ const focusOnce = (element) => {
 /** @param {{isReview: boolean, isRefused: boolean}} props */
 function Submit({ isReview, isRefused }) {
   const button = useRef(/** @type {HTMLButtonElement | null} */ (null));
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (isReview) button.current?.focus();
   }, [isReview, isRefused]);
   return html`

@@ -267,7 +267,9 @@ function Key({ name, isEditing }) {
       isLoaded &&
       !row &&
       html`
-        <p class="notice warning">${t('There is no such key.')}</p>
+        <p class="notice warning">
+          ${name.includes('\uFFFD') ? t('The name is not UTF-8. Use the HTTP API for this key.') : t('There is no such key.')}
+        </p>
       `
     }
     ${

@@ -47,7 +47,7 @@ function Impact({ target, isDrain }) {
       impact.last.length > 0 &&
       html`
         <p class="notice warning">
-          ${t('No healthy instance will be left of: {names}', { names: visible(impact.last.join(', '), 600) })}
+          ${t('These services will have no passing instance: {names}', { names: visible(impact.last.join(', '), 600) })}
         </p>
       `
     }

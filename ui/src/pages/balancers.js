@@ -65,7 +65,7 @@ export function BalancersPage() {
       ${
         node &&
         html`
-          <button onClick=${load}>${t('Ask its agent again')}</button>
+          <button onClick=${load}>${t('Refresh')}</button>
         `
       }
       <${Field} name="node" label=${t('Those of another node')} onEnter />

@@ -7,10 +7,12 @@ import { Table } from '../parts/table.js';
 import { clock, relative, rich, seconds, t, user } from '../text.js';
 
 /** @param {Autopilot} servers */
-export const tolerance = ({ FailureTolerance: n }) =>
+export const tolerance = ({ FailureTolerance: n, Servers }) =>
   n
     ? t('{n} server may still fail.|{n} servers may still fail.', { n })
-    : t('One more failure stops all writes.');
+    : Object.keys(Servers).length === 1
+      ? t('There is only one server.')
+      : t('One more failure stops all writes.');
 
 /** @param {Backup | null} backup */
 export function lastBackup(backup) {

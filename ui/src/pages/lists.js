@@ -9,17 +9,18 @@ import {
   nodeAnchor,
   refusal,
   state,
+  stateOf,
   tagList,
 } from '../parts/basics.js';
 import { downloadCsv } from '../parts/download.js';
 import { Field, Table, pager, selection, share, statusTabs, sum } from '../parts/table.js';
 import { query, serviceLink } from '../route.js';
-import { number, t, user } from '../text.js';
+import { number, rich, t, user } from '../text.js';
 
-/** @returns {Column<{Status: Health}>} */
-export const healthColumn = () => ({
+/** @returns {Column<{Status: Health, Problem: Check | null}>} */
+export const healthColumn = (show = stateOf) => ({
   title: t('health'),
-  cell: (row) => state(row.Status),
+  cell: show,
   text: (row) => row.Status,
 });
 
@@ -62,6 +63,19 @@ function ListPage({ list, title, example, columns }) {
       ${data && statusTabs(data.Counts)}
     </div>
     ${refusal(page)}${failure(error)}
+    ${
+      wanted.filter &&
+      page.error?.status === 500 &&
+      html`
+        <p>
+          ${rich('A filter looks like {example}.', {
+            example: html`
+              <code>${example}</code>
+            `,
+          })}
+        </p>
+      `
+    }
     <${Table}
       rows=${data?.Rows}
       columns=${columns}
@@ -82,7 +96,7 @@ export function ServicesPage() {
       `,
       text: (row) => row.Name,
     },
-    healthColumn(),
+    healthColumn((row) => state(row.Status)),
     {
       title: t('passing'),
       class: 'number',

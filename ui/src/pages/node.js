@@ -11,6 +11,7 @@ import {
   refusal,
   since,
   state,
+  stateOf,
 } from '../parts/basics.js';
 import { PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
 import { fitsPath, instanceLink, query } from '../route.js';
@@ -93,7 +94,7 @@ export function NodePage({ name }) {
     (/** @type {Session} */ row) => row.Node === node?.Name,
   );
   return html`
-    <${Head} title=${name} note=${node && state(node.Status)}>
+    <${Head} title=${name} note=${node && stateOf(node)}>
       ${dashboard('node', name)}
       ${
         node &&
@@ -121,7 +122,9 @@ export function NodePage({ name }) {
         ${
           node.Problem &&
           html`
-            <p class="notice ${node.Status}">
+            <p
+              class="notice ${node.Problem.CheckID === '_node_maintenance' ? 'warning' : node.Status}"
+            >
               ${meaning(node.Problem)}${' '}
               <span class="quiet">${since(node.Problem)}</span>
             </p>
@@ -137,10 +140,7 @@ export function NodePage({ name }) {
                 : t('client agent')
               : members.data && t('no agent'),
           ],
-          [
-            t('version'),
-            user(member?.Tags.build?.replaceAll(':', ' ') ?? node.Meta['consul-version'] ?? '–'),
-          ],
+          [t('version'), user(version(member?.Tags.build) ?? node.Meta['consul-version'] ?? '–')],
           ['ID', node.ID && user(node.ID)],
           ...Object.entries(node.Meta)
             .filter(([key, value]) => value && !key.startsWith('consul-'))
@@ -178,3 +178,7 @@ const others = (n) =>
   html`
     <p class="quiet">${t('and {n} more', { n })}</p>
   `;
+
+/** The gossip tag begins with the version of Consul whose API the agent has.
+ * @param {string | undefined} build */
+const version = (build) => build?.replace(/^(.*?):(.*?):?tribune$/, 'Tribune $2 (API $1)');

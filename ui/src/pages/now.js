@@ -5,7 +5,7 @@ import { useLive } from '../live.js';
 import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '../parts/basics.js';
 import { sum, useKeptFocus } from '../parts/table.js';
 import { checkLink, link, nodeLink, serviceLink, settings } from '../route.js';
-import { clock, number, rich, t, user } from '../text.js';
+import { clock, number, rich, t, user, visible } from '../text.js';
 import { lastBackup, tolerance } from './cluster.js';
 
 /** Of each kind. A line leads to the others. */
@@ -64,7 +64,12 @@ function ofNode(row, failing) {
     id: `node ${Name}`,
     status: isPlanned ? 'warning' : Status,
     href: nodeLink(Name),
-    why: [cause(Problem), names.length > 0 && ['. ', rich('Also affects {names}.', { names })]],
+    why: [
+      isPlanned
+        ? `${visible(Problem.Output)} (${since(Problem)})`.replace(' ()', '')
+        : cause(Problem),
+      names.length > 0 && ['. ', rich('Also affects {names}.', { names })],
+    ],
     what:
       Problem?.CheckID === 'serfHealth'
         ? rich(

@@ -50,7 +50,7 @@ export function ServicePage({ name }) {
       }
     >
       ${dashboard('service', name)}
-      <${Field} name="tag" label=${t('As asked with the tag')} />
+      <${Field} name="tag" label=${t('Explain a query for a tag')} />
     <//>
     ${refusal(why)} ${data && !data.Known && unknown(data)}
     ${
@@ -190,7 +190,9 @@ function InstanceCard({ service, instance, why, at, failing }) {
           </span>
         </div>
         ${verdict(DNS.In, t('in DNS'), t('not in DNS'))}
-        ${verdict(Passing.In, t('in health reads'), t('not in health reads'))}
+        <span title="/v1/health/service?passing">
+          ${verdict(Passing.In, t('in health reads'), t('not in health reads'))}
+        </span>
         ${
           why.Balancers
             ? verdict(
@@ -200,7 +202,7 @@ function InstanceCard({ service, instance, why, at, failing }) {
               )
             : html`
                 <span class="quiet">
-                  ${lacks('agent:read') ? t('load balancers need agent:read') : t('not balanced by this agent')}
+                  ${lacks('agent:read') ? t('load balancers need agent:read') : t('no load balancer here')}
                 </span>
               `
         }
@@ -285,7 +287,7 @@ function Details({ service, instance: { Node, ID, Checks }, at }) {
             ${
               isRemote &&
               html`
-                <button onClick=${load}>${t('Ask its agent again')}</button>
+                <button onClick=${load}>${t('Refresh')}</button>
               `
             }
             <${Write} onClick=${() => maintain(target, !isOut)}>

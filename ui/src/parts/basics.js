@@ -132,7 +132,12 @@ export const facts = (pairs) => html`
 `;
 
 /** @param {{CheckID: string}} check */
-export const isMaintenance = (check) => /^_(node|service)_maintenance/.test(check.CheckID);
+const isMaintenance = (check) => /^_(node|service)_maintenance/.test(check.CheckID);
+
+/** Maintenance makes a check critical, but is no outage.
+ * @param {{Status: Health, Problem: Check | null}} row A node or an instance. */
+export const stateOf = ({ Status, Problem }) =>
+  Problem && isMaintenance(Problem) ? state('warning', t('in maintenance')) : state(Status);
 
 /** What a failing check means, in one line. @param {Check} check */
 export function meaning(check) {

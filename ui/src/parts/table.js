@@ -8,7 +8,7 @@ export const PAGE_ROWS = 50;
 const TYPING_MS = 150;
 
 /** The parameters of a list's page. */
-export const offset = () => Math.max(0, Math.floor(Number(param('offset')))) || 0;
+export const offset = () => (/^\d{1,9}$/.test(param('offset')) ? Number(param('offset')) : 0);
 export const selection = () => ({
   search: param('search'),
   status: param('status'),

@@ -226,9 +226,10 @@ impl<'a> Listing<'a> {
         self.tables.services.get(key)
     }
 
+    /// Its own check comes first: maintenance of its node must not hide that it fails.
     fn problem_of(&self, (node, id): &InstanceKey) -> Option<&'a CheckRow> {
         let failing = self.failing.get(node)?;
-        ["", id.as_str()].into_iter().filter_map(|id| failing.get(id).copied()).reduce(worse)
+        [id.as_str(), ""].into_iter().filter_map(|id| failing.get(id).copied()).reduce(worse)
     }
 
     fn passes(&self, row: &impl Serialize) -> bool {

@@ -215,6 +215,6 @@ async fn the_server_decides_on_every_request_of_an_agent() {
             cells += 1;
         }
     }
-    assert_eq!(cells, 441);
+    assert_eq!(cells, 504);
     server.stop().await;
 }
