@@ -41,6 +41,18 @@ test('lists search and count only what the token may read', async () => {
   assert.deepEqual(await totals(secret), [1, 0, 1, 1, 1, 1, 1]);
   assert.deepEqual(await totals(''), [0, 0, 0, 0, 0, 0, 0]);
   assert.equal((await agent.get('list/nodes', secret)).Rows[0].Instances, 1);
+  const mixed = await agent.tokenWith(
+    'mixed',
+    'node_prefix "" { policy = "read" } service "web" { policy = "read" } service "Mail" { policy = "read" } service "db" { policy = "read" }',
+  );
+  await Promise.all([agent.register('Mail'), agent.register('DB', { status: 'critical' })]);
+  assert.deepEqual(
+    (await agent.get('list/services', mixed)).Rows.map((row) => row.Name),
+    ['web', 'Mail'],
+  );
+  await Promise.all(
+    ['Mail', 'DB'].map((ServiceID) => agent.put('catalog/deregister', { Node: 'n1', ServiceID })),
+  );
   await agent.get('list/keys?cached');
   assert.equal((await agent.get('list/keys?cached', secret)).Total, 1);
 });

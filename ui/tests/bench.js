@@ -1,4 +1,5 @@
 // What the UI costs a server with 10,000 services. Set TRIBUNE to a release build.
+import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -7,10 +8,15 @@ import { ACL, Agent, checkOf, range } from './agents.js';
 import { launch, open } from './browser.js';
 
 const VIEWERS = 50;
-const SECONDS = 20;
+const SECONDS = 12;
 const median = (all) => all.toSorted((a, b) => a - b)[all.length >> 1];
 
-const agent = await (await Agent.start('s1', { flags: '-server -bootstrap', hcl: ACL })).ready();
+const agent = await (
+  await Agent.start('s1', {
+    flags: '-server -bootstrap',
+    hcl: `${ACL} limits { http_max_conns_per_client = 5000 }`,
+  })
+).ready();
 await Promise.all([agent.addServices(10_000), agent.addKeys(100_000)]);
 const proc = (name) => readFileSync(`/proc/${agent.child.pid}/${name}`, 'utf8');
 const cpuSeconds = () =>
@@ -53,45 +59,69 @@ const churn = setInterval(() => {
 }, 10);
 
 async function measure() {
-  await sleep(5000);
+  await sleep(3000);
   const [cpu, at] = [cpuSeconds(), Date.now()];
   await sleep(SECONDS * 1000);
   return { percent: ((cpuSeconds() - cpu) / (Date.now() - at)) * 1e5, mb: memoryMb() };
 }
 
-// Real pages, each in a browser profile and with a token of its own.
-const rules =
-  'node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } key_prefix "" { policy = "read" } operator = "read"';
-const SOME_PAGES = ['', 'dc1/services', 'dc1/services/service-7', 'dc1/nodes', 'dc1/kv'];
-for (const [what, denied, pathOf] of [
-  ['Now, Services, a service, Nodes and Keys', '', (n) => SOME_PAGES[n % 5]],
-  ['50 different pages of Services', '', (n) => `dc1/services?offset=${n * 50}`],
+/** The requests that a page repeats, as a browser sends them. */
+async function requestsOf(path) {
+  const tab = await open(browser, agent, path, { token: agent.token });
+  const urls = new Set();
+  await sleep(1500);
+  tab.on('request', (request) => urls.add(request.url().replace(/index=\d+/, 'index=INDEX')));
+  await sleep(6000);
+  await tab.context().close();
+  return [...urls].filter((url) => url.includes('stale') && !url.includes('token/self'));
+}
+
+/** Repeats one at the pace of live.js. Fifty browsers would take both cores from the server. */
+async function repeat(url, token, signal) {
+  await sleep(Math.random() * 2000);
+  for (let index = 1; !signal.aborted;) {
+    const pause = sleep(url.includes('INDEX') ? 2000 : 4000);
+    const answer = await fetch(url.replace('INDEX', index), {
+      headers: { 'X-Consul-Token': token },
+    });
+    assert(answer.ok, await answer.text());
+    index = answer.headers.get('x-consul-index');
+    await pause;
+  }
+}
+
+const recorded = [];
+for (const path of ['services?offset=50', '', 'services/service-7', 'nodes', 'kv']) {
+  recorded.push(await requestsOf(`dc1/${path}`));
+}
+await browser.close();
+
+const rules = ['node_prefix', 'service_prefix', 'key_prefix']
+  .map((kind) => `${kind} "" { policy = "read" }`)
+  .join(' ');
+const ownPage = (n) => recorded[0].map((url) => url.replace('offset=50', `offset=${n * 50}`));
+for (const [what, denied, urlsOf] of [
+  ['Now, Services, a service, Nodes and Keys', '', (n) => recorded[n % 5]],
+  ['50 different pages of Services', '', ownPage],
   [
-    'the same, for tokens that may not read some services',
+    'the same, and some services are hidden',
     'service_prefix "service-5" { policy = "deny" }',
-    (n) => `dc1/services?offset=${n * 50}`,
+    ownPage,
   ],
 ]) {
-  const tokens = await Promise.all(
-    range(VIEWERS).map(() => agent.tokenWith(randomUUID(), `${rules} ${denied}`)),
-  );
+  const newToken = () => agent.tokenWith(randomUUID(), `${rules} operator = "read" ${denied}`);
+  const tokens = await Promise.all(range(VIEWERS).map(newToken));
   const alone = await measure();
-  const pages = [];
-  for (const n of range(VIEWERS))
-    pages.push(
-      await open(browser, agent, pathOf(n), {
-        token: tokens[n],
-        viewport: { width: 400, height: 200 },
-      }),
-    );
-  let answers = 0;
-  pages.forEach((it) => it.on('response', () => answers++));
+  const control = new AbortController();
+  const viewers = tokens.flatMap((token, n) =>
+    urlsOf(n).map((url) => repeat(url, token, control.signal)),
+  );
   const viewed = await measure();
+  control.abort();
+  await Promise.all(viewers);
   console.log(
     `${what}: ${(viewed.percent - alone.percent).toFixed(1)}% of a core more than ${alone.percent.toFixed(1)}%,`,
-    `${((viewed.mb - alone.mb) / VIEWERS).toFixed(2)} MB for each viewer, ${(answers / (SECONDS + 5)).toFixed(0)} requests a second`,
+    `${((viewed.mb - alone.mb) / VIEWERS).toFixed(2)} MB for each viewer`,
   );
-  for (const it of pages) await it.context().close();
 }
 clearInterval(churn);
-await browser.close();

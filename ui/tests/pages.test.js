@@ -91,7 +91,7 @@ test('texts of users stay text, and break no layout', async (t) => {
     await agent.register(name, {
       node: name,
       status: 'critical',
-      output: name + line,
+      output: line.slice(0, 9) + name + line,
       tags: [name],
     });
     await agent.transact([

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{Resource, RowFilter};
-use crate::catalog::{Instance, NodeInfo};
-use crate::ids::{Key, ServiceId};
+use crate::catalog::{Instance, InstanceKey, NodeInfo};
+use crate::ids::{Key, NodeName, ServiceId};
 use crate::store::Tables;
 
 /// The maximum number of nodes in a summary.
@@ -47,16 +47,23 @@ impl<T> Default for First<T> {
 
 pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     let (catalog, kv) = (&tables.catalog, &tables.kv);
-    let failing = catalog.failing();
-    let nodes =
-        catalog.failing_nodes_first(&failing).filter(|row| filter.shows(Resource::Node, &row.node));
+    // A node has the empty id.
+    let failing: BTreeSet<InstanceKey> = catalog
+        .failing_checks()
+        .map(|(node, row)| (node.clone(), row.service_id.clone()))
+        .collect();
+    let node_fails = |name: &NodeName| failing.contains(&(name.clone(), ServiceId::default()));
+    let fails = |key: &InstanceKey| failing.contains(key) || node_fails(&key.0);
+    let nodes = failing_first(|| catalog.nodes.iter(), |(name, _)| node_fails(name))
+        .map(|(_, row)| row)
+        .filter(|row| filter.shows(Resource::Node, &row.node));
     let nodes = nodes.take(NODES_MAX).map(|node| NodeInfo {
         node: node.clone(),
         services: Vec::new(),
         checks: catalog.checks_of(&node.node, &ServiceId::default()).cloned().collect(),
     });
-    let instances = catalog
-        .failing_instances_first(&failing)
+    let instances = failing_first(|| catalog.by_service.iter(), |(_, key)| fails(key))
+        .filter_map(|(_, key)| catalog.services.get(key))
         .filter(|row| filter.shows_instance(row))
         .take(INSTANCES_MAX);
     let instances = catalog.with_checks(instances);
@@ -80,4 +87,11 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
             catalog.all_nodes().filter(|row| filter.shows(Resource::Node, &row.node)).count();
     }
     summary
+}
+
+fn failing_first<I: Iterator>(
+    rows: impl Fn() -> I,
+    fails: impl Fn(&I::Item) -> bool + Copy,
+) -> impl Iterator<Item = I::Item> {
+    rows().filter(fails).chain(rows().filter(move |row| !fails(row)))
 }

@@ -1,7 +1,7 @@
 //! The rows of the catalog: shared, so that an answer holds pointers and copies nothing.
 //! Filters find their fields by the names under which they serialise; snapshots hold no names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -224,6 +224,10 @@ pub struct CatalogTables {
     pub(crate) checks: Table<(NodeName, CheckId), Arc<CheckRow>>,
     /// Checks by service instance; node checks have the empty id.
     checks_of: Set<(InstanceKey, CheckId)>,
+    /// The checks that do not pass.
+    pub(crate) failing: Set<(NodeName, CheckId)>,
+    /// Those of `by_service` whose service has a capital letter in its name.
+    pub(crate) capitalised: Set<(ServiceName, InstanceKey)>,
     /// Mesh endpoints by their service.
     by_connect: Set<(ServiceName, InstanceKey)>,
     /// The virtual addresses of the services that have mesh endpoints.
@@ -277,7 +281,11 @@ impl CatalogTables {
         self.share_service(&mut row);
         let row = Arc::new(row);
         let key = (row.node.folded(), row.id.clone());
-        self.by_service.insert((row.service.folded(), key.clone()));
+        let service = row.service.folded();
+        if service != row.service {
+            self.capitalised.insert((service.clone(), key.clone()));
+        }
+        self.by_service.insert((service, key.clone()));
         if let Some(destination) = row.connect_destination() {
             self.virtuals.add_endpoint(&row, &destination);
             self.by_connect.insert((destination, key.clone()));
@@ -292,8 +300,14 @@ impl CatalogTables {
         let row = Arc::new(row);
         let node = row.node.folded();
         self.checks_of.insert(((node.clone(), row.service_id.clone()), row.id.clone()));
+        let key = (node, row.id.clone());
+        if row.status == CheckStatus::Passing {
+            self.failing.remove(&key);
+        } else {
+            self.failing.insert(key.clone());
+        }
         self.backup_bytes.add(&row);
-        self.backup_bytes.remove(self.checks.insert((node, row.id.clone()), row.clone()).as_ref());
+        self.backup_bytes.remove(self.checks.insert(key, row.clone()).as_ref());
         row
     }
 
@@ -338,7 +352,9 @@ impl CatalogTables {
         let key = (node.folded(), id.clone());
         let Some(row) = self.services.remove(&key) else { return };
         self.backup_bytes.remove(Some(&row));
-        self.by_service.remove(&(row.service.folded(), key.clone()));
+        let by_name = (row.service.folded(), key.clone());
+        self.by_service.remove(&by_name);
+        self.capitalised.remove(&by_name);
         if let Some(destination) = row.connect_destination() {
             self.by_connect.remove(&(destination.clone(), key));
             if self.endpoints(&destination).next().is_none() {
@@ -349,7 +365,9 @@ impl CatalogTables {
 
     pub(crate) fn unload_check(&mut self, node: &NodeName, id: &CheckId) -> Option<Arc<CheckRow>> {
         let node = node.folded();
-        let row = self.checks.remove(&(node.clone(), id.clone()))?;
+        let key = (node.clone(), id.clone());
+        let row = self.checks.remove(&key)?;
+        self.failing.remove(&key);
         self.backup_bytes.remove(Some(&row));
         self.checks_of.remove(&((node, row.service_id.clone()), id.clone()));
         Some(row)
@@ -360,34 +378,9 @@ impl CatalogTables {
         self.nodes.iter().map(|(_, row)| row)
     }
 
-    /// The keys of instances with a check that does not pass. A node has the empty id.
-    pub fn failing(&self) -> BTreeSet<InstanceKey> {
-        let failing = self.checks.iter().filter(|(_, row)| row.status != CheckStatus::Passing);
-        failing.map(|((node, _), row)| (node.clone(), row.service_id.clone())).collect()
-    }
-
-    /// Every node, by name: those in `failing` first.
-    pub fn failing_nodes_first(
-        &self,
-        failing: &BTreeSet<InstanceKey>,
-    ) -> impl Iterator<Item = &Arc<NodeRow>> {
-        let fails = |name: &NodeName| failing.contains(&(name.clone(), ServiceId::default()));
-        let first = self.nodes.iter().filter(move |(name, _)| fails(name));
-        let others = self.nodes.iter().filter(move |(name, _)| !fails(name));
-        first.chain(others).map(|(_, row)| row)
-    }
-
-    /// Every instance, by service, node and id: those in `failing`, or on a node in it, first.
-    pub fn failing_instances_first(
-        &self,
-        failing: &BTreeSet<InstanceKey>,
-    ) -> impl Iterator<Item = &Arc<ServiceRow>> {
-        let fails = |key: &InstanceKey| {
-            failing.contains(key) || failing.contains(&(key.0.clone(), ServiceId::default()))
-        };
-        let first = self.by_service.iter().filter(move |(_, key)| fails(key));
-        let others = self.by_service.iter().filter(move |(_, key)| !fails(key));
-        first.chain(others).filter_map(|(_, key)| self.services.get(key))
+    /// The checks that do not pass, each with the name of its node in lower case.
+    pub(crate) fn failing_checks(&self) -> impl Iterator<Item = (&NodeName, &Arc<CheckRow>)> {
+        self.failing.iter().filter_map(|key| Some((&key.0, self.checks.get(key)?)))
     }
 
     /// Every instance, by node and id.

@@ -74,6 +74,11 @@ impl WatchIndexes {
         self.by_service.len()
     }
 
+    /// Their names in lower case.
+    pub fn service_names(&self) -> impl Iterator<Item = &ServiceName> {
+        self.by_service.keys()
+    }
+
     /// The index of a node with its services.
     pub fn of_node(&self, node: &NodeName) -> Index {
         self.by_node.get(&node.folded()).copied().unwrap_or(self.all.node_extinct)

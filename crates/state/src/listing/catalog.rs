@@ -17,6 +17,7 @@ use crate::catalog::{
 };
 use crate::filter::Budget;
 use crate::ids::{NodeName, ServiceName};
+use crate::table::seconds_of;
 
 /// The tags of a row, and the instances of a service from which they are taken.
 const TAGS_MAX: usize = 8;
@@ -35,8 +36,8 @@ pub(super) struct Listing<'a> {
     budget: Budget,
     /// The worst check of each node and instance that has a failing one.
     failing: BTreeMap<&'a NodeName, Failing<'a>>,
-    /// True if the key of an instance does not tell whether it is listed.
-    needs_rows: bool,
+    /// True if the token may read every node and service.
+    shows_all: bool,
 }
 
 /// By the id of the instance. The node's own checks have the empty one.
@@ -53,38 +54,33 @@ struct Found<T> {
 impl<'a> Listing<'a> {
     pub fn new(tables: &'a CatalogTables, query: &'a ListQuery, rights: &'a RowFilter<'a>) -> Self {
         let mut failing: BTreeMap<_, Failing<'a>> = BTreeMap::new();
-        for ((node, _), row) in &tables.checks {
-            if row.status != CheckStatus::Passing {
-                let of_node = failing.entry(node).or_default();
-                let worst = of_node.entry(row.service_id.as_str()).or_insert(row);
-                *worst = worse(worst, row);
-            }
+        for (node, row) in tables.failing_checks() {
+            let worst =
+                failing.entry(node).or_default().entry(row.service_id.as_str()).or_insert(row);
+            *worst = worse(worst, row);
         }
         let shows_all = rights.shows_all(Resource::Node) && rights.shows_all(Resource::Service);
-        let needs_rows = !shows_all || query.filter.is_some() || !query.search.is_empty();
         let (search, budget) = (Search::new(&query.search), Budget::default());
-        Listing { tables, query, rights, search, budget, failing, needs_rows }
+        Listing { tables, query, rights, search, budget, failing, shows_all }
     }
 
     pub fn services(&self) -> Option<Page<ListedService>> {
         let matches = |row: &ServiceRow| {
             self.search.accepts([row.service.as_str()].into_iter().chain(tags(row)))
         };
-        let mut services: Vec<(&ServiceName, HealthCounts)> = Vec::new();
-        for (name, key) in self.instance_keys(self.query.service.as_ref(), matches) {
-            if services.last().is_none_or(|(last, _)| *last != name) {
-                services.push((name, HealthCounts::default()));
-            }
-            if let Some((_, counts)) = services.last_mut() {
-                counts.add(health(self.problem_of(key)));
-            }
-        }
-        let found = services.iter().map(|row @ (name, counts)| Found {
-            is_exact: self.search.is(name.as_str()),
-            health: counts.overall(),
+        let ListQuery { node, service, .. } = self.query;
+        let is_whole = node.is_none() && service.is_none() && !self.is_narrowed();
+        let services = if is_whole && self.rights.shows_all(Resource::Node) {
+            self.all_services()
+        } else {
+            self.some_services(matches)
+        };
+        let found = services.into_iter().map(|(row, health)| Found {
+            is_exact: self.search.is(row.as_str()),
+            health,
             row,
         });
-        self.page(found, |(name, counts), status| {
+        self.page(found, |name, status| {
             let keys = || self.instance_keys(Some(name), matches).map(|(_, key)| key);
             let rows = keys().take(TAGGED_INSTANCES_MAX).filter_map(|key| self.instance(key));
             let rows: Vec<_> = rows.collect();
@@ -93,13 +89,63 @@ impl<'a> Listing<'a> {
             let problems = (status != Health::Passing).then(keys).into_iter().flatten();
             let problem = problems.filter_map(|key| self.problem_of(key)).reduce(worse);
             ListedService {
-                name: rows.first().map_or(*name, |row| &row.service).to_string(),
+                name: rows.first().map_or(name, |row| &row.service).to_string(),
                 status,
-                instances: *counts,
+                instances: self.count(keys()),
                 tags: first_tags(all_tags),
                 problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
             }
         })
+    }
+
+    /// The usual list. It visits the instances only of services that have a failing check.
+    fn all_services(&self) -> Vec<(&'a ServiceName, Health)> {
+        let mut troubled = BTreeSet::new();
+        for (node, failing) in &self.failing {
+            let of_node = failing.contains_key("").then(|| self.tables.services_on(node));
+            let checked =
+                failing.values().filter_map(|it| self.tables.service(node, &it.service_id));
+            let rows = of_node.into_iter().flatten().chain(checked);
+            troubled.extend(rows.map(|row| row.service.folded()));
+        }
+        let mut troubled = troubled.iter().peekable();
+        let keys = |name| self.instance_keys(Some(name), |_| true).map(|(_, key)| key);
+        // Rights tell capital letters from small ones, and these names have none.
+        let shows = |name: &'a ServiceName| match seconds_of(&self.tables.capitalised, name.clone())
+            .next()
+        {
+            None => self.rights.shows(Resource::Service, name),
+            Some(_) => keys(name).next().is_some(),
+        };
+        let services = self.tables.indexes.service_names().filter_map(|name| {
+            let is_troubled = troubled.next_if_eq(&name).is_some();
+            let health =
+                || if is_troubled { self.count(keys(name)).overall() } else { Health::Passing };
+            (self.shows_all || shows(name)).then(|| (name, health()))
+        });
+        services.collect()
+    }
+
+    fn some_services(
+        &self,
+        matches: impl Fn(&ServiceRow) -> bool,
+    ) -> Vec<(&'a ServiceName, Health)> {
+        let keys: Vec<_> = self.instance_keys(self.query.service.as_ref(), matches).collect();
+        let services = keys.chunk_by(|one, other| one.0 == other.0).filter_map(|keys| {
+            let (name, _) = *keys.first()?;
+            Some((name, self.count(keys.iter().map(|(_, key)| key)).overall()))
+        });
+        services.collect()
+    }
+
+    fn count(&self, keys: impl Iterator<Item = &'a InstanceKey>) -> HealthCounts {
+        let mut counts = HealthCounts::default();
+        keys.for_each(|key| counts.add(health(self.problem_of(key))));
+        counts
+    }
+
+    fn is_narrowed(&self) -> bool {
+        self.query.filter.is_some() || !self.search.is_empty()
     }
 
     pub fn instances(&self) -> Option<Page<ListedInstance>> {
@@ -147,28 +193,33 @@ impl<'a> Listing<'a> {
     /// With a service, the checks of its instances and of their nodes.
     pub fn checks(&self) -> Option<Page<ListedCheck>> {
         let service = self.query.service.as_ref();
-        let nodes: Option<BTreeSet<_>> = service.map(|service| {
-            let rows = self.tables.instances(service).filter(|row| self.rights.shows_instance(row));
-            rows.map(|row| row.node.folded()).collect()
-        });
-        let (only, service) =
-            (self.query.node.as_ref().map(NodeName::folded), service.map(ServiceName::folded));
+        let only = self.query.node.as_ref().map(NodeName::folded);
+        let is_wanted = |node: &NodeName| only.as_ref().is_none_or(|only| only == node);
+        let nodes: Option<BTreeSet<_>> = match service {
+            Some(service) => {
+                let rows =
+                    self.tables.instances(service).filter(|it| self.rights.shows_instance(it));
+                Some(rows.map(|row| row.node.folded()).filter(is_wanted).collect())
+            }
+            None => only.clone().map(|only| [only].into()),
+        };
+        let service = service.map(ServiceName::folded);
         let of_service = |row: &CheckRow| {
             let is_own = |service: &ServiceName| row.service_name.folded() == *service;
             row.service_id.is_empty() || service.as_ref().is_none_or(is_own)
         };
         let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
-        let rows = self.tables.checks.iter().filter(|((node, _), row)| {
-            only.as_ref().is_none_or(|only| only == node)
-                && nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
-                && of_service(row)
-                && self.rights.shows_check(row)
+        let all = nodes.is_none().then(|| self.tables.checks.values()).into_iter().flatten();
+        let some = nodes.iter().flatten().flat_map(|node| self.tables.checks_on(node));
+        let rows = all.chain(some).filter(|row| {
+            of_service(row)
+                && (self.shows_all || self.rights.shows_check(row))
                 && (!wants_flapping || row.changes.is_flapping(self.query.now_s))
                 && self.search.accepts([row.id.as_str(), &row.name, &row.output])
                 && self.passes(row)
         });
-        let found = rows.map(|((_, id), row)| Found {
-            is_exact: self.search.is(id.as_str()),
+        let found = rows.map(|row| Found {
+            is_exact: self.search.is(row.id.as_str()),
             health: health(Some(row)),
             row,
         });
@@ -215,7 +266,7 @@ impl<'a> Listing<'a> {
         keys.take_while(move |(name, _)| service.as_ref().is_none_or(|service| service == name))
             .filter(move |(_, key)| node.as_ref().is_none_or(|node| *node == key.0))
             .filter(move |(_, key)| {
-                !self.needs_rows
+                self.shows_all && !self.is_narrowed()
                     || self.instance(key).is_some_and(|row| {
                         self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
                     })
@@ -261,7 +312,9 @@ impl<'a> Listing<'a> {
             id: row.id.clone(),
             address: row.address.clone(),
             status,
-            instances: instances.filter(|row| self.rights.shows_instance(row)).count(),
+            instances: instances
+                .filter(|it| self.shows_all || self.rights.shows_instance(it))
+                .count(),
             meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
             problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
         }
