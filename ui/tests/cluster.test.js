@@ -26,7 +26,8 @@ const backends = await Promise.all(
       .listen(9001 + n, own)
       .unref();
     await once(backend, 'listening');
-    const Check = { TCP: `${own}:${9001 + n}`, Interval: n ? '1h' : '1s', Status: 'passing' };
+    // Without a check, only the load balancer notices when web-2 fails.
+    const Check = n ? undefined : { TCP: `${own}:9001`, Interval: '1s', Status: 'passing' };
     await c2.put('agent/service/register', {
       ID: id,
       Name: 'web',
