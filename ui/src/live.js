@@ -1,6 +1,7 @@
-// Keeps the data of a page current. Its first request waits for changes, and the others are
-// repeated now and then. A hidden tab sends nothing.
+// Keeps the data of a page current. Its first request waits for changes, or follows them in the
+// feed. The others are repeated now and then. A hidden tab sends nothing.
 import { ApiError, isPartial, send, token } from './api.js';
+import { openFeed } from './feed.js';
 import { signal, useEffect, useState } from './lib.js';
 
 /** The shortest time between two requests for the same data, and for the other data. */
@@ -53,9 +54,12 @@ document.addEventListener('visibilitychange', () => {
 
 /** Repeats one request until `ends`.
  * @param {string | (() => Promise<unknown>)} source @param {boolean} isFirst
- * @param {AbortSignal} ends @param {(change: Loaded<unknown>) => void} update */
-async function follow(source, isFirst, ends, update) {
+ * @param {AbortSignal} ends @param {(change: Loaded<unknown>) => void} update
+ * @param {string} topic That of the feed whose events repeat it, if there is one. */
+async function follow(source, isFirst, ends, update, topic) {
   let more = '';
+  /** @type {(() => Promise<boolean>) | undefined} */
+  let changed;
   for (let round = 0; !ends.aborted && (round === 0 || !isPaused.peek()); round++) {
     const began = Date.now();
     try {
@@ -67,9 +71,10 @@ async function follow(source, isFirst, ends, update) {
           : { data: await source(), headers: new Headers() };
       if (ends.aborted) return;
       const index = isFirst && !isCrowded.peek() && headers.get('x-consul-index');
+      if (index && topic && !isPaused.peek()) changed ??= openFeed(topic, index, ends);
       more =
         (String(source).startsWith('list/') ? '&cached' : '') +
-        (index ? `&index=${index}&wait=${WAIT}` : '');
+        (index && !topic ? `&index=${index}&wait=${WAIT}` : '');
       update({ data, error: undefined, at: Date.now(), isPartial: isPartial(headers) });
       if (isFirst)
         freshness.value = { at: Date.now() - Number(headers.get('x-consul-lastcontact')) };
@@ -84,14 +89,16 @@ async function follow(source, isFirst, ends, update) {
     }
     const pause = (isFirst ? PACE_MS : OTHERS_PACE_MS) - (Date.now() - began);
     await new Promise((done) => setTimeout(done, pause));
+    if (!(await changed?.())) changed = undefined;
   }
 }
 
 /** The data of some paths of the API, in their order. While a path changes, its old data stays.
  * @param {(string | false | (() => Promise<unknown>))[]} sources
  * @param {boolean} mayWait False for a part of the page other than the main one.
+ * @param {string} topic That of the first path, for a page about one key or service.
  * @returns {Loaded<any>[]} */
-export function useLive(sources, mayWait = true) {
+export function useLive(sources, mayWait = true, topic = '') {
   const [all, setAll] = useState(/** @type {(Loaded<unknown> & {path: string})[]} */ ([]));
   const states = [token, generation, isVisible, isPaused, isCrowded].map((it) => it.value);
   useEffect(() => {
@@ -99,12 +106,17 @@ export function useLive(sources, mayWait = true) {
     sources.forEach((source, at) => {
       // A tab that opens in the background loads when it is shown.
       if (!source || !isVisible.peek()) return;
-      follow(source, mayWait && at === 0, control.signal, (change) =>
-        setAll((old) => {
-          // Only the data of the same path outlasts an error.
-          const kept = old[at]?.path === String(source) ? old[at] : { path: String(source) };
-          return Object.assign([...old], { [at]: { ...kept, ...change } });
-        }),
+      follow(
+        source,
+        mayWait && at === 0,
+        control.signal,
+        (change) =>
+          setAll((old) => {
+            // Only the data of the same path outlasts an error.
+            const kept = old[at]?.path === String(source) ? old[at] : { path: String(source) };
+            return Object.assign([...old], { [at]: { ...kept, ...change } });
+          }),
+        topic,
       );
     });
     return () => control.abort();

@@ -32,6 +32,7 @@ mod size;
 mod state;
 #[cfg(test)]
 mod tests;
+pub mod views;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

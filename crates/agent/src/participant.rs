@@ -9,7 +9,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::Request;
 use tribune_config::RuntimeConfig;
-use tribune_runtime::client_agent::{ClientAgent, ClientAgentConfig, PoolChanges, follow_pool};
+use tribune_runtime::client_agent::{
+    ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
+};
 use tribune_runtime::entropy::random_uuid;
 use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
 use tribune_runtime::gossip::{DiskHealth, GossipKey};
@@ -62,7 +64,7 @@ impl Participant {
         operation: &Operation,
     ) -> Result<Participant, Failure> {
         if !config.role.server {
-            return Ok(Participant::Client(ClientPart::start(config, metrics, operation)));
+            return ClientPart::start(config, metrics, operation).await.map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, operation).await?;
         let (server, mut control) = start_server(settings, dir).await?;
@@ -158,13 +160,25 @@ impl Participant {
                 drop(running.tasks);
                 running.control.stop().await.map_err(server_stopped)
             }
-            Participant::Client(_) => Ok(()),
+            Participant::Client(client) => {
+                client.agent.save_views().await;
+                Ok(())
+            }
         }
     }
 }
 
 impl ClientPart {
-    fn start(config: &RuntimeConfig, metrics: Registry, operation: &Operation) -> ClientPart {
+    async fn start(
+        config: &RuntimeConfig,
+        metrics: Registry,
+        operation: &Operation,
+    ) -> Result<ClientPart, Failure> {
+        let listener = match config.role.is_keeper {
+            true => Some(open_server_port(config).await?),
+            false => None,
+        };
+        let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
         let (Operation { pool, access, .. }, port) = (operation, port_access(config, operation));
         if config.join.agents.is_empty() {
             tracing::warn!(
@@ -184,10 +198,17 @@ impl ClientPart {
             server_wait: config.role.rpc_hold_timeout,
             access: port.clone(),
             metrics,
+            views: ViewsConfig {
+                data_dir: data_dir.clone(),
+                age_max: config.dns.stale_max,
+                is_keeper: config.role.is_keeper,
+            },
         };
         let (agent, run) = ClientAgent::start(settings, servers.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
+        let (members, tokens) = (pool.watch(), access.tokens.subscribe());
+        tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
         if auto_encrypt::is_on(config) {
             let (config, node_id) = (config.clone(), operation.node_id.clone());
             let (agent, access, own) =
@@ -204,8 +225,15 @@ impl ClientPart {
             datacenter: datacenter.clone(),
         };
         tasks.spawn(follow_pool(changes, list));
-        ClientPart { agent, tasks }
+        Ok(ClientPart { agent, tasks })
     }
+}
+
+async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure> {
+    let address = config.network.server;
+    let bind = async || TcpListener::bind(address);
+    let listener = open_at_start(&address, "server", ENDING_TIME_MAX, bind).await;
+    Ok(listener.map_err(cannot_listen(&address, "server"))?)
 }
 
 fn port_access(config: &RuntimeConfig, Operation { pool, tls, .. }: &Operation) -> Arc<PortAccess> {
@@ -253,11 +281,7 @@ async fn server_config(
     operation: &Operation,
 ) -> Result<ServerConfig, Failure> {
     let Operation { pool, wan_pool, access, .. } = operation;
-    let cluster_id = random_uuid();
-    let address = config.network.server;
-    let bind = async || TcpListener::bind(address);
-    let listener = open_at_start(&address, "server", ENDING_TIME_MAX, bind).await;
-    let listener = listener.map_err(cannot_listen(&address, "server"))?;
+    let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
         calls: CallSettings {

@@ -134,6 +134,8 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
     ]);
     if config.role.server {
         tags.extend(server_tags(config));
+    } else if config.role.is_keeper {
+        tags.insert(agents::KEEPER.to_owned(), config.network.server.port().to_string());
     }
     tags
 }

@@ -17,6 +17,7 @@ pub mod coordinate;
 pub mod decode;
 pub mod duration;
 pub mod event;
+pub mod feed;
 pub mod flags;
 pub mod health;
 pub mod internal;

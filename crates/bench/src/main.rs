@@ -6,6 +6,7 @@
 
 mod bare;
 mod cases;
+mod fleet;
 mod load;
 mod report;
 mod server;
@@ -63,6 +64,9 @@ struct Options {
     /// Seconds that a throughput case loads the server in each round
     #[arg(long, default_value_t = 1.5)]
     seconds: f64,
+    /// Seconds for which the case "fleet" has no server
+    #[arg(long, default_value_t = 600)]
+    outage: u64,
     /// Sizes of a tenth and one round: shows that everything runs
     #[arg(long)]
     smoke: bool,

@@ -62,6 +62,15 @@ impl Connection {
         }
     }
 
+    /// Reads a stream until it has these bytes.
+    pub async fn skip_until(&mut self, wanted: &[u8]) -> Result<()> {
+        self.buffer.clear();
+        while find(&self.buffer, wanted).is_none() {
+            self.more().await?;
+        }
+        Ok(())
+    }
+
     async fn body_after(&mut self, head: usize) -> Result<Answer> {
         let text = String::from_utf8_lossy(self.buffer.get(..head).unwrap_or_default());
         let header = |name: &str| {

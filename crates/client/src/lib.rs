@@ -24,6 +24,7 @@ mod error;
 pub mod event;
 #[cfg(test)]
 mod fake;
+pub mod feed;
 pub mod health;
 pub mod kv;
 pub mod lock;

@@ -3,12 +3,13 @@
 //!
 //! Source: transcript status/basic.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use tribune_gossip::{Member, MemberStatus, Members, TagRules};
 use tribune_state::NodeName;
 use tribune_state::ids::is_same_datacenter;
+use uuid::Uuid;
 
 use crate::clusters::{CLUSTER, ClusterTag};
 use crate::disk_health::{DISK, DiskHealth};
@@ -31,8 +32,11 @@ const BUILD: &str = ":tribune";
 /// The tag with the day on which a certificate of the agent expires, while that is soon.
 pub const CERTIFICATE_END: &str = "cert_end";
 
+/// The tag of a keeper, with its port.
+pub const KEEPER: &str = "keeper";
+
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 4] = [CERTIFICATE_END, CLUSTER, DISK, PORT_VERSION];
+pub const OWN_TAGS: [&str; 5] = [CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };
@@ -65,6 +69,22 @@ pub fn has_server(members: &Members, datacenter: &str, own_name: &str) -> bool {
             own_cluster.zip(cluster(member)).is_some_and(|(ours, other)| ours != other);
         is_server && !is_foreign && status(member) == PoolStatus::Alive
     })
+}
+
+/// The living keepers by name, without those that are known to be of another cluster.
+pub fn keepers(
+    members: &Members,
+    datacenter: &str,
+    cluster: Option<Uuid>,
+) -> BTreeMap<String, SocketAddr> {
+    let keeper = |member: &Member| {
+        let address = SocketAddr::new(member.address.ip(), member.tags.get(KEEPER)?.parse().ok()?);
+        let other = ClusterTag::of(member).cluster().map(|cluster| cluster.id);
+        let is_foreign = cluster.zip(other).is_some_and(|(ours, other)| ours != other);
+        let is_living = status(member) == PoolStatus::Alive && is_of(member, datacenter);
+        (is_living && !is_foreign).then(|| (member.name.to_string(), address))
+    };
+    members.values().filter_map(keeper).collect()
 }
 
 /// The agents in the pool that can prove nothing on the server port.

@@ -18,6 +18,7 @@ use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};
 
 use crate::export::Export;
+use crate::feed::Feeds;
 use crate::login::{Login, LoginOutcome};
 use crate::server_call::{CallOutcome, ServerCall};
 use crate::shared::{Rows, SharedAnswer};
@@ -49,6 +50,11 @@ pub trait Cluster: Send + Sync + 'static {
     ///
     /// A server has the whole state. A client agent has the answers that it keeps up to date.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory>;
+
+    /// The groups in which its readers of the feed share their reads.
+    fn feeds(&self) -> Feeds {
+        Feeds::default()
+    }
 
     /// Changes data that only the leader holds in memory, or asks for it.
     ///

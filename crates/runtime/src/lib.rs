@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod disk;
 pub mod entropy;
 pub mod export;
+pub mod feed;
 pub mod gossip;
 pub mod local;
 pub mod login;

@@ -1,9 +1,11 @@
 //! Work that only a server can do, and that is neither a command nor a query: it needs the gossip
 //! pool of the servers, or makes a private key.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::keys::{KeyringRequest, PoolReport};
+use crate::tls::signatures::{Note, ServerKeys};
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,6 +13,8 @@ pub enum ServerCall {
     Keyring(KeyringRequest),
     /// Lets a new root of the built-in CA sign.
     RotateRoot,
+    /// Signs the note for keepers, for the certificate with this hash.
+    KeeperNote([u8; 32]),
 }
 
 /// Variants are appended, never reordered.
@@ -19,4 +23,6 @@ pub enum CallOutcome {
     Done,
     Failed(String),
     Keyring(Vec<PoolReport>),
+    /// A note with its signature.
+    KeeperNote(Note, Bytes, ServerKeys),
 }

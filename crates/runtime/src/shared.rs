@@ -56,7 +56,7 @@ impl SharedAnswer {
         SharedAnswer { contact: Some(contact), ..SharedAnswer::from(answer) }
     }
 
-    /// The contact of the server that answered with the leader; none on a server.
+    /// The contact of the server that answered with the leader; none if that of the agent holds.
     pub fn contact(&self) -> Option<Contact> {
         self.contact
     }
@@ -142,6 +142,11 @@ impl<T> Rows<T> {
     ) -> Result<Self, ClusterError> {
         rows(&shared.answer().body).ok_or(ClusterError::UnknownRequest)?;
         Ok(Rows { shared, rows })
+    }
+
+    /// Another handle of the same answer. `clone` would copy the rows.
+    pub(crate) fn share(&self) -> Self {
+        Rows { shared: self.shared.clone(), rows: self.rows }
     }
 
     pub fn shared(&self) -> &Arc<SharedAnswer> {

@@ -7,7 +7,7 @@ use crate::stats::Stats;
 use crate::trace::Trace;
 use crate::violation::{RuleResult, Violation};
 use crate::workload::{Scale, WorldName};
-use crate::{agent, pool, server};
+use crate::{agent, feed, pool, server};
 
 /// A world of any kind.
 pub trait Simulated {
@@ -58,6 +58,7 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
         WorldName::Pool => {
             finish(pool::world::World::new(pool::setup::Setup::new(seed, scale)), seed, print_from)
         }
+        WorldName::Feed => finish(feed::world::World::new(seed, scale), seed, print_from),
         WorldName::Agent => {
             let setup = agent::setup::Setup::new(seed, scale);
             finish(agent::world::World::new(setup), seed, print_from)

@@ -15,15 +15,18 @@ pub enum WorldName {
     Pool,
     /// An agent with its checks, its catalog and its clients.
     Agent,
+    /// The feed, with the views of client agents and keepers.
+    Feed,
 }
 
 /// Every kind of world.
-pub const WORLDS: [WorldName; 5] = [
+pub const WORLDS: [WorldName; 6] = [
     WorldName::Server,
     WorldName::Datacenter,
     WorldName::Restore,
     WorldName::Pool,
     WorldName::Agent,
+    WorldName::Feed,
 ];
 
 /// The size of one world.
@@ -59,6 +62,7 @@ impl WorldName {
             WorldName::Restore => "restore",
             WorldName::Pool => "pool",
             WorldName::Agent => "agent",
+            WorldName::Feed => "feed",
         }
     }
 
@@ -75,6 +79,7 @@ impl WorldName {
             WorldName::Restore => (12, 2, 150_000),
             WorldName::Pool => (60, 5, 300_000),
             WorldName::Agent => (90, 30, 1_000_000),
+            WorldName::Feed => (40, 5, 400_000),
         };
         let duration = Duration::from_secs(hours * 3600);
         Workload { worlds, duration, operations, servers: None }

@@ -77,4 +77,6 @@ pub enum Event {
         /// False if it is new, so that all tokens keep their rights.
         changes_rights: bool,
     },
+    /// Half of the feed's journal is new: its readers must move on.
+    JournalTurned,
 }

@@ -21,6 +21,7 @@ pub mod coordinate;
 pub mod deadlines;
 pub mod entry;
 pub mod event;
+pub mod feed;
 pub mod filter;
 pub mod format1;
 pub mod ids;

@@ -12,6 +12,7 @@ use crate::codec::{self, CodecError, DataFormat, Record};
 use crate::command::Command;
 use crate::entry::Entry;
 use crate::event::Event;
+use crate::feed::{Journal, KeyChange};
 use crate::ids::{Index, LogIndex};
 use crate::level::{self, UnknownLevel};
 use crate::outcome::Outcome;
@@ -59,18 +60,25 @@ pub(crate) struct Writer<'a> {
     pub tables: &'a mut Tables,
     pub index: Index,
     pub events: Vec<Event>,
+    /// For the journal.
+    pub keys: Vec<KeyChange>,
 }
 
 impl Writer<'_> {
+    pub fn new(tables: &mut Tables, index: Index) -> Writer<'_> {
+        Writer { tables, index, events: Vec::new(), keys: Vec::new() }
+    }
+
     /// Does all of `work`, or nothing of it if it fails.
     pub fn all_or_nothing<T, E>(
         &mut self,
         work: impl FnOnce(&mut Writer<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut tables = self.tables.clone();
-        let mut trial = Writer { tables: &mut tables, index: self.index, events: Vec::new() };
+        let mut trial = Writer::new(&mut tables, self.index);
         let done = work(&mut trial)?;
         self.events.append(&mut trial.events);
+        self.keys.append(&mut trial.keys);
         *self.tables = tables;
         Ok(done)
     }
@@ -82,6 +90,7 @@ pub struct Store {
     tables: Tables,
     at: LogIndex,
     chain: u64,
+    journal: Journal,
 }
 
 /// A state that is being loaded from the records of a snapshot, in the order in which
@@ -189,45 +198,43 @@ impl Store {
     /// Applies the next entry. Entries must come in order, each once. If the write was applied with
     /// an earlier entry, the outcome is that one's, and nothing changes.
     pub fn apply(&mut self, entry: &Entry) -> AppliedEntry {
-        self.run(entry, Answers::Kept)
+        self.begin_journal();
+        let is_kv = matches!(entry.command, Command::Kv(_));
+        let (before, floor) = ((!is_kv).then(|| self.tables.catalog.clone()), self.tables.kv.floor);
+        let (mut applied, keys) = self.run(entry, Answers::Kept);
+        let catalogs = before.as_ref().map(|before| [before, &self.tables.catalog]);
+        // Journals begin at different entries, so the chain hash must not have this event.
+        if self.journal.record(applied.index, &applied.events, keys, catalogs) {
+            applied.events.push(Event::JournalTurned);
+        }
+        if self.tables.kv.floor != floor {
+            self.journal.floor_raised = applied.index;
+        }
+        applied
     }
 
     /// Applies an entry whose outcome is not needed, as after a restart. State and chain hash are
     /// those of [`Store::apply`]; the reads of a transaction are counted and not collected.
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
         let is_remembered = entry.stamp.origin.is_some();
-        self.run(entry, if is_remembered { Answers::Kept } else { Answers::Counted }).events
+        self.journal = Journal::default();
+        self.run(entry, if is_remembered { Answers::Kept } else { Answers::Counted }).0.events
     }
 
-    fn run(&mut self, entry: &Entry, answers: Answers) -> AppliedEntry {
+    fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, Vec<KeyChange>) {
         assert!(entry.at > self.at, "entries are applied in order, each once");
         self.at = entry.at;
         let system = &mut self.tables.system;
         system.stamp_ms = system.stamp_ms.max(entry.stamp.wall_ms);
         let index = Index(entry.at.0 + self.tables.system.index_base);
-        let (outcome, events) = match &entry.stamp.origin {
-            Some(origin) => self.run_once(entry, origin, index, answers),
-            None => run_command(&mut self.tables, &entry.command, index, answers),
+        let mut writer = Writer::new(&mut self.tables, index);
+        let outcome = match &entry.stamp.origin {
+            Some(origin) => run_once(&mut writer, entry, origin, answers),
+            None => run_command(&mut writer, &entry.command, answers),
         };
+        let Writer { events, keys, .. } = writer;
         self.fold(&(index, &outcome, &events));
-        AppliedEntry { outcome, index, events }
-    }
-
-    /// Applies an entry, unless another copy of its write came before.
-    fn run_once(
-        &mut self,
-        entry: &Entry,
-        origin: &Origin,
-        index: Index,
-        answers: Answers,
-    ) -> (Outcome, Vec<Event>) {
-        self.tables.write_results.begin(entry.at, origin);
-        if let Some(outcome) = self.tables.write_results.get(origin) {
-            return (outcome, Vec::new());
-        }
-        let (outcome, events) = run_command(&mut self.tables, &entry.command, index, answers);
-        self.tables.write_results.add(entry.at, origin, &outcome);
-        (outcome, events)
+        (AppliedEntry { outcome, index, events }, keys)
     }
 
     /// Folds the checksum of the next entry's bytes into the chain hash, so that states that differ
@@ -239,7 +246,12 @@ impl Store {
     /// Moves past an entry that holds no command, such as a leader's first.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
+        self.begin_journal();
         self.at = at;
+    }
+
+    fn begin_journal(&mut self) {
+        self.journal.begin(Index(self.at.0 + self.tables.system.index_base));
     }
 
     /// Continues as a new cluster, after a loss of most servers, from a later position. None if no
@@ -251,14 +263,14 @@ impl Store {
         let at = self.at.0.checked_add(RECOVERY_GAP)?;
         let index = Index(at.checked_add(system.index_base)?);
         system.recoveries.push(Recovery { id, index });
-        self.at = LogIndex(at);
+        (self.at, self.journal) = (LogIndex(at), Journal::default());
         (index.0 < INDEX_END).then_some(())
     }
 
     /// The state as it is now; it never changes.
     pub fn view(&self) -> View {
         let tables = Tables { backup: self.tables.backup.for_view(), ..self.tables.clone() };
-        View::new(Arc::new(tables), self.at, self.chain)
+        View::new(Arc::new(tables), Arc::new(self.journal.clone()), self.at, self.chain)
     }
 
     /// The position of the last entry applied.
@@ -283,27 +295,29 @@ impl Store {
     }
 }
 
-fn run_command(
-    tables: &mut Tables,
-    command: &Command,
-    index: Index,
-    answers: Answers,
-) -> (Outcome, Vec<Event>) {
-    let mut writer = Writer { tables, index, events: Vec::new() };
-    let outcome = match command {
-        Command::Kv(command) => kv::apply(&mut writer, command),
-        Command::Session(command) => session::apply(&mut writer, command),
-        Command::Catalog(command) => catalog::apply(&mut writer, command),
-        Command::Txn(command) => {
-            Outcome::Txn(Box::new(txn::apply(&mut writer, &command.ops, answers)))
-        }
-        Command::Connect(command) => connect::apply(&mut writer, command),
-        Command::System(command) => system::apply(&mut writer, command),
-        Command::Acl(command) => acl::apply(&mut writer, command),
-        Command::Backup(command) => backup::apply(&mut writer, command),
-        Command::Coordinate(command) => coordinate::apply(&mut writer, command),
-    };
-    (outcome, writer.events)
+/// Applies an entry, unless another copy of its write came before.
+fn run_once(writer: &mut Writer<'_>, entry: &Entry, origin: &Origin, answers: Answers) -> Outcome {
+    writer.tables.write_results.begin(entry.at, origin);
+    if let Some(outcome) = writer.tables.write_results.get(origin) {
+        return outcome;
+    }
+    let outcome = run_command(writer, &entry.command, answers);
+    writer.tables.write_results.add(entry.at, origin, &outcome);
+    outcome
+}
+
+fn run_command(writer: &mut Writer<'_>, command: &Command, answers: Answers) -> Outcome {
+    match command {
+        Command::Kv(command) => kv::apply(writer, command),
+        Command::Session(command) => session::apply(writer, command),
+        Command::Catalog(command) => catalog::apply(writer, command),
+        Command::Txn(command) => Outcome::Txn(Box::new(txn::apply(writer, &command.ops, answers))),
+        Command::Connect(command) => connect::apply(writer, command),
+        Command::System(command) => system::apply(writer, command),
+        Command::Acl(command) => acl::apply(writer, command),
+        Command::Backup(command) => backup::apply(writer, command),
+        Command::Coordinate(command) => coordinate::apply(writer, command),
+    }
 }
 
 /// A hash that is the same on every machine and in every release: FNV-1a of 64 bits. It finds

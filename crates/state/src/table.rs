@@ -1,6 +1,6 @@
 //! Persistent ordered tables: they share structure, so that a clone costs a few pointers.
 //!
-//! Only this file uses imbl; all tables and secondary indexes are built from these two types.
+//! Only this file uses imbl; all tables and secondary indexes are built from these types.
 //! Most keys are pairs, so that the entries of one first part are next to each other.
 
 /// An ordered map that clones in O(1).
@@ -8,6 +8,9 @@ pub type Table<K, V> = imbl::OrdMap<K, V>;
 
 /// An ordered set that clones in O(1); rows that hold their own key, and secondary indexes.
 pub type Set<T> = imbl::OrdSet<T>;
+
+/// A queue that clones in O(1).
+pub type Queue<T> = imbl::Vector<T>;
 
 /// The rows whose keys begin with `first`, by the second part.
 pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(

@@ -235,7 +235,7 @@ fn server_command() -> impl Strategy<Value = SystemCommand> {
     ]
 }
 
-fn command() -> impl Strategy<Value = Command> {
+pub(crate) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         5 => kv_command().prop_map(Command::Kv),
         3 => session_command().prop_map(Command::Session),
@@ -258,7 +258,7 @@ fn origin() -> impl Strategy<Value = Origin> {
 }
 
 /// Queries of every kind for the rows of the commands above.
-fn queries() -> Vec<Query> {
+pub(crate) fn queries() -> Vec<Query> {
     let racks = [BTreeMap::new(), BTreeMap::from([("rack".to_owned(), "1".to_owned())])];
     let mut all = vec![Query::Session(SessionQuery::List), Query::Autopilot];
     for key in KEYS.map(Key::from) {
@@ -322,7 +322,7 @@ fn filtered() -> Vec<Query> {
 }
 
 /// A store after a leader's first entry, as every real one is: index 1 means "nothing yet".
-fn fresh() -> Store {
+pub(crate) fn fresh() -> Store {
     let mut store = Store::default();
     store.skip(LogIndex(1));
     store
@@ -333,13 +333,13 @@ fn answer(store: &Store, query: &Query) -> (Index, String) {
     (answer.index, format!("{:?}", answer.body))
 }
 
-fn apply(store: &mut Store, command: Command) -> Vec<Event> {
+pub(crate) fn apply(store: &mut Store, command: Command) -> Vec<Event> {
     let at = LogIndex(store.at().0 + 1);
     store.apply(&Entry { at, stamp: Stamp::default(), command }).events
 }
 
 /// True if one of the events ends a wait on these topics.
-fn wakes(events: &[Event], topics: &[Topic]) -> bool {
+pub(crate) fn wakes(events: &[Event], topics: &[Topic]) -> bool {
     let covers = |topic: &Topic, woken: &Topic| match (topic, woken) {
         (Topic::KvPrefix(prefix), Topic::KvKey(key)) => {
             key.as_bytes().starts_with(prefix.as_bytes())
@@ -353,7 +353,7 @@ fn wakes(events: &[Event], topics: &[Topic]) -> bool {
     found
 }
 
-fn restored(store: &Store) -> Store {
+pub(crate) fn restored(store: &Store) -> Store {
     let bytes = snapshot_bytes(store);
     restore(&bytes).expect("a snapshot restores")
 }

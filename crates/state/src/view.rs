@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::acl::{self, Resource, Rights, RowFilter};
 use crate::codec::{self, Header, Record};
+use crate::feed::{self, Journal};
 use crate::ids::{Index, LogIndex};
 use crate::outcome::Outcome;
 use crate::query::{Answer, Body, Query, ReadIndexes};
@@ -14,17 +15,23 @@ use crate::store::Tables;
 use crate::watch::Topic;
 use crate::{backup, catalog, connect, coordinate, kv, listing, session, summary, system, txn};
 
-/// The state after one entry. A clone is one pointer.
+/// The state after one entry. A clone is cheap.
 #[derive(Clone, Debug)]
 pub struct View {
     tables: Arc<Tables>,
+    journal: Arc<Journal>,
     at: LogIndex,
     chain: u64,
 }
 
 impl View {
-    pub(crate) fn new(tables: Arc<Tables>, at: LogIndex, chain: u64) -> View {
-        View { tables, at, chain }
+    pub(crate) fn new(
+        tables: Arc<Tables>,
+        journal: Arc<Journal>,
+        at: LogIndex,
+        chain: u64,
+    ) -> View {
+        View { tables, journal, at, chain }
     }
 
     /// Answers a query from this state.
@@ -94,6 +101,10 @@ impl View {
                 let index = source.index(tables).max(tables.index_min());
                 (index, Body::ListIndex(index))
             }
+            Query::Feed(query) => match feed::answer(self, query, rights) {
+                Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
+                None => (self.index(), Body::Catalog(catalog::CatalogBody::TooCostly)),
+            },
             Query::SignOnMethods => {
                 (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
             }
@@ -121,6 +132,7 @@ impl View {
                 Vec::new()
             }
             Query::List(_) => Vec::new(),
+            Query::Feed(query) => feed::topics(self, query),
             Query::ListIndex(source) => source.topics(),
             Query::Acl(_) | Query::SignOnMethods => vec![Topic::Acl],
             Query::ConnectRoots => vec![Topic::ConnectRoots],
@@ -178,6 +190,15 @@ impl View {
     /// The chain hash after that entry.
     pub fn chain(&self) -> u64 {
         self.chain
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// The size of the recent changes that the feed can send.
+    pub fn journal_bytes(&self) -> usize {
+        self.journal.bytes()
     }
 
     /// The key/value tables.

@@ -42,6 +42,8 @@ pub enum Topic {
     Coordinates,
     /// Tokens, policies and the like.
     Acl,
+    /// The turns of the feed's journal.
+    Journal,
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -76,6 +78,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::MeshTouched { service } => wake(Topic::ServiceMesh(service.folded())),
         Event::ConnectRoots => wake(Topic::ConnectRoots),
         Event::Acl { .. } => wake(Topic::Acl),
+        Event::JournalTurned => wake(Topic::Journal),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
         Event::Reset | Event::Restored => {}

@@ -224,7 +224,11 @@ function Folder({ prefix }) {
 /** @param {{name: string, isEditing: boolean}} props */
 function Key({ name, isEditing }) {
   /** @type {Loaded<KeyRow[] | null>[]} */
-  const [loaded] = useLive([fitsPath(name) ? `kv/${encodePath(name)}` : () => read(name, false)]);
+  const [loaded] = useLive(
+    [fitsPath(name) ? `kv/${encodePath(name)}` : () => read(name, false)],
+    true,
+    `key:${name}`,
+  );
   const [error, run] = useAction();
   const row = loaded.data?.[0] ?? null;
   const [text, content] = useMemo(() => [toText(row?.Value), toBytes(row?.Value)], [row?.Value]);

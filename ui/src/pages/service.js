@@ -30,11 +30,15 @@ export function ServicePage({ name }) {
   const [, , node = param('node'), id = param('id')] = route.value.rest;
   const narrowed = { node, 'service-id': id, tag: param('tag') };
   /** @type {[Loaded<Why>, Loaded<Page<Instance>>, Loaded<Page<Check>>] | Loaded<any>[]} */
-  const [why, all, failing] = useLive([
-    named('agent/why/service', name, { ...narrowed, limit: PAGE_ROWS, offset: offset() || null }),
-    `list/instances${query({ service: name, limit: 0 })}`,
-    `list/checks${query({ service: name, node, status: 'failing', limit: 2 * PAGE_ROWS })}`,
-  ]);
+  const [why, all, failing] = useLive(
+    [
+      named('agent/why/service', name, { ...narrowed, limit: PAGE_ROWS, offset: offset() || null }),
+      `list/instances${query({ service: name, limit: 0 })}`,
+      `list/checks${query({ service: name, node, status: 'failing', limit: 2 * PAGE_ROWS })}`,
+    ],
+    true,
+    `service:${name}`,
+  );
   useKeptFocus();
   const data = /** @type {Why | undefined} */ (why.data);
   const counts = all.data?.Counts;

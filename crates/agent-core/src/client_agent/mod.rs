@@ -6,9 +6,10 @@
 //!
 //! `W` wakes a caller. The caller drives everything with the time since the agent started, and
 //! carries out the effects in order.
-//! Invariants: a request has at most one answer. Identical waiting queries are sent once.
+//! Invariants: only a stream has more than one answer. Identical waiting queries are sent once.
 
 mod connections;
+mod effect;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -20,82 +21,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::connections::{ClosedConnection, Connections};
+pub use self::effect::{
+    AnsweredRequest, ConnectionId, Failure, RequestKind, SentRequest, ServerEffect,
+};
 use self::watch::{ServerState, ServerWatch};
-
-/// Identifies a connection to a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ConnectionId(pub u64);
-
-/// What may happen to a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
-    /// A write. The servers apply it once, however often it arrives.
-    Write,
-    /// A read, or a change of the leader's data that may be repeated.
-    Read,
-    /// A write that the agent repeats itself. Like a stale read, it ends at once while no server is
-    /// reachable.
-    Sync,
-    /// A stale read. The agent may remember an earlier answer.
-    Stale,
-    /// A query that waits for a change. Identical ones share one request.
-    Wait,
-}
-
-impl RequestKind {
-    /// True if the request waits for a server.
-    fn waits(self) -> bool {
-        !matches!(self, RequestKind::Sync | RequestKind::Stale)
-    }
-}
-
-/// An instruction to the caller.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ServerEffect<W> {
-    /// Connect to a server, then call [`ServerRequests::connected`] or [`ServerRequests::closed`].
-    Connect(ConnectionId, SocketAddr),
-    /// End a connection. Do not report its end.
-    Close(ConnectionId),
-    /// Send a request.
-    Send(ConnectionId, SentRequest),
-    /// Ask the server for the status of the cluster, with this number.
-    AskStatus(ConnectionId, u64),
-    /// Tell the server that nobody waits for this request any more.
-    Cancel(ConnectionId, u64),
-    /// Report to a caller that its request has no answer.
-    Fail(W, Failure),
-}
-
-/// A request for a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SentRequest {
-    /// Identifies it. A repeated one has the same number.
-    pub number: u64,
-    /// The agent needs no answer to its writes up to this number.
-    pub answered: u64,
-    /// The agent waits for the answer for this time.
-    pub remaining: Duration,
-    /// The request itself.
-    pub body: Bytes,
-}
-
-/// Why a request has no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// No server is reachable. Nothing was written.
-    Unreachable,
-    /// The connection was lost before the answer arrived. A write may have been applied.
-    Lost,
-}
-
-/// The callers of an answered request.
-#[derive(Debug)]
-pub struct AnsweredRequest<W> {
-    /// All callers that share it.
-    pub callers: Vec<W>,
-    /// True if another server may also have carried it out, so that an error says nothing.
-    pub is_uncertain: bool,
-}
 
 /// Identifies a caller of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,7 +153,7 @@ impl<W> ServerRequests<W> {
         match kind {
             RequestKind::Wait => drop(self.waits.insert(body.clone(), number)),
             RequestKind::Write | RequestKind::Sync => drop(self.writes.insert(number)),
-            RequestKind::Read | RequestKind::Stale => {}
+            RequestKind::Read | RequestKind::Stale | RequestKind::Stream => {}
         }
         self.bytes += body.len();
         let callers = BTreeMap::from([(caller_number, caller)]);
@@ -266,6 +195,14 @@ impl<W> ServerRequests<W> {
         request.begun_at = now;
         self.set_deadline(number, now + self.answer_wait());
         true
+    }
+
+    /// The caller of a stream that this connection has.
+    pub fn stream(&self, connection: ConnectionId, number: u64) -> Option<&W> {
+        let request = self.requests.get(&number)?;
+        let is_stream =
+            request.kind == RequestKind::Stream && request.sent_to.contains(&connection);
+        request.callers.values().next().filter(|_| is_stream)
     }
 
     /// The server has answered the question for its status.
@@ -330,6 +267,7 @@ impl<W> ServerRequests<W> {
             return;
         };
         self.watch.restart(now);
+        self.fail_streams(|_| true);
         let mut moved = Vec::new();
         for (number, request) in &mut self.requests {
             if request.kind == RequestKind::Wait {
@@ -351,6 +289,7 @@ impl<W> ServerRequests<W> {
         if self.connections.closed(now, connection) == ClosedConnection::Current {
             self.watch.restart(now);
         }
+        self.fail_streams(|other| other == connection);
         let (mut lost, answer_wait) = (Vec::new(), self.answer_wait());
         for (number, request) in &mut self.requests {
             if request.sent_to.remove(&connection) && request.sent_to.is_empty() {
@@ -421,6 +360,15 @@ impl<W> ServerRequests<W> {
         }
     }
 
+    /// Ends the streams of these connections. The servers have ended them, or soon will.
+    fn fail_streams(&mut self, is_lost: impl Fn(ConnectionId) -> bool) {
+        let streams = self.requests.iter_mut().filter(|(_, it)| it.kind == RequestKind::Stream);
+        let lost = streams.filter_map(|(number, request)| {
+            request.sent_to.extract_if(.., |id| is_lost(*id)).next().map(|_| *number)
+        });
+        Vec::from_iter(lost).into_iter().for_each(|number| self.fail(number));
+    }
+
     fn fail(&mut self, number: u64) {
         let Some(request) = self.remove(number) else { return };
         let failure = if request.sends > 0 { Failure::Lost } else { Failure::Unreachable };
@@ -440,9 +388,7 @@ impl<W> ServerRequests<W> {
     /// Sets the time after which a request fails. A waiting query never does: its callers leave.
     fn set_deadline(&mut self, number: u64, deadline: Duration) {
         let request = self.requests.get_mut(&number);
-        let Some(request) = request.filter(|request| request.kind != RequestKind::Wait) else {
-            return;
-        };
+        let Some(request) = request.filter(|request| request.kind.ends()) else { return };
         if let Some(earlier) = request.deadline.replace(deadline) {
             self.deadlines.remove(&(earlier, number));
         }
@@ -474,7 +420,7 @@ impl<W> ServerRequests<W> {
         request.sends = request.sends.saturating_add(1);
         let deadline = request.begun_at + answer_wait;
         let remaining = deadline.saturating_sub(now);
-        let remaining = if request.kind == RequestKind::Wait { WAIT_MAX } else { remaining };
+        let remaining = if request.kind.ends() { remaining } else { WAIT_MAX };
         let sent = SentRequest { number, answered, remaining, body: request.body.clone() };
         self.effects.push(ServerEffect::Send(connection, sent));
         self.set_deadline(number, deadline);

@@ -14,8 +14,8 @@ pub struct Meta {
     pub index: u64,
     pub known_leader: bool,
     pub last_contact_ms: u64,
-    /// True for an answer that a Consul agent takes from its streaming cache. It has no leader or
-    /// age.
+    /// True for an answer that a Consul agent takes from its streaming cache. It has no leader,
+    /// and an age only if the cluster has no leader.
     pub is_streamed: bool,
     /// True if access control left rows out.
     pub is_filtered: bool,
@@ -40,8 +40,8 @@ impl Meta {
 
     pub fn put(&self, mut reply: Reply) -> Reply {
         let (known_leader, last_contact_ms) = match self.is_streamed {
-            true => (false, 0),
-            false => (self.known_leader, self.last_contact_ms),
+            true if self.known_leader => (false, 0),
+            _ => (self.known_leader, self.last_contact_ms),
         };
         let backend = if self.is_streamed { "streaming" } else { "blocking-query" };
         let headers = &mut reply.headers;

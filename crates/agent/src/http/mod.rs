@@ -155,7 +155,8 @@ impl Api {
         if age_ms <= most.as_millis() {
             return Ok(answer);
         }
-        let read = Read { consistency: Consistency::Default, ..options.read.clone() };
+        let read =
+            Read { consistency: Consistency::Default, is_cached: false, ..options.read.clone() };
         check_steps(self.cluster.ask(query, read).await?)
     }
 
@@ -214,10 +215,9 @@ impl Api {
         let index = if is_past { answer.index_without_wait } else { answer.index };
         // On a client agent, each answer says how old it is.
         let contact = shared.contact().unwrap_or_else(|| self.cluster.contact());
-        Meta {
-            is_filtered: answer.is_filtered,
-            ..Meta::new(index.0, contact, options.read.consistency)
-        }
+        let is_old = options.read.is_cached && !contact.known_leader;
+        let consistency = if is_old { Consistency::Stale } else { options.read.consistency };
+        Meta { is_filtered: answer.is_filtered, ..Meta::new(index.0, contact, consistency) }
     }
 
     /// An answer as JSON, encoded once for all requests that share it. `view` is the number of the
@@ -408,7 +408,7 @@ impl Api {
     ) -> Result<&'static Action, Box<Reply>> {
         let forbidden =
             |text: &'static str| Err(Box::new(HttpError::new(StatusCode::FORBIDDEN, text).into()));
-        if self.is_blocked(route, path, &call.rest) {
+        if self.is_blocked(route, path, call) {
             return forbidden(messages::ENDPOINT_BLOCKED);
         }
         if self.config.security.is_hardened && !call.params.get("token").is_empty() {
@@ -436,13 +436,15 @@ impl Api {
     }
 
     /// True if `block_endpoints` has the path, raw or cleaned: handlers remove dots and empty
-    /// segments from the rest of the path.
-    fn is_blocked(&self, route: &Route, path: &str, rest: &[u8]) -> bool {
+    /// segments from the rest of the path, and some take it from `name`.
+    fn is_blocked(&self, route: &Route, path: &str, call: &Call) -> bool {
         let blocked = &self.config.http.block_endpoints;
         if blocked.is_empty() {
             return false;
         }
         let path = decode_percent(path.as_bytes()).unwrap_or_default();
+        let rest =
+            if call.rest.is_empty() { call.params.get("name").as_bytes() } else { &call.rest };
         let rest = String::from_utf8_lossy(&clean(rest)).into_owned();
         let understood = format!("{}{}", route.pattern, rest.trim_start_matches('/'));
         let names =

@@ -46,13 +46,13 @@ impl Options {
         if cached && consistency == Consistency::Consistent {
             return Err(HttpError::bad(messages::CACHED_AND_CONSISTENT));
         }
-        must_revalidate(&call.headers)?;
+        let is_cached = !must_revalidate(&call.headers)? && cached;
         let wait = wait(params, config)?;
         refuse_tenancy(call)?;
         let datacenter = datacenter(params, config);
         let (caller, source) = (call.caller.clone(), Source::Http);
         let client = Some(call.transfer.client);
-        let read = Read { datacenter, caller, consistency, wait, source, client };
+        let read = Read { datacenter, caller, consistency, is_cached, wait, source, client };
         Ok(Options { read, stale_max, cached })
     }
 }

@@ -11,8 +11,8 @@ use tribune_state::acl::{Access, AclKind, Resource};
 
 use self::Permission::{Named, Needs, OfPath, Open, Rows, Token};
 use super::endpoints::{
-    acl, agent, catalog, connect, coordinate, event, health, internal, kv, list, node, operator,
-    session, status, txn, unsupported,
+    acl, agent, catalog, connect, coordinate, event, feed, health, internal, kv, list, node,
+    operator, session, status, txn, unsupported,
 };
 use super::error::HttpError;
 use super::{Call, Handler};
@@ -142,6 +142,7 @@ routes! {
     "/v1/status/leader" Quick [GET: Open => status::leader],
     "/v1/status/peers" Quick [GET: Open => status::peers],
     "/v1/status/connection" Quick [GET: Open => status::connection],
+    "/v1/feed" Long [GET: Rows(Service) => feed::stream],
     "/v1/list/services" Long [GET: Rows(Service) => list::services],
     "/v1/list/instances" Long [GET: Rows(Service) => list::instances],
     "/v1/list/nodes" Long [GET: Rows(Node) => list::nodes],

@@ -80,12 +80,17 @@ pub async fn fetch(
     target: String,
 ) -> Result<Fetched, Error> {
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+    let mut params = Params::parse(query);
+    // A client agent answers from its views, also without a server.
+    if !handle.api().config.role.server && !params.has("consistent") {
+        params.push("cached", String::new());
+    }
     let call = Call {
         notes: Default::default(),
         method: Method::GET,
         rest: Vec::new(),
         query: query.to_owned(),
-        params: Params::parse(query),
+        params,
         caller,
         headers: HeaderMap::new(),
         body: RequestBody::Whole(Bytes::new()),

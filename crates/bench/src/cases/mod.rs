@@ -11,6 +11,7 @@ mod kv;
 mod mixed;
 mod run;
 mod tls;
+mod views;
 mod watch;
 
 use std::pin::Pin;
@@ -46,6 +47,7 @@ cases! { CASES:
     "watch-key" => watch::one_key,
     "watch-service" => watch::one_service,
     "watch-services" => watch::each_its_service,
+    "feed-readers" => watch::feed_readers,
     "health-10" => catalog::health_10,
     "health-100" => catalog::health_100,
     "register-catalog" => catalog::register,
@@ -63,6 +65,8 @@ cases! { NAMED_CASES:
     "tenfold" => backup::tenfold,
     "tls" => tls::cost,
     "reconnect" => tls::reconnect,
+    "views" => views::one_change,
+    "fleet" => views::fleet,
     "mixed" => mixed::memory,
     "balancer-http" => balancer::http,
     "balancer-tcp" => balancer::tcp,

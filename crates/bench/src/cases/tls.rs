@@ -10,18 +10,16 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tribune_runtime::client_agent::{ClientAgent, ClientAgentConfig};
+use tribune_runtime::Cluster as _;
+use tribune_runtime::client_agent::ClientAgent;
 use tribune_runtime::cluster::Read;
-use tribune_runtime::gossip::clusters::OwnCluster;
-use tribune_runtime::metrics::Registry;
 use tribune_runtime::tls::{PortTls, PortTlsSettings};
-use tribune_runtime::{Cluster as _, PortAccess};
 use tribune_state::{Caller, Query};
-use tribune_testkit::{Agent, AgentCommand, WAIT_MAX, command};
+use tribune_testkit::{Agent, AgentCommand, command};
 
 use crate::Options;
+use crate::fleet::Fleet;
 use crate::load::{self, Request, Until};
 use crate::report::Report;
 
@@ -90,30 +88,8 @@ pub async fn reconnect(options: &Options, report: &mut Report) -> Result<()> {
     let [of_server, _] = certificates(&options.program, folder.path())?;
     let server = AgentCommand::server(&options.program, &folder.path().join("data"));
     let server = server.arg("-log-level=warn").config(&of_server);
-    let (tls, mut cluster) =
-        (watch::Sender::new(client_tls(folder.path())?), OwnCluster::default());
-    cluster.servers.insert(server.rpc());
-    let (cluster, mut tasks) = (watch::Sender::new(cluster), JoinSet::new());
-    let agent = |number| {
-        let (keyring, members) = (watch::Sender::default(), watch::Sender::default());
-        let config = ClientAgentConfig {
-            datacenter: "dc1".to_owned(),
-            node: format!("client{number}"),
-            server_wait: WAIT_MAX,
-            access: PortAccess::new(
-                keyring.subscribe(),
-                tls.subscribe(),
-                members.subscribe(),
-                "dc1",
-            ),
-            metrics: Registry::new(),
-            rights: Default::default(),
-        };
-        let (agent, run) = ClientAgent::start(config, cluster.subscribe());
-        tasks.spawn(run);
-        agent
-    };
-    let agents: Vec<_> = (0..options.size(AGENTS)).map(agent).collect();
+    let fleet = Fleet::start(options.size(AGENTS), &[server.rpc()], client_tls(folder.path())?);
+    let agents = &fleet.agents;
     let mut took = Duration::ZERO;
     for _start in ["first", "again"] {
         let (began, _running) = (Instant::now(), server.spawn()?);

@@ -13,6 +13,9 @@ use crate::server::{Mode, Server};
 use crate::wire::Connection;
 
 const WATCHERS: usize = 5_000;
+const READERS: usize = 10_000;
+/// With its head, an answer of the bare server is as long as an event.
+const EVENT_BYTES: usize = 400;
 
 pub async fn one_key(options: &Options, report: &mut Report) -> Result<()> {
     let server = Server::agent(&options.program, Mode::Durable)?;
@@ -50,6 +53,40 @@ pub async fn each_its_service(options: &Options, report: &mut Report) -> Result<
     let name = format!("{watchers} watchers of as many services, one changes: server CPU");
     report.note(name, "ms", each);
     drop(parked);
+    Ok(())
+}
+
+/// Readers of the feed, against as many waiting requests at the bare server.
+pub async fn feed_readers(options: &Options, report: &mut Report) -> Result<()> {
+    let (server, count) = (Server::agent(&options.program, Mode::Durable)?, options.size(READERS));
+    let (mut changer, mut readers) = (server.connect().await?, JoinSet::new());
+    tokio::time::sleep(SETTLE).await;
+    let before = server.rss()?;
+    for _ in 0..count {
+        let mut reader = server.connect().await?;
+        reader.send("GET", "/v1/feed?topic=key:w", b"").await?;
+        reader.skip_until(b"event: ready").await?;
+        readers.spawn(async move {
+            reader.skip_until(b"event: key").await?;
+            anyhow::Ok((Instant::now(), reader))
+        });
+    }
+    tokio::time::sleep(SETTLE).await;
+    let bytes = (server.rss()? - before) / f64::from(u32::try_from(count)?);
+    let changed = Instant::now();
+    changer.ask("PUT", "/v1/kv/w", &[b'a'; 256]).await?.good()?;
+    let woken = readers.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
+    let last = woken.into_iter().map(|(at, _)| at).max().context("nobody read")?;
+    let last = millis(last.saturating_duration_since(changed));
+    drop(server);
+    let bare = Server::bare(EVENT_BYTES)?;
+    let parked = park(&bare, count, &|_| "/w".to_owned()).await?;
+    let (floor, _) = wake(&mut bare.connect().await?, "/w", b"", parked).await?;
+    let name = format!("{count} readers of the feed");
+    report.note(format!("{name}, last woken"), "ms", last);
+    report.note(format!("{name}, last woken: bare fan-out"), "ms", floor);
+    report.note(format!("{name}, last woken: ratio"), "x", last / floor);
+    report.note(format!("{name}, memory for each"), "kB", bytes / 1e3);
     Ok(())
 }
 

@@ -9,6 +9,9 @@ use crate::settings::Settings;
 
 pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &mut Findings) {
     bootstrap(role, settings, findings);
+    if role.is_keeper && role.server {
+        findings.warn("keeper has no effect on a server: set it on client agents".to_owned());
+    }
     if let Some(dir) = role.data_dir.as_ref().filter(|_| settings.is_dev()) {
         findings.warn(format!(
             "-dev keeps all data in memory and does not use data_dir {:?}; for a server that keeps \

@@ -4,6 +4,8 @@ use super::*;
 
 settings! { RoleConfig "What the agent is in its cluster, and how it starts and ends."
     server "server" Bool "false" dev("true") flag("server") : "be a server";
+    is_keeper "keeper" Bool "false"
+        : "hold services for other client agents, for the time without a server";
     bootstrap "bootstrap" Bool "false" flag("bootstrap") : "be the first server and elect itself";
     bootstrap_expect "bootstrap_expect" Count "0" flag("bootstrap-expect")
         : "servers to wait for before the first election";

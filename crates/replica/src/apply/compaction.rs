@@ -65,7 +65,7 @@ impl Compaction {
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
-                Event::Kv { .. } => 0,
+                Event::Kv { .. } | Event::JournalTurned => 0,
                 Event::Reset => EVENTS_MAX as u64,
                 _ => 1,
             };

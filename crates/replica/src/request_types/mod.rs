@@ -97,6 +97,8 @@ pub struct Read {
     pub caller: Caller,
     /// The consistency mode.
     pub consistency: Consistency,
+    /// True if a client agent may answer from its own copy, although the read is not stale.
+    pub is_cached: bool,
     /// Makes this a blocking query.
     pub wait: Option<Wait>,
     /// The component that reads. The agent's own reads keep services correct, so no limit of the

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{CatalogBody, Instance, InstanceStatus};
+use tribune_state::feed::Row;
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
 use tribune_state::{Answer, Body, Index, Key, Query, Rights, View};
 
@@ -225,6 +226,7 @@ pub fn rows_bytes(body: &Body) -> usize {
             let row = |row: &Arc<KvRow>| ROW_BYTES + row.key().len() + row.value().len();
             return rows.iter().map(row).sum();
         }
+        Body::Feed(batch) => return batch.rows().map(Row::bytes).sum(),
         Body::Acl(rows) => return tribune_state::codec::encoded_bytes(rows),
         _ => return ROW_BYTES,
     };

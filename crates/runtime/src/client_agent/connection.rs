@@ -209,7 +209,7 @@ async fn receive(
 ) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
     while let Some(length) = frame::read_length(&mut reader).await? {
-        shared.receive(id, frame::read_content(&mut reader, length).await?)?;
+        super::receive::receive(shared, id, frame::read_content(&mut reader, length).await?)?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! Answers that a client agent keeps up to date, for DNS.
+//! What a client agent has in memory for DNS: its views, and the answers to other queries.
 //!
-//! A query that comes again is followed: a waiting query brings each change, until nobody has used
-//! the answer for some time.
+//! Such a query is followed if it comes again: a waiting query brings each change, until nobody has
+//! used the answer for some time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
+use tribune_agent_core::views::{Found, TokenId};
 use tribune_state::codec::encode_query;
+use tribune_state::feed::FeedTopic;
 use tribune_state::{Body, Caller, Index, Query};
 
-use super::cluster::read_rows;
-use super::{ClientAgent, Shared};
+use super::reads::read_rows;
+use super::{Shared, views};
 use crate::cluster::{ClusterError, Consistency, Memory, Read, Wait};
 use crate::shared::SharedAnswer;
 
@@ -62,18 +64,51 @@ impl FollowedQueries {
     }
 }
 
-impl Memory for (ClientAgent, Caller) {
+pub(super) struct AgentMemory {
+    shared: Arc<Shared>,
+    caller: Caller,
+    token: TokenId,
+}
+
+impl AgentMemory {
+    pub fn new(shared: Arc<Shared>, caller: Caller) -> AgentMemory {
+        AgentMemory { shared, token: caller.digest(), caller }
+    }
+
+    /// The topic of a query, if a view is the way to keep its answer.
+    fn topic(&self, query: &Query) -> Option<FeedTopic> {
+        FeedTopic::of(query).filter(|topic| !views::step(&self.shared, |it, _| it.is_paused(topic)))
+    }
+
+    /// None if a server should be asked.
+    fn view(&self, topic: &FeedTopic) -> Option<Found> {
+        let found = views::find(&self.shared, topic, &self.token)?;
+        (found.age.is_none() || !self.shared.state().requests.is_connected()).then_some(found)
+    }
+
+    /// One question may be the only one of its kind, such as for a name that does not exist.
+    fn is_repeated(&self, query: &Query) -> bool {
+        self.shared.answers().find(&encode_query(query, &self.caller)).is_some()
+    }
+}
+
+impl Memory for AgentMemory {
     fn answer(&self, query: &Query) -> Option<Body> {
-        let (shared, key) = (&self.0.shared, (query.clone(), self.1.clone()));
+        if let Some(topic) = self.topic(query) {
+            let found = self.view(&topic);
+            if found.is_none() && self.is_repeated(query) {
+                views::step(&self.shared, |views, now| views.want(now, topic, &self.caller));
+            }
+            return found?.content.rows.answer(query);
+        }
+        let (shared, key) = (&self.shared, (query.clone(), self.caller.clone()));
         let now = shared.clock.now();
         let mut followed = shared.followed();
         if let Some(known) = followed.0.get_mut(&key) {
             known.used_at = now;
             return known.answer.as_ref().map(|answer| answer.answer().body.clone());
         }
-        // One question may be the only one of its kind, such as for a name that does not exist.
-        let is_known = shared.answers().find(&encode_query(query, &self.1)).is_some();
-        if is_known && followed.make_room(now) {
+        if self.is_repeated(query) && followed.make_room(now) {
             let task = shared.runtime.spawn(follow(shared.clone(), key.clone()));
             let task = AbortOnDropHandle::new(task);
             followed.0.insert(
@@ -85,9 +120,12 @@ impl Memory for (ClientAgent, Caller) {
     }
 
     fn index(&self, query: &Query) -> Option<Index> {
-        let mut followed = self.0.shared.followed();
-        let known = followed.0.get_mut(&(query.clone(), self.1.clone()))?;
-        known.used_at = self.0.shared.clock.now();
+        if let Some(topic) = self.topic(query) {
+            return Some(Index(self.view(&topic)?.version));
+        }
+        let mut followed = self.shared.followed();
+        let known = followed.0.get_mut(&(query.clone(), self.caller.clone()))?;
+        known.used_at = self.shared.clock.now();
         known.answer.as_ref().and(u64::try_from(known.answered_at.as_nanos()).ok()).map(Index)
     }
 }

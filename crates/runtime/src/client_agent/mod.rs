@@ -1,18 +1,23 @@
 //! A client agent: it holds no replicated data, and sends each request to a server.
 //!
 //! [`ServerRequests`] decides which server gets a request, when it is sent again, and which
-//! requests share one. This carries that out, and remembers answers for the time without a server.
+//! requests share one. This carries that out, and keeps views and answers, also for the time
+//! without a server.
 //! Invariant: the state is never locked while a request waits.
 
 mod answers;
 mod cluster;
 mod connection;
 mod frames;
+mod keepers;
 mod memory;
+mod reads;
+mod receive;
 mod rights;
 mod servers;
 #[cfg(test)]
 mod tests;
+mod views;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,19 +38,21 @@ use tribune_replica::clusters::OwnCluster;
 use tribune_replica::requests::RateLimit;
 
 use self::answers::Answers;
-use self::connection::{ReceivedAnswer, ReceivedRows};
-use self::frames::{complete, send, send_work};
+use self::connection::ReceivedAnswer;
+use self::frames::{send, send_work};
+pub use self::keepers::KeeperConfig;
 use self::memory::FollowedQueries;
 pub use self::rights::{DownPolicy, RightsCache};
 pub use self::servers::{PoolChanges, follow_pool};
+use self::views::AgentViews;
+pub use self::views::ViewsConfig;
 use crate::clock::{Clock, whole_ms};
 use crate::cluster::{ClusterError, Contact, Status};
 use crate::entropy::{random_bytes, random_u64};
+use crate::feed::Feeds;
 use crate::metrics::{Counter, Registry};
 use crate::rpc::PortAccess;
-use crate::rpc::agent_message::{
-    self, ANSWER_BYTES_MAX, AgentWork, AnswerHead, Content, Greeting, Reply,
-};
+use crate::rpc::agent_message::{self, AgentWork, Greeting};
 use crate::tls::built_in::CertificateRequest;
 
 /// The configuration of a client agent.
@@ -62,6 +69,7 @@ pub struct ClientAgentConfig {
     /// The registry for its metrics.
     pub metrics: Registry,
     pub rights: RightsCache,
+    pub views: ViewsConfig,
 }
 
 /// A running client agent. A clone is cheap.
@@ -87,12 +95,20 @@ struct Shared {
     known: Mutex<KnownCluster>,
     /// The cluster of this agent, and its servers.
     own_cluster: watch::Receiver<OwnCluster>,
-    answers: Mutex<Answers>,
-    followed: Mutex<FollowedQueries>,
+    copies: Copies,
     rights: RightsCache,
     /// Cancelled when the agent is about to stop, to end all waiting queries.
     ending: CancellationToken,
     metrics: ClientMetrics,
+}
+
+/// What the agent has of the data of its cluster.
+struct Copies {
+    views: AgentViews,
+    answers: Mutex<Answers>,
+    followed: Mutex<FollowedQueries>,
+    feeds: Feeds,
+    keepers: keepers::Keepers,
 }
 
 struct State {
@@ -108,7 +124,20 @@ struct State {
 }
 
 /// Gets the answer to a request.
-type Caller = oneshot::Sender<Result<ReceivedAnswer, ClusterError>>;
+enum Caller {
+    Once(oneshot::Sender<Result<ReceivedAnswer, ClusterError>>),
+    /// It ends when this is dropped.
+    Stream(mpsc::Sender<ReceivedAnswer>),
+}
+
+impl Caller {
+    fn finish(self, result: Result<ReceivedAnswer, ClusterError>) {
+        if let Caller::Once(caller) = self {
+            // The client may have disconnected.
+            let _ = caller.send(result);
+        }
+    }
+}
 
 /// A connection to a server. Dropping it ends it.
 struct Connection {
@@ -129,6 +158,8 @@ struct LastContact {
     last_contact_ms: u64,
     /// The newest state that this agent may have seen.
     seen_at: u64,
+    /// The newest one that a program may have seen. A view must have it before it answers.
+    shown_at: u64,
 }
 
 /// What the servers have reported of the cluster.
@@ -152,8 +183,8 @@ struct ClientMetrics {
 /// earlier.
 const REQUESTS_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum bytes of the incomplete answers of a connection.
-const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
+/// The most answers of a stream that wait for its task, which seldom waits for anything else.
+const STREAM_ANSWERS_MAX: usize = 32;
 
 /// A request that is cancelled when its caller stops waiting.
 struct ActiveRequest<'a> {
@@ -174,7 +205,8 @@ impl ClientAgent {
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
     ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
-        let ClientAgentConfig { datacenter, node, server_wait, access, metrics, rights } = config;
+        let ClientAgentConfig { datacenter, node, server_wait, access, metrics, rights, views } =
+            config;
         let greeting = Greeting { process: random_u64(), node, datacenter };
         let shared = Arc::new(Shared {
             clock: Clock::start(),
@@ -194,8 +226,13 @@ impl ClientAgent {
             has_found_server: watch::Sender::default(),
             known: Mutex::default(),
             own_cluster: own_cluster.clone(),
-            answers: Mutex::default(),
-            followed: Mutex::default(),
+            copies: Copies {
+                views: AgentViews::open(views),
+                answers: Mutex::default(),
+                followed: Mutex::default(),
+                feeds: Feeds::default(),
+                keepers: keepers::Keepers::default(),
+            },
             ending: CancellationToken::new(),
             metrics: ClientMetrics {
                 rpc: metrics.counter("client.rpc", Vec::new()),
@@ -204,13 +241,25 @@ impl ClientAgent {
             },
             rights,
         });
-        let run = run(shared.clone(), own_cluster);
+        views::register_gauges(&shared, &metrics);
+        let parts = (run(shared.clone(), own_cluster), views::maintain(shared.clone()));
+        let run = async { tokio::join!(parts.0, parts.1).0 };
         (ClientAgent { shared }, run)
     }
 
     /// Ends all waiting queries, and lets no other wait. To be called before the agent stops.
     pub fn end_blocking_queries(&self) {
         self.shared.ending.cancel();
+    }
+
+    /// Takes part in the keepers of the pool, as long as the future is polled.
+    pub fn follow_keepers(&self, config: KeeperConfig) -> impl Future<Output = ()> + use<> {
+        keepers::run(self.clone(), config)
+    }
+
+    /// Saves its views for the next start.
+    pub async fn save_views(&self) {
+        views::save(&self.shared).await;
     }
 
     /// Asks one server after the other for a certificate, once there are any.
@@ -249,7 +298,8 @@ async fn run(shared: Arc<Shared>, mut servers: watch::Receiver<OwnCluster>) {
                 let id = own_cluster.id().map(|cluster| cluster.id);
                 if std::mem::replace(&mut cluster, id) != id {
                     // The indexes of another cluster mean nothing here.
-                    shared.state().contact.seen_at = 0;
+                    let contact = &mut shared.state().contact;
+                    (contact.seen_at, contact.shown_at) = (0, 0);
                 }
                 let (list, foreign) = (own_cluster.servers, own_cluster.foreign_addresses);
                 shared.step(|requests, now| requests.set_servers(now, list, &foreign));
@@ -268,11 +318,11 @@ impl Shared {
     }
 
     fn answers(&self) -> MutexGuard<'_, Answers> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.copies.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn followed(&self) -> MutexGuard<'_, FollowedQueries> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.copies.followed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -324,8 +374,7 @@ impl Shared {
                         Failure::Unreachable => ClusterError::NoLeader,
                         Failure::Lost => ClusterError::LeadershipLost,
                     };
-                    // The client may have disconnected.
-                    let _ = caller.send(Err(error));
+                    caller.finish(Err(error));
                 }
             }
         }
@@ -344,13 +393,38 @@ impl Shared {
     ) -> Result<ReceivedAnswer, ClusterError> {
         self.metrics.rpc.incr();
         let (caller, answer) = oneshot::channel();
-        let ticket = self.step(|requests, now| requests.begin(now, kind, work, caller));
+        let ticket =
+            self.step(|requests, now| requests.begin(now, kind, work, Caller::Once(caller)));
         let _active = ActiveRequest { shared: self, ticket };
         let answer = answer.await.unwrap_or(Err(ClusterError::Stopping));
         if answer.is_err() {
             self.metrics.rpc_failed.incr();
         }
         answer
+    }
+
+    /// Sends work that has many answers. They end with the connection.
+    fn stream<'a>(
+        self: &'a Arc<Shared>,
+        work: &AgentWork,
+    ) -> (mpsc::Receiver<ReceivedAnswer>, ActiveRequest<'a>) {
+        let (sender, answers) = mpsc::channel(STREAM_ANSWERS_MAX);
+        let (work, caller) = (agent_message::encode(work).into(), Caller::Stream(sender));
+        let ticket =
+            self.step(|requests, now| requests.begin(now, RequestKind::Stream, work, caller));
+        (answers, ActiveRequest { shared: self, ticket })
+    }
+
+    /// A program gets an answer of a server: no later one may be older.
+    fn note_shown(&self) {
+        let contact = &mut self.state().contact;
+        contact.shown_at = contact.seen_at;
+    }
+
+    /// The same for a view. One of an earlier process may be of another cluster.
+    fn note_shown_at(&self, at: u64) {
+        let contact = &mut self.state().contact;
+        contact.shown_at = contact.shown_at.max(at.min(contact.seen_at));
     }
 
     /// A connection is open.
@@ -384,89 +458,6 @@ impl Shared {
             );
         } else {
             tracing::debug!(%address, %error, "the connection to a server has ended");
-        }
-    }
-
-    /// Processes a message of a server.
-    fn receive(self: &Arc<Shared>, id: ConnectionId, content: Vec<u8>) -> io::Result<()> {
-        let (head, rest) =
-            agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
-        let rest = content.len() - rest.len();
-        let mut state = self.state();
-        self.note_contact(&mut state, id, &head);
-        let bytes = Bytes::from(content).slice(rest..);
-        if head.content == Content::Part {
-            return self.add_part(&mut state, id, head.number, &bytes);
-        }
-        let bytes = complete(&mut state, id, head.number, bytes);
-        let received = if head.content == Content::Rows {
-            let known_leader = head.leader != 0;
-            let contact = Contact { known_leader, last_contact_ms: head.last_contact_ms };
-            ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
-        } else {
-            match agent_message::decode(&bytes).map_err(io::Error::other)? {
-                Reply::Unchanged => {
-                    state.requests.unchanged(self.clock.now(), id, head.number);
-                    self.carry_out(&mut state);
-                    return Ok(());
-                }
-                Reply::Status(status) => {
-                    let status = *status;
-                    *self.known() = KnownCluster { refusal: None, leader: head.leader, status };
-                    let has_leader = head.leader != 0;
-                    state.requests.answered_status(self.clock.now(), head.number, has_leader);
-                    self.carry_out(&mut state);
-                    return Ok(());
-                }
-                reply => ReceivedAnswer::Reply(Arc::new(reply)),
-            }
-        };
-        let answered = match received.is_failure() {
-            true => state.requests.refused(id, head.number),
-            false => state.requests.answered(id, head.number),
-        };
-        self.carry_out(&mut state);
-        drop(state);
-        let Some(answered) = answered else { return Ok(()) };
-        let result = received.into_result(answered.is_uncertain);
-        for caller in answered.callers {
-            // The client may have disconnected.
-            let _ = caller.send(result.clone());
-        }
-        Ok(())
-    }
-
-    /// Keeps a part of a long answer until the rest arrives.
-    fn add_part(
-        &self,
-        state: &mut State,
-        id: ConnectionId,
-        number: u64,
-        part: &[u8],
-    ) -> io::Result<()> {
-        // The caller may have gone while the server sent it.
-        if state.requests.received_part(self.clock.now(), id, number)
-            && let Some(connection) = state.connections.get_mut(&id)
-        {
-            connection.parts.entry(number).or_default().extend_from_slice(part);
-            if connection.parts.values().map(Vec::len).sum::<usize>() > PARTS_BYTES_MAX {
-                return Err(io::Error::other("the server sends too many long answers at a time"));
-            }
-        }
-        Ok(())
-    }
-
-    fn note_contact(&self, state: &mut State, id: ConnectionId, head: &AnswerHead) {
-        let now = self.clock.now();
-        state.requests.received(now, id);
-        state.contact = LastContact {
-            at: Some(now),
-            leader: head.leader,
-            last_contact_ms: head.last_contact_ms,
-            seen_at: state.contact.seen_at.max(head.at),
-        };
-        if self.known().leader != head.leader {
-            state.requests.refresh_status(now);
         }
     }
 

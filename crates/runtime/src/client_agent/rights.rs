@@ -10,7 +10,7 @@ use tribune_state::cache::Cache;
 use tribune_state::{Caller, Rights};
 
 use super::Shared;
-use super::cluster::{STALE_WAIT_MAX, request_rules};
+use super::reads::{STALE_WAIT_MAX, request_rules};
 use crate::clock::wall_ms;
 use crate::cluster::{ClusterError, Consistency};
 
@@ -51,6 +51,18 @@ impl RightsCache {
 
     pub(super) fn allows_when_down(&self) -> bool {
         self.down_policy == DownPolicy::Allow
+    }
+
+    /// True if rights that a server has confirmed so long ago still count.
+    pub(super) fn outlast(&self, age: Duration) -> bool {
+        self.down_policy != DownPolicy::Deny || self.ttl().is_none_or(|ttl| age <= ttl)
+    }
+
+    /// The last rights of a caller, if they still count. No policy stands in for them.
+    pub(super) fn last(&self, caller: &Caller, now: Duration) -> Option<Rights> {
+        let (rights, until) = self.kept().find(caller, |kept| Some(kept.clone()))?;
+        let is_valid = rights.expires_ms().is_none_or(|at_ms| wall_ms() < at_ms);
+        (is_valid && (now < until || self.down_policy != DownPolicy::Deny)).then_some(rights)
     }
 
     /// A server does not know the token of this caller.

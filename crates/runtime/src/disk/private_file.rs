@@ -1,8 +1,14 @@
-//! Small files with secrets in the data directory. Only their owner can read them.
+//! Files with secrets in the data directory. Only their owner can read them.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
+
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::rpc::agent_message;
 
 /// A longer file is none of these.
 const PRIVATE_BYTES_MAX: u64 = 1 << 20;
@@ -12,10 +18,33 @@ const PRIVATE_BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// If it cannot be read, is too long, or is a link or another special file.
 pub fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
+    read_up_to(file, PRIVATE_BYTES_MAX)
+}
+
+/// The same for what [`write_value`] has written.
+pub(crate) fn read_value<T: DeserializeOwned>(
+    file: &Path,
+    bytes_max: u64,
+) -> io::Result<Option<T>> {
+    let Some(content) = read_up_to(file, bytes_max)? else { return Ok(None) };
+    let checked = content.split_last_chunk::<SHA256_OUTPUT_LEN>();
+    let checked = checked.filter(|(bytes, hash)| digest(&SHA256, bytes).as_ref() == *hash);
+    let (bytes, _) = checked.ok_or_else(|| io::Error::other("it is damaged"))?;
+    agent_message::decode(bytes).map(Some).map_err(io::Error::other)
+}
+
+/// Writes a value with its checksum.
+pub(crate) fn write_value(file: &Path, value: &impl Serialize) -> io::Result<()> {
+    let mut content = agent_message::encode(value);
+    content.extend_from_slice(digest(&SHA256, &content).as_ref());
+    write(file, &content)
+}
+
+fn read_up_to(file: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
     match fs::symlink_metadata(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Ok(found) if !found.is_file() => Err(io::Error::other("it is not a plain file")),
-        Ok(found) if found.len() > PRIVATE_BYTES_MAX => Err(io::Error::other("it is too long")),
+        Ok(found) if found.len() > bytes_max => Err(io::Error::other("it is too long")),
         _ => fs::read(file).map(Some),
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_replica::requests::{ClusterError, Consistency, Write};
 use tribune_replica::{MessageError, Signal, SignalOutcome};
+use tribune_state::feed::Seal;
 use tribune_state::{Caller, Command, Outcome};
 
 use crate::cluster::Status;
@@ -75,6 +76,13 @@ pub(crate) enum AgentWork {
     ExportOf(Caller, u64, ExportStep),
     Login(Box<Login>),
     Call(Caller, ServerCall),
+    /// Send the answer to this read of the feed, and then each batch.
+    Follow {
+        /// As in [`AgentRead`].
+        query: Bytes,
+        /// True for a keeper: sign the instances of the service too.
+        wants_seals: bool,
+    },
 }
 
 /// A step of a backup.
@@ -145,6 +153,8 @@ pub(crate) enum Reply {
     ExportPart(Option<Bytes>),
     Login(LoginOutcome),
     Called(CallOutcome),
+    /// A seal and its signature, in a stream.
+    Seal(Seal, Bytes),
 }
 
 /// The maximum size of the content of one frame with a part of an answer. Others pass in between.

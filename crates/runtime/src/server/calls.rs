@@ -11,19 +11,25 @@ use tribune_state::acl::{
 };
 use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::{Caller, Command, NodeName, Outcome, query};
+use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
 use super::{Server, access};
+use crate::clock::wall_ms;
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write};
 use crate::gossip::keys::{self, PoolKeys};
 use crate::server_call::{CallOutcome, ServerCall};
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
+use crate::tls::signatures::{self, Note, ServerKeys};
 
 /// A token with the policy of this name may get the certificate for a new node.
 pub const NEW_NODE_POLICY: &str = "tribune-new-node";
 
 /// Usual in the first moment of a new agent.
 pub(super) const NOT_REGISTERED: &str = "its node is not in the catalog yet";
+
+/// How long a note for keepers lasts: with access control, and without.
+const CHECKED_NOTE_MS: u64 = 3_600_000;
+const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
 
 /// What a server needs for calls.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +61,23 @@ pub(super) async fn call(
             rights.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
+        ServerCall::KeeperNote(certificate) => {
+            rights.require(Resource::Service.read("").and_below())?;
+            rights.require(Resource::Node.read("").and_below())?;
+            keeper_note(server, certificate, rights != Rights::All).ok_or(ClusterError::NoLeader)
+        }
     }
+}
+
+fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {
+    let life_ms = if is_checked { CHECKED_NOTE_MS } else { OPEN_NOTE_MS };
+    let (note, view) =
+        (Note { certificate, until_ms: wall_ms() + life_ms, is_checked }, server.view());
+    // A server without a leader may not know that a token has lost its rights.
+    let root = view.connect().active().filter(|_| server.contact().known_leader)?;
+    let signature = signatures::sign(root, &note)?;
+    let keys = ServerKeys::of(view.connect().roots().iter().map(|root| &**root));
+    Some(CallOutcome::KeeperNote(note, signature, keys))
 }
 
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {

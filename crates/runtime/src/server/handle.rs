@@ -29,6 +29,7 @@ use crate::cluster::{
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
+use crate::feed::Feeds;
 use crate::login::{Authenticator, Login, LoginOutcome};
 use crate::metrics::server::RequestMetrics;
 use crate::server_call::{CallOutcome, ServerCall};
@@ -390,6 +391,10 @@ impl Cluster for Server {
         Box::pin(super::calls::call(self, call, caller))
     }
 
+    fn feeds(&self) -> Feeds {
+        self.shared.feeds.clone()
+    }
+
     fn position(&self) -> u64 {
         self.shared.view().at().0
     }
@@ -413,6 +418,7 @@ impl Cluster for Server {
         }
         let others = [
             ("answers", "caches", self.shared.with_answers(|cache| cache.bytes())),
+            ("journal of the feed", "caches", self.view().journal_bytes()),
             ("blocking queries", "queues", self.shared.with_waiters(|all| all.query_bytes())),
             ("writes", "queues", self.jobs.bytes()),
         ];

@@ -17,6 +17,7 @@ use tribune_state::View;
 use tribune_state::acl::Resolver;
 
 use crate::clock::Clock;
+use crate::feed::Feeds;
 use crate::login::Authenticator;
 use crate::shared::SharedAnswer;
 
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     no_leader: Mutex<Option<NoLeaderCause>>,
     answers: Mutex<AnswerCache<SharedAnswer>>,
     waiters: Mutex<Waiters<Waker>>,
+    pub feeds: Feeds,
     /// Cancelled when the server is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
     /// None if there are none, so that requests take no lock.
@@ -58,6 +60,7 @@ impl Shared {
             no_leader: Mutex::default(),
             answers: Mutex::default(),
             waiters: Mutex::default(),
+            feeds: Feeds::default(),
             ending: CancellationToken::new(),
             limits: ArcSwapOption::empty(),
             agents_per_address_max: AtomicUsize::new(0),

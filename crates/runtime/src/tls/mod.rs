@@ -5,6 +5,7 @@ pub mod built_in;
 mod certificate;
 mod fault;
 mod port;
+pub mod signatures;
 mod verifiers;
 
 pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
@@ -12,3 +13,4 @@ pub use self::certificate::{CertificateInfo, OwnCertificate, server_name};
 pub(crate) use self::fault::TlsFault;
 pub(crate) use self::port::{PeerRole, Purpose};
 pub use self::port::{PortTls, PortTlsSettings};
+pub(crate) use self::verifiers::LaterVerifier;

@@ -66,9 +66,10 @@ impl ServerCertVerifier for ServerVerifier {
 }
 
 /// Lets the handshake end with any certificate, or with none. What it is worth depends on the
-/// purpose of the connection, which comes later: `PortTls::admit` verifies it then.
+/// purpose of the connection, which comes later: `PortTls::admit` verifies it then, or a keeper
+/// its note.
 #[derive(Debug)]
-pub(super) struct LaterVerifier {
+pub(crate) struct LaterVerifier {
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -88,6 +89,21 @@ impl ClientCertVerifier for LaterVerifier {
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         Ok(ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ServerCertVerifier for LaterVerifier {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
     }
 
     verify_signatures!();

@@ -31,6 +31,11 @@ impl Caller {
         if let Caller::Token(secret) = self { secret.expose() } else { "" }
     }
 
+    /// Identifies it in a file, without its secret.
+    pub fn digest(&self) -> [u8; 32] {
+        super::rows::digest(self)
+    }
+
     /// What the claim of a client agent counts as.
     #[must_use]
     pub fn of_client_agent(self) -> Caller {

@@ -34,6 +34,7 @@ pub(crate) use self::read::answer;
 pub use self::resolver::{AclSettings, Resolver};
 pub use self::rights::{Denial, MissingRight, Rights, TokenRules};
 pub use self::row_filter::{RowFilter, may_ask};
+pub(crate) use self::rows::digest;
 pub use self::rows::*;
 pub use self::rules::{Access, Need, Resource, Rule, to_hcl};
 pub use self::tables::{AclIndexes, AclTables};

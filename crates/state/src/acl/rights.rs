@@ -78,6 +78,19 @@ impl Rights {
         self.token()?.rules.expires_ms
     }
 
+    /// True if no instance of any service is hidden from them.
+    pub fn reads_catalog(&self) -> bool {
+        [Resource::Service, Resource::Node].iter().all(|all| self.allows(all.read("").and_below()))
+    }
+
+    /// The same number for equal rights; 0 only if they need no token.
+    pub fn fingerprint(&self) -> u64 {
+        self.token().map_or(0, |token| {
+            let hash = u64::from_be_bytes(token.digest.first_chunk().copied().unwrap_or_default());
+            hash & !1 | 2 | u64::from(token.caller.is_anonymous())
+        })
+    }
+
     pub(super) fn token(&self) -> Option<&TokenRights> {
         if let Rights::Of(token) = self { Some(token) } else { None }
     }

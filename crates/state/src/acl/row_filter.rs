@@ -33,6 +33,9 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
                 &[all(Service), all(Node)]
             }
         },
+        Query::Feed(query) => {
+            return query.topics.iter().try_for_each(|it| may_ask(settings, rights, &it.query()));
+        }
         Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[all(Session)],

@@ -188,6 +188,6 @@ impl Grant {
     }
 }
 
-pub(super) fn digest(value: &impl Serialize) -> [u8; 32] {
+pub(crate) fn digest(value: &impl Serialize) -> [u8; 32] {
     Sha256::digest(postcard::to_stdvec(value).unwrap_or_default()).into()
 }

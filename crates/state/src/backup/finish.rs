@@ -18,7 +18,7 @@ use crate::table::seconds_of;
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged.acl);
-    let Writer { tables, index, events } = writer;
+    let Writer { tables, index, events, .. } = writer;
     let index = *index;
     tables.backup.history.restored = index;
 

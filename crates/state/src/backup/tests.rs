@@ -130,7 +130,7 @@ fn a_backup_without_secrets_is_shorter_by_them() {
     let secret = Row::AclBootstrap(Index(1));
     let mut tables = crate::store::Tables::default();
     tables.acl.indexes.bootstrap = Index(1);
-    let view = crate::View::new(Arc::new(tables), LogIndex(1), 0);
+    let view = crate::View::new(Arc::new(tables), Arc::default(), LogIndex(1), 0);
     assert_eq!((view.backup_bytes(true), view.backup_bytes(false)), (secret.bytes() as u64, 0));
 }
 

@@ -23,7 +23,7 @@ pub(crate) use self::node::{put_node, remove_node};
 pub use self::query::{
     Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,
 };
-pub(crate) use self::read::{CHECK_STEPS, body, index_without_wait, indexes};
+pub(crate) use self::read::{CHECK_STEPS, body, body_of_rows, index_without_wait, indexes};
 pub(crate) use self::rows::InstanceKey;
 pub use self::rows::{
     Address, CatalogTables, CheckRow, CheckStatus, Locality, NodeRow, ServiceRow, Weights,

@@ -106,6 +106,12 @@ impl Instance {
     pub fn is_failing(&self) -> bool {
         self.checks.iter().any(|check| Consumer::Passing.excludes(&check.status))
     }
+
+    /// The same with one status in place of its checks.
+    pub(super) fn status(&self) -> InstanceStatus {
+        let status = CheckStatus::of_all(self.checks.iter());
+        InstanceStatus { node: self.node.clone(), service: self.service.clone(), status }
+    }
 }
 
 /// One service instance with its node and its status.

@@ -15,7 +15,7 @@ use super::query::{
     Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,
 };
 use super::rows::{CatalogTables, CheckRow, CheckStatus, NodeRow, ServiceRow};
-use crate::acl::{Resource, RowFilter};
+use crate::acl::{Resource, Rights, RowFilter};
 use crate::coordinate::{CoordinateTables, sort_near};
 use crate::filter::Budget;
 use crate::ids::{Index, NodeName, ServiceName};
@@ -33,6 +33,34 @@ pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>
     };
     let found = reading.body();
     if reading.budget.is_exceeded() { CatalogBody::TooCostly } else { found }
+}
+
+/// The same from the instances of its service or from all nodes, as far as the caller may read
+/// them. None if it needs other rows.
+pub(crate) fn body_of_rows<'a>(
+    query: &CatalogQuery,
+    instances: impl Iterator<Item = &'a Instance>,
+    nodes: impl Iterator<Item = &'a Arc<NodeRow>>,
+) -> Option<CatalogBody> {
+    let reading = Reading {
+        tables: &CatalogTables::default(),
+        coordinates: &CoordinateTables::default(),
+        query,
+        rights: &RowFilter::new(&Rights::All),
+        budget: Budget::default(),
+    };
+    let found = match &query.what {
+        Catalog::Nodes => CatalogBody::Nodes(reading.nodes(nodes)),
+        Catalog::Service(read) => {
+            CatalogBody::Instances(reading.narrow(read, reading.matching(instances.cloned())))
+        }
+        Catalog::ServiceStatus(read) => {
+            let rows = instances.filter(|row| reading.has_tags(&row.service, &read.tags));
+            CatalogBody::InstanceStatuses(reading.narrow_statuses(read, rows.map(Instance::status)))
+        }
+        _ => return None,
+    };
+    Some(if reading.budget.is_exceeded() { CatalogBody::TooCostly } else { found })
 }
 
 /// The indexes of a read, without its answer.
@@ -109,7 +137,7 @@ struct Reading<'a> {
 impl Reading<'_> {
     fn body(&self) -> CatalogBody {
         match &self.query.what {
-            Catalog::Nodes => CatalogBody::Nodes(self.nodes()),
+            Catalog::Nodes => CatalogBody::Nodes(self.nodes(self.tables.all_nodes())),
             Catalog::Node(name) => CatalogBody::Node(self.node(name)),
             Catalog::Services => CatalogBody::Services(self.names()),
             Catalog::Service(read) if self.hides_mesh(read) => CatalogBody::Instances(Vec::new()),
@@ -178,11 +206,8 @@ impl Reading<'_> {
         }
     }
 
-    fn nodes(&self) -> Vec<Arc<NodeRow>> {
-        let rows = self
-            .tables
-            .all_nodes()
-            .filter(|row| self.shows_node(row) && has_meta(row, &self.query.node_meta));
+    fn nodes<'a>(&self, rows: impl Iterator<Item = &'a Arc<NodeRow>>) -> Vec<Arc<NodeRow>> {
+        let rows = rows.filter(|row| self.shows_node(row) && has_meta(row, &self.query.node_meta));
         let mut rows: Vec<_> = rows.filter(|row| self.passes(row)).cloned().collect();
         self.sort(&mut rows, |row| &row.node);
         rows
@@ -209,11 +234,15 @@ impl Reading<'_> {
     }
 
     fn service(&self, read: &ServiceRead) -> Vec<Instance> {
-        let mut found = if read.connect {
+        let found = if read.connect {
             self.instances(self.tables.endpoints(&read.service))
         } else {
             self.instances(self.tables.instances(&read.service))
         };
+        self.narrow(read, found)
+    }
+
+    fn narrow(&self, read: &ServiceRead, mut found: Vec<Instance>) -> Vec<Instance> {
         found.retain(|instance| {
             self.has_tags(&instance.service, &read.tags) && !(read.passing && instance.is_failing())
         });
@@ -223,7 +252,11 @@ impl Reading<'_> {
 
     fn instances<'a>(&'a self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> Vec<Instance> {
         let rows = rows.filter(|row| self.rights.shows_instance(row));
-        let found = self.tables.with_checks(rows).take_while(|instance| {
+        self.matching(self.tables.with_checks(rows))
+    }
+
+    fn matching(&self, found: impl Iterator<Item = Instance>) -> Vec<Instance> {
+        let found = found.take_while(|instance| {
             let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
             self.budget.spend(checks.saturating_mul(CHECK_STEPS))
         });
@@ -238,7 +271,14 @@ impl Reading<'_> {
     ) -> Vec<InstanceStatus> {
         let rows =
             rows.filter(|row| self.rights.shows_instance(row) && self.has_tags(row, &read.tags));
-        let found = self.tables.with_status(rows);
+        self.narrow_statuses(read, self.tables.with_status(rows))
+    }
+
+    fn narrow_statuses(
+        &self,
+        read: &ServiceRead,
+        found: impl Iterator<Item = InstanceStatus>,
+    ) -> Vec<InstanceStatus> {
         let found =
             found.filter(|instance| !read.passing || instance.status == CheckStatus::Passing);
         let found = found.filter(|instance| has_meta(&instance.node, &self.query.node_meta));

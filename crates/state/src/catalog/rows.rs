@@ -147,6 +147,15 @@ pub enum CheckStatus {
 }
 
 impl CheckStatus {
+    /// Critical if a check is, else a warning unless all pass.
+    pub(super) fn of_all<'a>(checks: impl Iterator<Item = &'a Arc<CheckRow>>) -> CheckStatus {
+        let known = |check: &Arc<CheckRow>| match &check.status {
+            CheckStatus::Other(_) => CheckStatus::Warning,
+            status => status.clone(),
+        };
+        checks.map(known).max().unwrap_or(CheckStatus::Passing)
+    }
+
     /// The status as text.
     pub fn as_str(&self) -> &str {
         match self {
@@ -469,25 +478,14 @@ impl CatalogTables {
                 Some((name, node, status)) if **name == service.node => (*node, status),
                 _ => {
                     let node = self.node(&service.node)?;
-                    let status = self.status_of(&service.node, &ServiceId::default());
+                    let status =
+                        CheckStatus::of_all(self.checks_of(&service.node, &ServiceId::default()));
                     (node, &last.insert((&service.node, node, status)).2)
                 }
             };
-            let status = of_node.clone().max(self.status_of(&service.node, &service.id));
+            let own = CheckStatus::of_all(self.checks_of(&service.node, &service.id));
+            let status = of_node.clone().max(own);
             Some(InstanceStatus { node: node.clone(), service: service.clone(), status })
         })
-    }
-
-    /// Critical if a check of the instance is, else a warning unless all pass.
-    fn status_of(&self, node: &NodeName, id: &ServiceId) -> CheckStatus {
-        let mut status = CheckStatus::Passing;
-        for check in self.checks_of(node, id) {
-            match &check.status {
-                CheckStatus::Passing => {}
-                CheckStatus::Critical => return CheckStatus::Critical,
-                CheckStatus::Warning | CheckStatus::Other(_) => status = CheckStatus::Warning,
-            }
-        }
-        status
     }
 }

@@ -125,7 +125,7 @@ impl WatchIndexes {
 /// An instance was added, removed or changed: call it for the row before and for the row after,
 /// when the tables hold the new state.
 pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
-    let Writer { tables, index, events } = writer;
+    let Writer { tables, index, events, .. } = writer;
     let (catalog, index) = (&mut tables.catalog, *index);
     if catalog.instances(&row.service).next().is_some() {
         catalog.indexes.set_service(&row.service, index);

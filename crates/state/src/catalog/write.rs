@@ -206,7 +206,7 @@ fn service_event(row: &ServiceRow, service: &ServiceName, removed: bool) -> Even
 ///
 /// Source: recording random/agent2.
 fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
-    let Writer { tables, index, events } = writer;
+    let Writer { tables, index, events, .. } = writer;
     let events_before = events.len();
     let checks = tables.catalog.checks_of(&row.node, &row.id);
     events.extend(checks.map(|check| check_event(check, Some(row), false)));

@@ -287,7 +287,7 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
             tables.connect.index = indexes.connect;
             tables.coordinates.index = indexes.coordinates;
         }
-        Record::Kv(row) => tables.kv.put(row),
+        Record::Kv(row) => drop(tables.kv.put(row)),
         Record::Tombstone(key, tombstone) => tables.kv.add_tombstone(key, tombstone),
         Record::Session(row) => tables.sessions.put(row),
         Record::Node(row) => tables.catalog.load_node(row),

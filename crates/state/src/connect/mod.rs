@@ -106,7 +106,7 @@ impl ConnectTables {
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcome {
-    let Writer { tables, index, events } = writer;
+    let Writer { tables, index, events, .. } = writer;
     let (connect, index) = (&mut tables.connect, *index);
     let (count, active) = (connect.roots.len(), connect.active().map(|root| root.id.clone()));
     match command {

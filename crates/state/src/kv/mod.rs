@@ -8,8 +8,8 @@ mod rows;
 mod tests;
 mod write;
 
-pub(crate) use self::read::answer;
 pub use self::read::{KvBody, KvQuery};
+pub(crate) use self::read::{answer, names};
 pub(crate) use self::rows::Tombstone;
 pub use self::rows::{KvRow, KvTables, Lock};
 pub use self::write::{KvCommand, KvSet};

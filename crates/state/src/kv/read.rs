@@ -72,7 +72,12 @@ pub(crate) fn answer(
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
         }
         KvQuery::Keys { prefix, separator } => {
-            let (newest, keys) = names(tables, prefix, separator, filter);
+            let mut newest = None;
+            let rows = tables.under(prefix).filter(|row| {
+                newest = newest.max(Some(row.modify_index));
+                filter.shows(Resource::Key, row.key())
+            });
+            let keys = names(rows, prefix, separator);
             (prefix_index(tables, prefix, newest), KvBody::Keys(keys))
         }
     }
@@ -97,24 +102,20 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     if is_known { index } else { tables.index }
 }
 
-fn names(
-    tables: &KvTables,
+/// The names of the rows under a prefix.
+pub(crate) fn names<'a>(
+    rows: impl Iterator<Item = &'a Arc<KvRow>>,
     prefix: &Key,
     separator: &[u8],
-    filter: &RowFilter<'_>,
-) -> (Option<Index>, Vec<Key>) {
-    let mut newest = None;
+) -> Vec<Key> {
     let mut names: Vec<Key> = Vec::new();
-    for row in tables.under(prefix) {
-        newest = newest.max(Some(row.modify_index));
+    for row in rows {
         let name = cut(row.key(), prefix.as_bytes().len(), separator);
-        if filter.shows(Resource::Key, row.key())
-            && names.last().is_none_or(|last| last.as_bytes() != name)
-        {
+        if names.last().is_none_or(|last| last.as_bytes() != name) {
             names.push(Key::from(name));
         }
     }
-    (newest, names)
+    names
 }
 
 /// The name up to and including the first separator beyond the prefix.

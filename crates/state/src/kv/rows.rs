@@ -285,14 +285,14 @@ impl KvTables {
         }
     }
 
-    /// Puts a row in place of the one before, if there is one.
-    pub(crate) fn put(&mut self, row: Arc<KvRow>) {
-        let old = self.rows.insert(KvItem(row.clone()));
+    /// Puts a row in place of the one before, and returns that.
+    pub(crate) fn put(&mut self, row: Arc<KvRow>) -> Option<Arc<KvRow>> {
+        let old = self.rows.insert(KvItem(row.clone())).map(|old| old.0);
         self.backup_bytes.add(&row);
-        self.backup_bytes.remove(old.as_ref().map(|old| &old.0));
-        let (before, after) = (old.and_then(|old| old.0.session()), row.session());
+        self.backup_bytes.remove(old.as_ref());
+        let (before, after) = (old.as_ref().and_then(|old| old.session()), row.session());
         if before == after {
-            return;
+            return old;
         }
         if let Some(session) = before {
             self.held.remove(&(session, row.key_owned()));
@@ -300,18 +300,19 @@ impl KvTables {
         if let Some(session) = after {
             self.held.insert((session, row.key_owned()));
         }
+        old
     }
 
-    /// Leaves a tombstone in place of a row. False if there was no row.
-    pub(crate) fn remove(&mut self, key: &Key, tombstone: Tombstone) -> bool {
-        let Some(KvItem(row)) = self.rows.remove(full_key(key).as_slice()) else { return false };
+    /// Leaves a tombstone in place of a row, and returns the row.
+    pub(crate) fn remove(&mut self, key: &Key, tombstone: Tombstone) -> Option<Arc<KvRow>> {
+        let KvItem(row) = self.rows.remove(full_key(key).as_slice())?;
         self.backup_bytes.remove(Some(&row));
         if let Some(session) = row.session() {
             self.held.remove(&(session, key.clone()));
         }
         self.add_tombstone(key.clone(), tombstone);
         self.index = tombstone.index;
-        true
+        Some(row)
     }
 }
 

@@ -15,7 +15,7 @@ fn set(key: &str, value: &str) -> KvSet {
 
 fn apply(kv: &mut KvTables, command: &KvCommand, index: u64) -> crate::Outcome {
     let mut tables = Tables { kv: std::mem::take(kv), ..Tables::default() };
-    let mut writer = Writer { tables: &mut tables, index: Index(index), events: Vec::new() };
+    let mut writer = Writer::new(&mut tables, Index(index));
     let outcome = write::apply(&mut writer, command);
     *kv = tables.kv;
     outcome

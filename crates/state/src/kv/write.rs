@@ -150,8 +150,9 @@ fn unlock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
 
 /// Deletes a key, as part of a tree if the bytes of that tree's prefix are given.
 fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
-    let Writer { tables, index, events } = writer;
-    if tables.kv.remove(key, Tombstone { index: *index, tree_bytes }) {
+    let Writer { tables, index, events, keys } = writer;
+    if let Some(row) = tables.kv.remove(key, Tombstone { index: *index, tree_bytes }) {
+        keys.push((Some(row), None));
         events.push(Event::Kv { key: key.clone(), removed: true });
     }
 }
@@ -177,7 +178,8 @@ fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
 fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow, lock: Lock) {
     row.set_lock(lock);
     row.modify_index = writer.index;
-    writer.tables.kv.put(Arc::new(row));
+    let row = Arc::new(row);
+    writer.keys.push((writer.tables.kv.put(row.clone()), Some(row)));
     writer.tables.kv.index = writer.index;
     writer.events.push(Event::Kv { key: key.clone(), removed: false });
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::typed::*;
 use crate::ids::{Index, LogIndex};
 use crate::summary::Summary;
-use crate::{acl, backup, catalog, connect, coordinate, kv, listing, session, system, txn};
+use crate::{acl, backup, catalog, connect, coordinate, feed, kv, listing, session, system, txn};
 
 /// One read. `Ord`, since identical waiting queries form one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -46,6 +46,8 @@ pub enum Query {
     ListIndex(listing::ListSource),
     /// The auth methods that a login page offers.
     SignOnMethods,
+    /// The changes of some rows.
+    Feed(Box<feed::FeedQuery>),
 }
 
 impl Query {
@@ -80,6 +82,9 @@ impl Query {
             }
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
             Query::List(_) => true,
+            Query::Feed(query) => {
+                query.after.is_none() && query.topics.iter().any(|it| it.query().reads_many())
+            }
             Query::ListIndex(_) | Query::SignOnMethods => false,
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
@@ -159,6 +164,8 @@ pub enum Body {
     ListIndex(Index),
     /// The auth methods for single sign-on.
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
+    /// The changes of some rows.
+    Feed(Box<feed::Batch>),
 }
 
 #[cfg(test)]

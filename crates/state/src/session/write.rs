@@ -46,7 +46,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SessionCommand) -> Outcom
 }
 
 fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal> {
-    let Writer { tables, index, events } = writer;
+    let Writer { tables, index, events, .. } = writer;
     if tables.sessions.get(create.id).is_some() {
         return Err(Refusal::SessionExists(create.id));
     }

@@ -25,7 +25,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) ->
 /// Runs a transaction that only reads.
 pub(crate) fn read(tables: &Tables, ops: &[TxnOp]) -> TxnOutcome {
     let tables = &mut tables.clone();
-    run(&mut Writer { tables, index: Index(0), events: Vec::new() }, ops, Answers::Kept)
+    run(&mut Writer::new(tables, Index(0)), ops, Answers::Kept)
 }
 
 fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {

@@ -3,8 +3,9 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use tribune_client::Client;
+use tribune_client::feed::Feed;
 use tribune_client::plan::{Exec, Plan, Runner};
 
 use super::base::console::runtime;
@@ -24,9 +25,17 @@ the index from CONSUL_INDEX. The command exits when the program fails.
     $ {program} watch -type=key -key=web/motd
     $ {program} watch -type=service -service=web -passingonly=1 ./reload.sh
     $ {program} watch -type=event -name=deploy -shell=false cat
+
+With -feed it prints all rows of some topics, and then each change, as one
+line of JSON for each event. The topics are service:NAME, services, nodes,
+kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
+
+    $ {program} watch -feed service:web kv:web/
 ",
     flags: &[
+        Flag::bool("feed", "Follow the feed of the topics that the arguments name."),
         Flag::text("filter", "Only rows for which this filter expression is true."),
+        Flag::text("from", "The ID of an event, an index or now: where -feed begins."),
         Flag::text("key", "The key, for -type=key."),
         Flag::text("name", "The event's name, for -type=event; all of them if absent."),
         Flag::text("passingonly", "true for instances that pass, for -type=service."),
@@ -41,6 +50,7 @@ the index from CONSUL_INDEX. The command exits when the program fails.
             "What to watch: key, keyprefix, services, nodes, service, checks, event, \
              agent_service, connect_roots or connect_leaf.",
         ),
+        Flag::text("values", "new, both or hash: what an event of -feed has of its row."),
     ],
     api: Api::Servers,
     run: Run::Flags(run),
@@ -48,12 +58,54 @@ the index from CONSUL_INDEX. The command exits when the program fails.
 
 /// Source: transcripts/cli/watch.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if flags.bool("feed") {
+        return run_feed(console, flags);
+    }
+    if let Some(flag) = ["from", "values"].iter().find(|flag| flags.text(flag).is_some()) {
+        return Err(Failure::text(format!("-{flag} needs -feed")));
+    }
     let plan = plan(flags)?;
     let client = console.client(flags)?;
     // An agent that is not there is an error now; the watch retries after later errors.
     console.wait(client.status().leader(), "Error querying Consul agent")?;
     let program = program(console, flags);
     runtime()?.block_on(follow(console, plan, &client, program))
+}
+
+fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &flags.clone().with_later_flags(&COMMAND.all_flags());
+    let flags = flags.as_ref().map_err(|error| Failure::with_usage(error.to_string()))?;
+    let others =
+        ["type", "key", "prefix", "service", "service-id", "state", "name", "passingonly", "tag"];
+    if flags.words.is_empty() || others.iter().any(|flag| flags.text(flag).is_some()) {
+        return Err(Failure::text("-feed takes topics and no -type, such as: -feed service:web"));
+    }
+    let mut feed =
+        Feed::new(&console.client(flags)?, &flags.words).after(flags.text_or("from", ""));
+    for name in ["filter", "values"] {
+        feed = feed.option(name, flags.text_or(name, ""));
+    }
+    runtime()?.block_on(print_feed(console, feed))
+}
+
+/// Ends when nobody reads the output.
+async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure> {
+    let mut has_begun = false;
+    while !console.is_output_closed && console.write_error.is_none() {
+        match feed.next_json().await {
+            Ok((name, data)) => {
+                let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
+                let fields = data.strip_prefix('{').unwrap_or("}");
+                console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
+                has_begun = true;
+            }
+            Err(error) if has_begun && error.is_transient() => {
+                console.error(&format!("Watch errored: {error}"));
+            }
+            Err(error) => return Err(Failure::text(format!("Error reading the feed: {error}"))),
+        }
+    }
+    Ok(())
 }
 
 fn plan(flags: &Parsed) -> Result<Plan, Failure> {

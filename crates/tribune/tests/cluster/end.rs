@@ -35,8 +35,12 @@ pub fn get(agent: &Agent, path: &str) -> (u64, String) {
 }
 
 pub fn queries_blocking(agent: &Agent) -> usize {
-    let (_, body) = get(agent, "/v1/agent/metrics");
-    let (_, rest) = body.split_once("rpc.queries_blocking\",\"Value\":").expect("the gauge");
+    gauge(agent, "", "rpc.queries_blocking")
+}
+
+pub fn gauge(agent: &Agent, token: &str, name: &str) -> usize {
+    let (_, body) = get(agent, &format!("/v1/agent/metrics?token={token}"));
+    let (_, rest) = body.split_once(&format!("{name}\",\"Value\":")).expect("the gauge");
     rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().expect("a number")
 }
 

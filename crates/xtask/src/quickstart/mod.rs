@@ -48,9 +48,11 @@ pub fn run(options: &Options) -> Result<()> {
 
 fn build_go(folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    let mut test = programs::go(&workspace::root().join("sdk/go/api"));
-    test.args(["test", "./..."]);
-    workspace::step("test the Go module", &mut test).context("the examples need Go")?;
+    for module in ["sdk/go/api", "sdk/go/feed"] {
+        let mut test = programs::go(&workspace::root().join(module));
+        test.args(["test", "./..."]);
+        workspace::step(&format!("test {module}"), &mut test).context("the examples need Go")?;
+    }
     let mut go = programs::go(&workspace::root().join("examples/go"));
     let programs = ["./register", "./discover", "./config", "./balanced"];
     go.arg("build").arg("-o").arg(folder).args(programs);

@@ -7,6 +7,7 @@ pub mod connect;
 pub mod convert;
 pub mod coordinate;
 pub mod event;
+pub mod feed;
 pub mod health;
 pub mod internal;
 pub mod kv;

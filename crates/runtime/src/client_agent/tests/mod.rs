@@ -74,6 +74,7 @@ fn start_with(datacenter: &str, servers: &[SocketAddr], server_wait: Duration) -
     let metrics = Registry::new();
     let access = access_with_old(&[]);
     let config = ClientAgentConfig {
+        views: Default::default(),
         datacenter,
         node,
         server_wait,
@@ -136,7 +137,7 @@ async fn a_client_agent_reads_its_own_writes_and_shares_waiting_queries() {
         let answer = woken.expect("joined").expect("answered");
         assert_eq!(value(&answer.answer().body).as_deref(), Some("new"));
     }
-    assert_eq!(server.server.waiting(), 0);
+    assert!(server.server.waiting() <= 2, "only the view and its token wait");
     assert_eq!(agent.status().leader, Some(address.to_string()));
     server.stop().await;
 }
@@ -384,5 +385,8 @@ async fn a_query_that_comes_again_is_answered_from_memory_and_kept_up_to_date() 
         tokio::task::yield_now().await;
     }
     server.stop().await;
+    while agent.current_server().is_some() {
+        tokio::task::yield_now().await;
+    }
     assert!(known("2"), "also without a server");
 }

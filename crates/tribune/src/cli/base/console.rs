@@ -32,6 +32,8 @@ pub(crate) struct Console {
     out_is_terminal: bool,
     /// Why some output is lost, such as a full disk.
     pub(crate) write_error: Option<io::Error>,
+    /// True once the reader of the output has gone.
+    pub(crate) is_output_closed: bool,
     err: Box<dyn Write>,
     input: Box<dyn Read>,
     variables: Box<Variables>,
@@ -47,6 +49,7 @@ impl Console {
             out: Box::new(io::stdout()),
             out_is_terminal: io::stdout().is_terminal(),
             write_error: None,
+            is_output_closed: false,
             last_client: None,
             err: Box::new(io::stderr()),
             input: Box::new(io::stdin()),
@@ -106,10 +109,10 @@ impl Console {
 
     /// Bytes as they are.
     pub(crate) fn write(&mut self, bytes: &[u8]) {
-        if let Err(error) = self.out.write_all(bytes).and_then(|()| self.out.flush())
-            && error.kind() != io::ErrorKind::BrokenPipe
-        {
-            self.write_error = Some(error);
+        match self.out.write_all(bytes).and_then(|()| self.out.flush()) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => self.is_output_closed = true,
+            Err(error) => self.write_error = Some(error),
         }
     }
 
@@ -160,6 +163,7 @@ impl Console {
             out: Box::new(out),
             out_is_terminal: false,
             write_error: None,
+            is_output_closed: false,
             last_client: None,
             err: Box::new(err),
             input: Box::new(input),

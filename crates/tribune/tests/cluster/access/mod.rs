@@ -1,6 +1,7 @@
 //! Access control, with real processes.
 
 mod agents;
+mod feed;
 mod guards;
 mod login;
 mod matrix;

@@ -23,8 +23,8 @@ const GONE_SECONDS: u64 = 1;
 pub struct Clients {
     pub cluster: Cluster,
     pub agents: Vec<Agent>,
-    commands: Vec<AgentCommand>,
-    _data: TempDir,
+    pub commands: Vec<AgentCommand>,
+    data: TempDir,
 }
 
 impl Clients {
@@ -45,7 +45,7 @@ impl Clients {
                 .config("limits { http_max_conns_per_client = 10000 }")
         };
         let commands = (1..=count).map(client).collect();
-        Clients { cluster, commands, agents: Vec::new(), _data: data }
+        Clients { cluster, commands, agents: Vec::new(), data }
     }
 
     /// Kills all client agents, starts them at the same time, and waits until they are ready.
@@ -54,6 +54,10 @@ impl Clients {
         let spawn = |command: &AgentCommand| command.spawn().expect("it starts");
         self.agents.extend(self.commands.iter().map(spawn));
         self.agents.iter_mut().for_each(|agent| agent.wait_until_ready().expect("ready"));
+    }
+
+    pub fn data_of(&self, agent: usize) -> std::path::PathBuf {
+        self.data.path().join(format!("client{}", agent + 1))
     }
 
     /// The position of the server that an agent uses.

@@ -5,6 +5,7 @@ pub mod client_agents;
 mod copies;
 mod failover;
 mod faults;
+pub mod feed;
 mod form;
 mod hosts;
 mod increments;

@@ -290,6 +290,7 @@ mod tests {
         "auto_encrypt.token",
         "connect.ca_config",
         "hardened",
+        "keeper",
         "paths_relative_to_file",
         "addresses.",
         "advertise_addr",

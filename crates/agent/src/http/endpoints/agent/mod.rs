@@ -226,5 +226,5 @@ pub async fn ca_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::internal(messages::CONNECT_DISABLED));
     }
     let (meta, roots) = connect::read(&api, &options).await?;
-    Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params)))))
+    Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
 }

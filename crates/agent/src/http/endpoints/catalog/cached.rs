@@ -1,5 +1,5 @@
-//! The cache headers of answers to requests with `cached`. This agent has no such cache: answers
-//! are always current, and their age is zero.
+//! The cache headers of answers to requests with `cached`. Their age is zero while the cluster has
+//! a leader.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -45,11 +45,11 @@ impl CachedReads {
 }
 
 impl Cached {
-    pub fn put(self, reply: Reply) -> Reply {
+    pub fn put(self, reply: Reply, age_s: u64) -> Reply {
         match self {
             Cached::No => reply,
-            Cached::Miss => reply.with(CACHE, HeaderValue::from_static("MISS")),
-            Cached::Hit => reply.with(CACHE, HeaderValue::from_static("HIT")).with(AGE, 0_u64),
+            Cached::Miss if age_s == 0 => reply.with(CACHE, HeaderValue::from_static("MISS")),
+            _ => reply.with(CACHE, HeaderValue::from_static("HIT")).with(AGE, age_s),
         }
     }
 }

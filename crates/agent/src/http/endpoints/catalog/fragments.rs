@@ -161,7 +161,7 @@ fn list_end(layout: Layout) -> &'static [u8] {
 }
 
 /// An instance in the form of the health endpoints.
-fn health(instance: &Instance) -> CheckServiceNode {
+pub fn health(instance: &Instance) -> CheckServiceNode {
     CheckServiceNode {
         node: (&*instance.node).into(),
         service: convert::service(&instance.service),

@@ -25,7 +25,7 @@ use self::cached::Cached;
 use self::fragments::Piece;
 pub use self::register::{deregister, register};
 use crate::http::endpoints::convert;
-use crate::http::error::ANSWERS_BUSY;
+use crate::http::error::{ANSWERS_BUSY, why_no_leader};
 use crate::http::filter::filter;
 use crate::http::meta::Meta;
 use crate::http::options::{self, Options};
@@ -52,7 +52,7 @@ pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         true => api.cached.note(&"datacenters", revalidates),
         false => Cached::No,
     };
-    Ok(cached.put(Reply::json(&[&api.config.node.datacenter], api.layout(&call.params))))
+    Ok(cached.put(Reply::json(&[&api.config.node.datacenter], api.layout(&call.params)), 0))
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -180,6 +180,9 @@ pub struct ReadSpec {
     pub near: bool,
 }
 
+const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
+    agent with keeper = true";
+
 /// The value of `near` that stands for this agent.
 const OWN_NODE: &str = "_agent";
 
@@ -287,7 +290,7 @@ impl<'a, T: Default> Read<'a, T> {
                     let new = || api.answer_reservation(&transfer);
                     reservation.get_or_insert_with(new).grow_to(reserved_bytes)
                 };
-                // A client agent gets new rows with each answer.
+                // A server sends new rows with each answer.
                 let keeps = answer.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
                 let list = api.fragments.list(pieces, layout, keeps, &mut has_room);
                 list.map(|list| (list, reservation)).ok_or(HttpError::busy(ANSWERS_BUSY))
@@ -323,14 +326,29 @@ impl<'a, T: Default> Read<'a, T> {
     }
 
     async fn ask(&self) -> Result<Arc<SharedAnswer>, HttpError> {
-        let answer = self.api.ask(Query::Catalog(self.query.clone()), &self.options).await;
-        answer.map_err(HttpError::with_meta)
+        let (api, read) = (self.api, &self.options.read);
+        let mut error = match api.ask(Query::Catalog(self.query.clone()), &self.options).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error.with_meta(),
+        };
+        let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
+        let is_of_service = matches!(self.query.what, Catalog::Service(_));
+        if error.text == messages::NO_LEADER
+            && accepts_copy
+            && is_of_service
+            && !api.config.role.server
+        {
+            let causes = Box::pin(why_no_leader(api)).await.into_iter().chain([NO_COPY.to_owned()]);
+            error.text = messages::no_leader(&Vec::from_iter(causes).join(". Also, ")).into();
+        }
+        Err(error)
     }
 
     fn finish(&self, shared: &SharedAnswer, reply: Reply) -> Reply {
         let effective = self.has_mode.then_some(self.options.read.consistency);
         let meta = self.api.meta(shared, &self.options);
         let meta = Meta { effective, is_streamed: self.is_streamed, ..meta };
-        self.cached.put(meta.put(reply))
+        let age_s = if meta.known_leader { 0 } else { meta.last_contact_ms / 1000 };
+        self.cached.put(meta.put(reply), age_s)
     }
 }

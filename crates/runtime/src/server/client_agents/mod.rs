@@ -5,6 +5,9 @@
 //! Invariant: too many requests are refused, never left unread. So an agent always learns the
 //! status, whatever it and the others do.
 
+mod memory;
+mod streams;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -13,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, BufReader, ReadHalf, WriteHalf};
+use tokio::io::{BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::error::Elapsed;
@@ -25,6 +28,7 @@ use tribune_state::codec::decode_query;
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Index, Outcome, Query, Source};
 
+pub(super) use self::memory::AgentsMemory;
 use super::Server;
 use super::access::known_rights;
 use super::exports::AgentExports;
@@ -42,10 +46,6 @@ pub(super) const AGENTS_MAX: usize = 8192;
 /// refused earlier.
 const AGENT_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum bytes of the requests of all agents that have no answer, without waiting queries,
-/// which the server limits itself.
-const REQUESTS_BYTES_MAX: usize = 256 << 20;
-
 /// The memory of a request besides its bytes. It bounds the number of short ones.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
@@ -54,16 +54,6 @@ const WAIT_FIXED_BYTES: usize = 4 << 10;
 
 /// A request must arrive in this time after its first byte.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
-
-/// Memory for a request that arrives is reserved in steps of this size.
-const ARRIVAL_STEP_BYTES: usize = 16 << 10;
-
-/// The memory for requests that arrive: a step for each agent. So none can keep all others waiting
-/// by a long request that it does not send.
-const ARRIVAL_BYTES_MAX: usize = AGENTS_MAX * ARRIVAL_STEP_BYTES;
-
-/// The maximum bytes of long answers, each counted once for all agents.
-const ANSWERS_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum number of frames that wait for a connection.
 const FRAMES_MAX: usize = 16;
@@ -74,46 +64,6 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 /// An answer of more bytes is encoded on a thread for blocking work.
 const LONG_ROWS_BYTES: usize = 64 << 10;
 
-/// The memory for all agents, in bytes.
-#[derive(Clone)]
-pub(super) struct AgentsMemory {
-    /// For requests that arrive.
-    arriving: Arc<Semaphore>,
-    /// For requests without an answer.
-    requests: Arc<Semaphore>,
-    /// For long answers.
-    answers: Arc<Semaphore>,
-}
-
-impl AgentsMemory {
-    pub(super) fn new() -> AgentsMemory {
-        AgentsMemory {
-            arriving: Arc::new(Semaphore::new(ARRIVAL_BYTES_MAX)),
-            requests: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
-            answers: Arc::new(Semaphore::new(ANSWERS_BYTES_MAX)),
-        }
-    }
-
-    /// Reads the content of a frame.
-    async fn read(
-        &self,
-        reader: &mut (impl AsyncRead + Unpin),
-        length: usize,
-    ) -> io::Result<Vec<u8>> {
-        if length <= ARRIVAL_STEP_BYTES {
-            return frame::read_content(reader, length).await;
-        }
-        let (mut content, mut reserved) = (Vec::new(), Vec::new());
-        while content.len() < length {
-            let step = ARRIVAL_STEP_BYTES.min(length - content.len());
-            let permit = self.arriving.acquire_many(u32::try_from(step).unwrap_or(u32::MAX)).await;
-            reserved.push(permit.map_err(io::Error::other)?);
-            content.extend_from_slice(&frame::read_content(reader, step).await?);
-        }
-        Ok(content)
-    }
-}
-
 /// An agent, for its requests.
 struct Agent {
     server: Server,
@@ -122,6 +72,8 @@ struct Agent {
     memory: AgentsMemory,
     /// The memory for its requests without an answer, in bytes.
     requests: Arc<Semaphore>,
+    /// The same for its streams.
+    streams: Arc<Semaphore>,
     /// It gets one long answer after the other, since it may read slowly.
     long_answer: Semaphore,
     exports: AgentExports,
@@ -182,6 +134,7 @@ pub(super) async fn serve_agent(
         address,
         memory,
         requests: Arc::new(Semaphore::new(AGENT_BYTES_MAX)),
+        streams: Arc::new(Semaphore::new(streams::AGENT_STREAMS_BYTES_MAX)),
         long_answer: Semaphore::new(1),
         knows_tokens: AtomicBool::new(false),
         exports: AgentExports::default(),
@@ -247,6 +200,10 @@ impl AgentConnection {
             Ok(AgentWork::KnowsTokens) => {
                 return self.agent.knows_tokens.store(true, Ordering::Relaxed);
             }
+            Ok(AgentWork::Follow { query, wants_seals }) => {
+                let task = self.tasks.spawn(streams::run(answering, query, wants_seals));
+                return drop(self.running.insert(number, task));
+            }
             Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
             Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
             Ok(work) => work,
@@ -283,6 +240,7 @@ impl Answering {
             | AgentWork::Status
             | AgentWork::WhyNoLeader
             | AgentWork::KnowsTokens
+            | AgentWork::Follow { .. }
             | AgentWork::Signal(_)
             | AgentWork::Export(..) => {}
             AgentWork::Login(login) => {

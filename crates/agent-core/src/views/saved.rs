@@ -1,0 +1,87 @@
+//! The views that outlast a restart: those of services and nodes. Keys and tokens may be secrets,
+//! so this has no key, and of each token only its hash.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tribune_state::feed::{FeedTopic, Position};
+
+use super::view::{Stream, View};
+use super::{Confirmation, Content, SealedRows, Token, TokenId, Views};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SavedViews {
+    wall_ms: u64,
+    tokens: Vec<SavedToken>,
+    views: Vec<SavedView>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct SavedToken {
+    id: TokenId,
+    position: Option<Position>,
+    expires_ms: Option<u64>,
+    age: Duration,
+    topics: Vec<FeedTopic>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct SavedView {
+    topic: FeedTopic,
+    content: Content,
+    sealed: Option<SealedRows>,
+    age: Duration,
+}
+
+impl SavedViews {
+    pub fn is_empty(&self) -> bool {
+        self.views.is_empty()
+    }
+}
+
+/// `live_age` is the age of what a server keeps current.
+pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
+    let age = |stream: Stream| stream.age(now).unwrap_or(live_age);
+    let tokens = all.tokens.iter().map(|(id, token)| {
+        let view = |topic: &FeedTopic| all.views.get(&(topic.clone(), token.scope()?));
+        let is_kept = |topic: &&FeedTopic| {
+            !topic.has_keys() && view(topic).is_some_and(|view| token.is_confirmed_for(view))
+        };
+        let topics = token.topics.keys().filter(is_kept).cloned().collect();
+        let Token { position, expires_ms, .. } = *token;
+        SavedToken { id: *id, position, expires_ms, age: age(token.stream), topics }
+    });
+    let views = all.views.iter().filter(|((topic, _), _)| !topic.has_keys());
+    let views = views.filter_map(|((topic, _), view)| {
+        let (content, sealed) = (view.content.clone()?, view.sealed.clone());
+        Some(SavedView { topic: topic.clone(), content, sealed, age: age(view.stream) })
+    });
+    let tokens = tokens.filter(|token| !token.topics.is_empty()).collect();
+    SavedViews { wall_ms, tokens, views: views.collect() }
+}
+
+pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
+    let since = Duration::from_millis(wall_ms.saturating_sub(saved.wall_ms));
+    let stream = |age: Duration| Stream {
+        confirmed: Confirmation { at: Duration::ZERO, age: age.saturating_add(since) },
+        ..Stream::default()
+    };
+    let mut all = Views::default();
+    for SavedToken { id, position, expires_ms, age, topics } in saved.tokens {
+        let topics = topics.into_iter().map(|topic| (topic, Duration::ZERO)).collect();
+        all.tokens
+            .insert(id, Token { caller: None, position, expires_ms, stream: stream(age), topics });
+    }
+    for SavedView { topic, content, sealed, age } in saved.views {
+        let (scope, stream) = (content.position.scope.unwrap_or_default(), stream(age));
+        let is_read = all.tokens.values().any(|token| token.reads(&topic, scope));
+        if is_read && stream.confirmed.age <= age_max {
+            all.last_version += 1;
+            let (content, version) = (Some(content), all.last_version);
+            let view = View { content, sealed, stream, version, ..View::default() };
+            all.bytes += view.bytes();
+            all.views.insert((topic, scope), view);
+        }
+    }
+    all
+}

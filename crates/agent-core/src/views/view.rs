@@ -1,0 +1,120 @@
+//! One view: the rows of a topic at a position of the feed, and how old they are.
+//!
+//! Invariant: the rows are those of the state at the position, and the position never goes back.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tribune_state::LogIndex;
+use tribune_state::feed::{Batch, Position, Seal, TopicIndex, TopicRows};
+
+/// The rows of a topic.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Content {
+    pub rows: TopicRows,
+    pub index: TopicIndex,
+    pub position: Position,
+    /// The entry of the log at that position.
+    pub at: LogIndex,
+    /// The same when the rows or their index last changed.
+    pub changed_at: LogIndex,
+}
+
+/// The instances of a service as a keeper hands them out.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SealedRows {
+    pub seal: Seal,
+    /// That of a server, for the seal.
+    pub signature: Bytes,
+    pub rows: TopicRows,
+}
+
+/// When a server last confirmed something.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Confirmation {
+    pub at: Duration,
+    /// How old the data of that server was then.
+    pub age: Duration,
+}
+
+impl Confirmation {
+    pub fn age(self, now: Duration) -> Duration {
+        self.age.saturating_add(now.saturating_sub(self.at))
+    }
+}
+
+/// The state of a stream from a server.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Stream {
+    /// True if the driver runs it.
+    pub is_started: bool,
+    /// True while a server sends each change.
+    pub is_live: bool,
+    pub confirmed: Confirmation,
+}
+
+impl Stream {
+    /// None while it is live.
+    pub fn age(self, now: Duration) -> Option<Duration> {
+        (!self.is_live).then(|| self.confirmed.age(now))
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct View {
+    /// None before the first snapshot.
+    pub content: Option<Content>,
+    pub sealed: Option<SealedRows>,
+    pub stream: Stream,
+    /// Differs for each content of each view.
+    pub version: u64,
+    /// None if it is as an earlier process has saved it.
+    pub changed_at: Option<Duration>,
+    pub used_at: Duration,
+}
+
+/// The memory of a view and its stream besides its rows.
+const VIEW_FIXED_BYTES: usize = 4 << 10;
+
+impl View {
+    pub fn bytes(&self) -> usize {
+        VIEW_FIXED_BYTES + self.content.as_ref().map_or(0, |content| content.rows.bytes())
+    }
+
+    pub fn position(&self) -> Option<Position> {
+        self.content.as_ref().map(|content| content.position)
+    }
+
+    /// Applies a batch of its scope that leaves no gap. True if answers change.
+    pub fn apply(&mut self, batch: &Batch, at: LogIndex) -> bool {
+        if self.position().is_some_and(|position| batch.end.index <= position.index) {
+            return false;
+        }
+        if let Some((_, rows)) = &batch.snapshot {
+            let rows = rows.clone().into();
+            self.content = Some(Content { rows, position: batch.end, ..Content::default() });
+        }
+        let Some(content) = &mut self.content else { return false };
+        let mut has_changed = batch.snapshot.is_some();
+        for change in batch.changes.iter().filter(|change| !content.position.includes(change)) {
+            content.rows.apply(change);
+            has_changed = true;
+        }
+        if let Some(index) = batch.topic_index {
+            has_changed |= std::mem::replace(&mut content.index, index) != index;
+        }
+        (content.position, content.at) = (batch.end, at);
+        if has_changed {
+            content.changed_at = at;
+        }
+        has_changed
+    }
+
+    /// Keeps a seal if it is for the present rows. Otherwise the next one will be.
+    pub fn seal(&mut self, seal: Seal, signature: Bytes) {
+        if let Some(content) = self.content.as_ref().filter(|it| it.index.index == seal.index) {
+            self.sealed = Some(SealedRows { seal, signature, rows: content.rows.clone() });
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The data of the events of `/v1/feed`.
+
+use serde::{Deserialize, Serialize};
+
+/// The events `key`, `instance`, `node` and `check`: one row of a snapshot, or one change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Change<T> {
+    pub index: u64,
+    /// The node of an instance or a check, in lower case.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// The key, the id of the instance or check, or the name of the node in lower case. With
+    /// `node` it identifies the row.
+    pub name: String,
+    /// The service of an instance or a check.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub service: String,
+    /// True if the row is gone, or no longer passes the filter.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
+    /// True if further events belong to the same write or snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+    /// With `values=hash`: the SHA-256 of the new row as JSON.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub hash: String,
+    /// Only with `values=both`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<T>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<T>,
+}
+
+/// The event `reset`: forget all rows. A snapshot follows, and then `ready`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Reset {
+    /// `start`, `too-old`, `rights` or `unknown-position`.
+    pub reason: String,
+}
+
+/// The events `ready` and `bookmark`: the reader has everything up to this index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Bookmark {
+    pub index: u64,
+    pub known_leader: bool,
+    /// How old the data may be, in milliseconds.
+    pub last_contact: u64,
+}
+
+/// The event `error`, which ends a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StreamError {
+    /// The status that a new request would get.
+    pub status: u16,
+    pub message: String,
+}

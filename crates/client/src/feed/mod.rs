@@ -1,0 +1,221 @@
+//! The feed of Tribune: all rows of some topics once, and then each change. Consul has none.
+//!
+//! Invariant: after an error the feed goes on behind its last event, or with a reset.
+
+mod parse;
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep_until, timeout};
+use tribune_api::catalog::Node;
+use tribune_api::feed::{Bookmark, Change, Reset, StreamError};
+use tribune_api::health::{CheckServiceNode, HealthCheck};
+use tribune_api::kv::KvPair;
+
+use self::parse::{Parser, RawEvent};
+use crate::call::Call;
+use crate::error::Cause;
+use crate::{Client, Download, Error, watch};
+
+const PATH: &str = "/v1/feed";
+
+/// An agent sends something every five seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// Far more than two rows need.
+const EVENT_BYTES_MAX: usize = 256 << 20;
+
+/// Reads the feed, and connects again when it must.
+///
+/// ```no_run
+/// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+/// let mut feed = Feed::new(&client, ["service:web", "kv:web/"]);
+/// loop {
+///     match feed.next().await {
+///         Ok(FeedEvent::Key(change)) => println!("{} is now {:?}", change.name, change.after),
+///         Ok(other) => println!("{other:?}"),
+///         Err(error) => eprintln!("{error}"), // the next call waits before it tries again
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Feed {
+    client: Client,
+    call: Call,
+    last_id: String,
+    stream: Option<(Download, Parser)>,
+    failures: u32,
+    not_before: Option<Instant>,
+}
+
+/// One event of a [`Feed`].
+///
+/// ```
+/// # use tribune_client::feed::FeedEvent;
+/// fn is_whole(event: &FeedEvent) -> bool {
+///     matches!(event, FeedEvent::Ready(_))
+/// }
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum FeedEvent {
+    /// Forget all rows. The present ones follow, and then [`FeedEvent::Ready`].
+    Reset(Reset),
+    Ready(Bookmark),
+    /// Nothing has changed.
+    Bookmark(Bookmark),
+    Key(Box<Change<KvPair>>),
+    Instance(Box<Change<CheckServiceNode>>),
+    Node(Box<Change<Node>>),
+    Check(Box<Change<HealthCheck>>),
+}
+
+impl Feed {
+    /// Topics are `service:NAME`, `services`, `nodes`, `kv:PREFIX`, `key:NAME`, `checks`,
+    /// `checks:node:NAME` and `checks:service:NAME`.
+    ///
+    /// ```no_run
+    /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut feed = Feed::new(&client, ["nodes"]);
+    /// # Ok(()) }
+    /// ```
+    pub fn new(client: &Client, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Feed {
+        let with = |call: Call, topic: _| call.with("topic", AsRef::<str>::as_ref(&topic));
+        let call = topics.into_iter().fold(Call::new("GET", PATH, ""), with);
+        Feed {
+            client: client.clone(),
+            call,
+            last_id: String::new(),
+            stream: None,
+            failures: 0,
+            not_before: None,
+        }
+    }
+
+    /// Sets `values` or `filter`.
+    ///
+    /// ```no_run
+    /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut feed = Feed::new(&client, ["kv:"]).option("values", "both");
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn option(self, name: &'static str, value: impl std::fmt::Display) -> Feed {
+        Feed { call: self.call.with(name, value), ..self }
+    }
+
+    /// Begins after an earlier [`Feed::last_id`], after an index, or `now`: without a snapshot.
+    ///
+    /// ```no_run
+    /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let mut feed = Feed::new(&client, ["checks"]).after("now");
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn after(self, id: impl Into<String>) -> Feed {
+        Feed { last_id: id.into(), ..self }
+    }
+
+    /// Where it has got to.
+    ///
+    /// ```no_run
+    /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+    /// std::fs::write("position", Feed::new(&client, ["nodes"]).last_id())?;
+    /// # Ok(()) }
+    /// ```
+    pub fn last_id(&self) -> &str {
+        &self.last_id
+    }
+
+    /// The next event. Dropping the future loses nothing.
+    ///
+    /// ```no_run
+    /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let first = Feed::new(&client, ["nodes"]).next().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`]. The next call waits for a growing pause and tries again. A caller may stop at
+    /// a final error: see [`Error::is_transient`].
+    pub async fn next(&mut self) -> Result<FeedEvent, Error> {
+        loop {
+            let (name, data) = self.next_json().await?;
+            return match name.as_str() {
+                "reset" => decode(&data).map(FeedEvent::Reset),
+                "ready" => decode(&data).map(FeedEvent::Ready),
+                "bookmark" => decode(&data).map(FeedEvent::Bookmark),
+                "key" => decode(&data).map(FeedEvent::Key),
+                "instance" => decode(&data).map(FeedEvent::Instance),
+                "node" => decode(&data).map(FeedEvent::Node),
+                "check" => decode(&data).map(FeedEvent::Check),
+                // A later agent may have more.
+                _ => continue,
+            };
+        }
+    }
+
+    /// The same as the name of the event and its JSON.
+    ///
+    /// ```no_run
+    /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let (name, json) = Feed::new(&client, ["nodes"]).next_json().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Feed::next`].
+    pub async fn next_json(&mut self) -> Result<(String, String), Error> {
+        let event = self.read().await.inspect_err(|_| {
+            let pause = watch::pause(self.failures, self.client.timeouts());
+            (self.stream, self.not_before) = (None, Some(Instant::now() + pause));
+            self.failures = self.failures.saturating_add(1);
+        })?;
+        if let Some(id) = event.id {
+            // A snapshot that fails each time must not reset the pause.
+            self.failures = if event.name == "reset" { self.failures } else { 0 };
+            self.last_id = id;
+        }
+        Ok((event.name, event.data))
+    }
+
+    async fn read(&mut self) -> Result<RawEvent, Error> {
+        let broken = |cause: Cause| Error::Transport { method: "Get", url: PATH.to_owned(), cause };
+        let (download, parser) = match &mut self.stream {
+            Some(stream) => stream,
+            none => {
+                sleep_until(self.not_before.unwrap_or_else(Instant::now)).await;
+                let call = self.call.clone().with("from", &self.last_id);
+                none.insert((Download::open(&self.client, &call).await?, Parser::default()))
+            }
+        };
+        loop {
+            match parser.next() {
+                Some(event) if event.name == "error" => {
+                    let StreamError { status, message } = decode(&event.data)?;
+                    return Err(Error::refusal(status, message.as_bytes()));
+                }
+                Some(event) => return Ok(event),
+                None if parser.pending_bytes() > EVENT_BYTES_MAX => {
+                    return Err(Error::Decode {
+                        path: PATH.to_owned(),
+                        cause: "an event is too long".into(),
+                    });
+                }
+                None => {}
+            }
+            let part = timeout(SILENCE_MAX, download.next()).await;
+            let part =
+                part.map_err(|elapsed| broken(Cause::late("the agent is silent", elapsed)))??;
+            let ended = || broken(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
+            parser.push(&part.ok_or_else(ended)?);
+        }
+    }
+}
+
+fn decode<T: DeserializeOwned>(data: &str) -> Result<T, Error> {
+    serde_json::from_str(data)
+        .map_err(|error| Error::Decode { path: PATH.to_owned(), cause: error.into() })
+}

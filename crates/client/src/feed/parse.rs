@@ -1,0 +1,87 @@
+//! Splits a stream into server-sent events.
+//!
+//! Source: HTML Living Standard, 9.2.6 "Interpreting an event stream".
+
+/// One event.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RawEvent {
+    pub name: String,
+    pub id: Option<String>,
+    pub data: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Parser {
+    bytes: Vec<u8>,
+    /// The bytes before the first are read, and those before the second have no line end.
+    read: usize,
+    searched: usize,
+    event: RawEvent,
+}
+
+impl Parser {
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.bytes.drain(..self.read);
+        (self.searched, self.read) = (self.searched - self.read, 0);
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// The bytes that belong to no complete event.
+    pub fn pending_bytes(&self) -> usize {
+        self.bytes.len() - self.read + self.event.data.len()
+    }
+
+    pub fn next(&mut self) -> Option<RawEvent> {
+        loop {
+            let rest = self.bytes.get(self.searched..)?;
+            let Some(length) = rest.iter().position(|byte| *byte == b'\n') else {
+                self.searched = self.bytes.len();
+                return None;
+            };
+            let line = String::from_utf8_lossy(self.bytes.get(self.read..self.searched + length)?);
+            self.searched += length + 1;
+            self.read = self.searched;
+            let line = line.trim_end_matches('\r');
+            let (field, value) = line.split_once(':').unwrap_or((line, ""));
+            let value = value.strip_prefix(' ').unwrap_or(value);
+            match field {
+                "event" => value.clone_into(&mut self.event.name),
+                "id" => self.event.id = Some(value.to_owned()),
+                "data" => self.event.data.push_str(value),
+                _ if line.is_empty() && !self.event.data.is_empty() => {
+                    return Some(std::mem::take(&mut self.event));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn events(bytes: &[u8], step: usize) -> Vec<RawEvent> {
+        let (mut parser, mut found) = (Parser::default(), Vec::new());
+        for part in bytes.chunks(step) {
+            parser.push(part);
+            found.extend(std::iter::from_fn(|| parser.next()));
+        }
+        found
+    }
+
+    proptest! {
+        #[test]
+        fn parts_and_line_ends_do_not_matter(step in 1..50_usize, end in "\r?\n", noise: Vec<u8>) {
+            let text = ": a\n\nevent: key\nid: 1\ndata: \"é\"\n\nevent:b\ndata:2\n\ndata: 3\n";
+            let event = |name: &str, id: Option<&str>, data: &str| {
+                RawEvent { name: name.into(), id: id.map(Into::into), data: data.into() }
+            };
+            let expected = [event("key", Some("1"), "\"é\""), event("b", None, "2")];
+            prop_assert_eq!(events(text.replace('\n', &end).as_bytes(), step), expected);
+            prop_assert_eq!(events(&noise, step), events(&noise, 1));
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Keepers: client agents that hold services for others, for the time without a server.
+//!
+//! Nobody has to trust a keeper. Servers sign each list (`Seal`), and a note for each agent that
+//! may take part. Two agents meet over TLS with certificates of their own, which their notes name.
+//! Invariant: no token goes to a keeper, and no list to an agent without a note.
+
+mod ask;
+mod hold;
+mod pass;
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tribune_replica::agents;
+use tribune_state::acl::AgentTokens;
+
+pub(super) use self::ask::answer;
+pub(super) use self::hold::held_count;
+use self::pass::Pass;
+use super::{ClientAgent, Shared, rights};
+use crate::cluster::{ClusterError, Consistency};
+use crate::gossip::Members;
+
+/// A note is renewed this often. So it outlasts the servers by most of its life.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
+const RETRY_TIME: Duration = Duration::from_secs(1);
+/// The same after a refusal.
+const REFUSED_RETRY_TIME: Duration = Duration::from_secs(30);
+/// In a large pool, members change all the time.
+const POOL_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub struct KeeperConfig {
+    pub members: watch::Receiver<Members>,
+    pub tokens: watch::Receiver<AgentTokens>,
+    pub data_dir: Option<PathBuf>,
+    /// Only a keeper has one.
+    pub listener: Option<TcpListener>,
+}
+
+#[derive(Default)]
+pub(super) struct Keepers {
+    /// By their names.
+    living: ArcSwap<BTreeMap<String, SocketAddr>>,
+    pass: ArcSwapOption<Pass>,
+    lists: Mutex<ask::Lists>,
+}
+
+pub(super) async fn run(agent: ClientAgent, config: KeeperConfig) {
+    let KeeperConfig { members, tokens, data_dir, listener } = config;
+    let shared = &agent.shared;
+    shared.copies.keepers.pass.store(data_dir.as_deref().and_then(Pass::load).map(Arc::new));
+    let has_keepers = watch::Sender::new(listener.is_some());
+    let keep = async {
+        if let Some(listener) = listener {
+            tokio::join!(hold::hold(&agent, &tokens), hold::serve(shared, listener));
+        }
+    };
+    let renew = renew(&agent, has_keepers.subscribe(), tokens.clone(), data_dir);
+    tokio::join!(follow_pool(shared, members, &has_keepers), renew, keep);
+}
+
+async fn follow_pool(
+    shared: &Shared,
+    mut members: watch::Receiver<Members>,
+    has_keepers: &watch::Sender<bool>,
+) {
+    loop {
+        let cluster = shared.own_cluster.borrow().id().map(|cluster| cluster.id);
+        let living =
+            agents::keepers(&members.borrow_and_update(), &shared.greeting.datacenter, cluster);
+        has_keepers.send_if_modified(|has| !living.is_empty() && !std::mem::replace(has, true));
+        shared.copies.keepers.living.store(Arc::new(living));
+        sleep(POOL_PAUSE).await;
+        if members.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Keeps the note of this agent valid, once the pool has a keeper.
+async fn renew(
+    agent: &ClientAgent,
+    mut has_keepers: watch::Receiver<bool>,
+    mut tokens: watch::Receiver<AgentTokens>,
+    data_dir: Option<PathBuf>,
+) {
+    let (shared, mut is_reported) = (&agent.shared, false);
+    // The sender outlives this.
+    let _ = has_keepers.wait_for(|has| *has).await.map(drop);
+    loop {
+        let (own, began) = (tokens.borrow_and_update().clone(), Instant::now());
+        let pause = match Pass::request(agent, own.agent.or(&own.default), data_dir.clone()).await {
+            Ok(pass) => {
+                shared.copies.keepers.pass.store(Some(Arc::new(pass)));
+                // Without a server, only rights that the agent knows count.
+                for caller in [own.dns.or(&own.default), own.default] {
+                    let _ = rights::of(shared, &caller, Consistency::Stale).await;
+                }
+                is_reported = false;
+                RENEWAL_INTERVAL
+            }
+            Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    tracing::info!(
+                        %error,
+                        "this agent cannot be or ask a keeper: acl.tokens.agent must read all \
+                         services and nodes, and the servers need this version"
+                    );
+                }
+                REFUSED_RETRY_TIME
+            }
+            Err(_) => RETRY_TIME,
+        };
+        tokio::select! {
+            () = sleep_until(began + pause) => {}
+            Ok(()) = tokens.changed() => {}
+        }
+    }
+}

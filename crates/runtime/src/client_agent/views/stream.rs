@@ -1,0 +1,82 @@
+//! One stream of the feed from a server, for a view or for the rights of a token. After a loss it
+//! goes on at the next server, from the position that it has reached.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tribune_agent_core::views::StreamId;
+use tribune_state::codec::encode_query;
+use tribune_state::feed::{FeedQuery, ResetCause};
+use tribune_state::{Caller, Query};
+
+use super::super::connection::ReceivedAnswer;
+use super::super::{Shared, reads, rights};
+use super::{last_confirmation, step};
+use crate::cluster::{ClusterError, Consistency};
+use crate::feed::batch_of;
+use crate::rpc::agent_message::{AgentWork, Reply};
+
+/// A stream that ends again and again must not keep a server busy.
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(shared: Arc<Shared>, id: StreamId) {
+    while let Some((query, caller)) = step(&shared, |views, _| views.subscription(&id)) {
+        let topic = query.topics.first().cloned();
+        let ended = follow(&shared, &id, query, &caller).await;
+        if matches!(ended, Err(ClusterError::Denied(_))) {
+            shared.rights.forget(&caller);
+        }
+        let confirmed = last_confirmation(&shared);
+        step(&shared, |views, now| {
+            views.lose(&id, confirmed);
+            match ended {
+                Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
+                Err(ClusterError::Denied(why)) => {
+                    views.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
+                }
+                Err(error) => {
+                    tracing::debug!(?topic, %error, "no view for now: servers answer its reads");
+                    views.refuse(now, &id);
+                }
+            }
+        });
+        sleep(RESTART_PAUSE).await;
+    }
+}
+
+async fn follow(
+    shared: &Arc<Shared>,
+    id: &StreamId,
+    query: FeedQuery,
+    caller: &Caller,
+) -> Result<(), ClusterError> {
+    let query = encode_query(&Query::Feed(Box::new(query)), caller);
+    let wants_seals = shared.copies.views.config.is_keeper;
+    let (mut answers, _active) = shared.stream(&AgentWork::Follow { query, wants_seals });
+    while let Some(answer) = answers.recv().await {
+        match answer.into_result(false)? {
+            ReceivedAnswer::Rows(rows) => {
+                let batch = batch_of(reads::decode(&rows).await?)?;
+                let at = batch.shared().answer().at;
+                let has_other_rights = matches!(batch.snapshot, Some((ResetCause::Rights, _)));
+                if has_other_rights {
+                    // The list from a keeper is filtered by these.
+                    shared.rights.forget(caller);
+                }
+                if !step(shared, |views, now| views.receive(now, id, caller, &batch, at)) {
+                    break;
+                }
+                if has_other_rights {
+                    let _ = Box::pin(rights::of(shared, caller, Consistency::Stale)).await;
+                }
+            }
+            ReceivedAnswer::Reply(reply) => {
+                if let Reply::Seal(seal, signature) = &*reply {
+                    step(shared, |views, _| views.seal(id, seal.clone(), signature.clone()));
+                }
+            }
+        }
+    }
+    Ok(())
+}

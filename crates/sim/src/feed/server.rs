@@ -1,0 +1,129 @@
+//! A server: it applies the log, and answers each stream with the shipped blocking queries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_replica::requests::answer_cache::CountedAnswer;
+use tribune_replica::requests::local::LocalServer;
+use tribune_replica::requests::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
+use tribune_replica::{Role, StateUpdate};
+use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Seal};
+use tribune_state::{Body, Caller, Entry, LogIndex, Query, Store};
+
+use super::history::resolver;
+
+/// What a server sends on a stream.
+#[derive(Debug)]
+pub enum Message {
+    Batch(Box<Batch>, LogIndex),
+    Seal(Seal),
+    Denied,
+}
+
+pub struct Server {
+    store: Store,
+    /// A waker is the number of a stream.
+    access: LocalServer<u64>,
+    streams: BTreeMap<u64, Stream>,
+    pub outbox: Vec<(u64, Message)>,
+}
+
+struct Stream {
+    query: FeedQuery,
+    caller: Caller,
+    request: ReadRequest,
+    is_first: bool,
+}
+
+impl Server {
+    /// A start: it has these entries, and no journal of them.
+    pub fn start(entries: &[Entry]) -> Server {
+        let mut store = Store::default();
+        entries.iter().for_each(|entry| drop(store.replay(entry)));
+        let mut access = LocalServer::new(store.view());
+        access.acl = resolver();
+        access.role.set(Role { caught_up: true, ..Role::default() });
+        Server { store, access, streams: BTreeMap::new(), outbox: Vec::new() }
+    }
+
+    pub fn applied(&self) -> usize {
+        usize::try_from(self.store.at().0).unwrap_or_default()
+    }
+
+    pub fn apply(&mut self, entries: &[Entry]) {
+        let events = entries.iter().flat_map(|entry| self.store.apply(entry).events).collect();
+        requests::publish(&self.access, StateUpdate { view: self.store.view(), events });
+        let mut woken = Vec::new();
+        requests::announce(&self.access, |number, wakeup| woken.push((number, wakeup)));
+        for (number, wakeup) in woken {
+            if let Some(stream) = self.streams.get_mut(&number) {
+                let step = stream.request.woken(&self.access, Some(wakeup));
+                self.go_on(number, step);
+            }
+        }
+    }
+
+    /// One read; none if it is refused.
+    pub fn read(&self, query: &FeedQuery, caller: &Caller) -> Option<(Batch, LogIndex)> {
+        match request(query, caller, None).begin(&self.access) {
+            ReadStep::Done(Ok(answer)) => batch_of(&answer),
+            _ => None,
+        }
+    }
+
+    pub fn follow(&mut self, number: u64, query: FeedQuery, caller: Caller) {
+        let mut request = request(&query, &caller, None);
+        let step = request.begin(&self.access);
+        self.streams.insert(number, Stream { query, caller, request, is_first: true });
+        self.go_on(number, step);
+    }
+
+    pub fn cancel(&mut self, number: u64) {
+        if let Some(mut stream) = self.streams.remove(&number) {
+            stream.request.leave(&self.access);
+        }
+    }
+
+    fn go_on(&mut self, number: u64, mut step: ReadStep<CountedAnswer>) {
+        while let Some(stream) = self.streams.get_mut(&number) {
+            let found = match step {
+                ReadStep::Wait(_) => return,
+                ReadStep::Park => {
+                    step = stream.request.park(&self.access, number, 0);
+                    continue;
+                }
+                ReadStep::Done(Ok(answer)) => batch_of(&answer),
+                _ => None,
+            };
+            let Some((batch, at)) = found else {
+                self.outbox.push((number, Message::Denied));
+                return self.cancel(number);
+            };
+            stream.query.after = Some(batch.end);
+            let wait = Wait { index: batch.end.whole_index(), max: Duration::from_secs(600) };
+            if std::mem::take(&mut stream.is_first) || !batch.is_empty() {
+                self.outbox.push((number, Message::Batch(Box::new(batch), at)));
+                let view = self.access.view();
+                let rights = self.access.acl.rights(&view, &stream.caller, || 0);
+                if let [FeedTopic::Service(service)] = stream.query.topics.as_slice()
+                    && rights.is_ok_and(|rights| rights.reads_catalog())
+                {
+                    self.outbox
+                        .extend(Seal::of(&view, service, 0).map(|it| (number, Message::Seal(it))));
+                }
+            }
+            stream.request = request(&stream.query, &stream.caller, Some(wait));
+            step = stream.request.begin(&self.access);
+        }
+    }
+}
+
+fn request(query: &FeedQuery, caller: &Caller, wait: Option<Wait>) -> ReadRequest {
+    ReadRequest::new(Query::Feed(Box::new(query.clone())), Read { wait, ..Read::stale(caller) })
+}
+
+fn batch_of(answer: &Arc<CountedAnswer>) -> Option<(Batch, LogIndex)> {
+    let Body::Feed(batch) = &answer.answer().body else { return None };
+    Some((Batch::clone(batch), answer.answer().at))
+}

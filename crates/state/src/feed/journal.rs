@@ -1,0 +1,147 @@
+//! The recent changes of rows. They follow from the entries, so they are the same on all servers,
+//! but they are in no snapshot: a server has those that it has applied since its start.
+//!
+//! A reader of a quiet topic waits at an old position while other changes fill the journal. So the
+//! journal *turns* each time half of it is new, which wakes all readers and moves them on.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Change, Position, Row};
+use crate::catalog::{CatalogTables, Instance, InstanceKey};
+use crate::event::Event;
+use crate::ids::Index;
+use crate::kv::KvRow;
+use crate::table::Queue;
+
+/// The most bytes of the rows before and after all changes. The state has many of them anyway.
+pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
+
+/// A key before and after a write.
+pub(crate) type KeyChange = (Option<Arc<KvRow>>, Option<Arc<KvRow>>);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Journal {
+    /// With their bytes.
+    changes: Queue<Arc<(Change, usize)>>,
+    bytes: usize,
+    /// It has all changes after this index; none before the first entry.
+    floor: Option<Index>,
+    pub turned: Index,
+    /// When the smallest index of all prefixes last rose, which changes no row.
+    pub floor_raised: Index,
+    bytes_since_turn: usize,
+}
+
+impl Journal {
+    /// To be called before each entry, with the index of the one before.
+    pub fn begin(&mut self, index: Index) {
+        self.floor.get_or_insert(index);
+    }
+
+    /// Adds the changes of an entry. `catalogs` are those before and after it, if it may have
+    /// changed any. True if the journal has turned.
+    pub fn record(
+        &mut self,
+        index: Index,
+        events: &[Event],
+        keys: Vec<KeyChange>,
+        catalogs: Option<[&CatalogTables; 2]>,
+    ) -> bool {
+        let keys =
+            keys.into_iter().map(|(before, after)| [before, after].map(|it| it.map(Row::Key)));
+        let of_catalog =
+            catalogs.into_iter().flat_map(|catalogs| catalog_changes(catalogs, events));
+        let mut is_lost = events.contains(&Event::Reset);
+        let mut entry_bytes = 0;
+        for (place, [before, after]) in (0..).zip(keys.chain(of_catalog)) {
+            let bytes = before.iter().chain(&after).map(Row::bytes).sum();
+            entry_bytes += bytes;
+            is_lost |= entry_bytes > JOURNAL_BYTES_MAX / 2;
+            if is_lost {
+                break;
+            }
+            self.push(Change { index, place, before, after }, bytes);
+        }
+        if is_lost {
+            *self = Journal { floor: Some(index), ..Journal::default() };
+        }
+        self.bytes_since_turn += entry_bytes;
+        let turns = is_lost || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
+        if turns {
+            (self.turned, self.bytes_since_turn) = (index, 0);
+        }
+        turns
+    }
+
+    fn push(&mut self, change: Change, bytes: usize) {
+        self.changes.push_back(Arc::new((change, bytes)));
+        self.bytes += bytes;
+        while self.bytes > JOURNAL_BYTES_MAX
+            && let Some(oldest) = self.changes.pop_front()
+        {
+            (self.floor, self.bytes) = (Some(oldest.0.index), self.bytes - oldest.1);
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// True if it has all changes after a position, up to the state of the index `newest`.
+    pub fn reaches(&self, position: Position, newest: Index) -> bool {
+        self.floor.unwrap_or(newest) <= position.whole_index()
+    }
+
+    /// The changes after a position, the newest first.
+    pub fn after(&self, position: Position) -> impl Iterator<Item = &Change> {
+        let changes = self.changes.iter().rev().map(|change| &change.0);
+        changes.take_while(move |change| !position.includes(change))
+    }
+}
+
+/// The nodes, instances and checks that differ, by the events of an entry.
+fn catalog_changes(
+    catalogs: [&CatalogTables; 2],
+    events: &[Event],
+) -> impl Iterator<Item = [Option<Row>; 2]> {
+    let (mut nodes, mut checks) = (BTreeSet::new(), BTreeSet::new());
+    let mut instances: BTreeSet<InstanceKey> = BTreeSet::new();
+    // Each instance has its node, and the checks of its node.
+    let mut whole_nodes = BTreeSet::new();
+    for event in events {
+        match event {
+            Event::Node { node, .. } => drop(nodes.insert(node.folded())),
+            Event::Service { node, id, .. } => drop(instances.insert((node.folded(), id.clone()))),
+            Event::Check { node, id, .. } => drop(checks.insert((node.folded(), id.clone()))),
+            _ => {}
+        }
+    }
+    for (node, id) in &checks {
+        for check in catalogs.iter().filter_map(|catalog| catalog.check(node, id)) {
+            match check.service_id.is_empty() {
+                true => whole_nodes.insert(node.clone()),
+                false => instances.insert((node.clone(), check.service_id.clone())),
+            };
+        }
+    }
+    for node in whole_nodes.union(&nodes) {
+        // Those that it has lost have their own events.
+        let [_, after] = catalogs;
+        instances.extend(after.services_on(node).map(|row| (node.clone(), row.id.clone())));
+    }
+    let nodes = nodes
+        .into_iter()
+        .map(move |node| catalogs.map(|catalog| catalog.node(&node).cloned().map(Row::Node)));
+    let instances = instances.into_iter().map(move |key| {
+        catalogs.map(|catalog| instance(catalog, &key).map(Arc::new).map(Row::Instance))
+    });
+    let checks = checks.into_iter().map(move |(node, id)| {
+        catalogs.map(|catalog| catalog.check(&node, &id).cloned().map(Row::Check))
+    });
+    nodes.chain(instances).chain(checks).filter(|rows| rows.iter().any(Option::is_some))
+}
+
+fn instance(catalog: &CatalogTables, (node, id): &InstanceKey) -> Option<Instance> {
+    catalog.with_checks(catalog.service(node, id).into_iter()).next()
+}

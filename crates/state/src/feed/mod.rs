@@ -1,0 +1,261 @@
+//! The feed: what changed, row by row and in order. A blocking query says that something changed
+//! and sends everything again. A reader of the feed gets all rows once, and then only differences.
+//!
+//! Every server keeps the same recent changes (`journal`), so a [`Position`] means the same on all
+//! of them. A read of the feed is a query like any other (`read`), and waits like one. A reader
+//! that applies its batches to [`TopicRows`] has the rows of the state at their index.
+
+mod journal;
+mod read;
+mod rows;
+mod seal;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::journal::JOURNAL_BYTES_MAX;
+pub(crate) use self::journal::{Journal, KeyChange};
+pub(crate) use self::read::{answer, topics};
+pub use self::rows::TopicRows;
+pub use self::seal::Seal;
+use crate::acl::{Resource, RowFilter};
+use crate::catalog::{Catalog, CatalogQuery, CheckRow, Instance, NodeRow, STATE_ANY};
+use crate::codec::encoded_bytes;
+use crate::ids::{Index, Key, NodeName, ServiceName};
+use crate::kv::{KvQuery, KvRow};
+use crate::query::Query;
+
+/// One read of the feed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FeedQuery {
+    /// Without any, the reader learns only of its rights.
+    pub topics: Vec<FeedTopic>,
+    /// Where the reader stopped; none for a snapshot.
+    pub after: Option<Position>,
+    /// True for the view of an agent, which has one topic. It gets [`TopicIndex`], and a row before
+    /// its change only if that removes it.
+    pub is_for_view: bool,
+}
+
+/// Which rows a reader follows. Names of nodes and services are in lower case. Variants are
+/// appended.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum FeedTopic {
+    /// The instances of one service, with their nodes and checks.
+    Service(ServiceName),
+    /// Those of all services.
+    Services,
+    Nodes,
+    Key(Key),
+    /// The keys that begin with this.
+    Prefix(Key),
+    Checks,
+    NodeChecks(NodeName),
+    ServiceChecks(ServiceName),
+}
+
+impl FeedTopic {
+    /// The topic whose rows are sufficient for a query, and which has the same index.
+    pub fn of(query: &Query) -> Option<FeedTopic> {
+        match query {
+            Query::Kv(KvQuery::Get(key)) => Some(FeedTopic::Key(key.clone())),
+            Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
+                Some(FeedTopic::Prefix(prefix.clone()))
+            }
+            Query::Catalog(CatalogQuery { what, near: None, .. }) => match what {
+                Catalog::Service(read) | Catalog::ServiceStatus(read) if !read.connect => {
+                    Some(FeedTopic::Service(read.service.folded()))
+                }
+                Catalog::Nodes => Some(FeedTopic::Nodes),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// A query whose answer has all its rows.
+    pub fn query(&self) -> Query {
+        match self {
+            FeedTopic::Service(name) => Query::Catalog(CatalogQuery::service(name.clone())),
+            FeedTopic::Services => Catalog::Dump.into(),
+            FeedTopic::Nodes => Catalog::Nodes.into(),
+            FeedTopic::Key(key) => Query::Kv(KvQuery::Get(key.clone())),
+            FeedTopic::Prefix(prefix) => Query::Kv(KvQuery::List(prefix.clone())),
+            FeedTopic::NodeChecks(node) => Catalog::NodeChecks(node.clone()).into(),
+            FeedTopic::Checks | FeedTopic::ServiceChecks(_) => {
+                Catalog::State(STATE_ANY.to_owned()).into()
+            }
+        }
+    }
+
+    pub fn has_keys(&self) -> bool {
+        matches!(self, FeedTopic::Key(_) | FeedTopic::Prefix(_))
+    }
+
+    fn has(&self, row: &Row) -> bool {
+        match (self, row) {
+            (FeedTopic::Service(name), Row::Instance(row)) => row.service.service.folded() == *name,
+            (FeedTopic::Key(key), Row::Key(row)) => row.key() == key.as_bytes(),
+            (FeedTopic::Prefix(prefix), Row::Key(row)) => row.key().starts_with(prefix.as_bytes()),
+            (FeedTopic::NodeChecks(node), Row::Check(row)) => row.node.folded() == *node,
+            (FeedTopic::ServiceChecks(name), Row::Check(row)) => row.service_name.folded() == *name,
+            (FeedTopic::Services, Row::Instance(_))
+            | (FeedTopic::Nodes, Row::Node(_))
+            | (FeedTopic::Checks, Row::Check(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+/// A place in the feed.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Position {
+    pub index: Index,
+    /// The last change of that index that the reader has; none if it has all.
+    pub place: Option<u32>,
+    /// None if the reader has the index from another read.
+    pub scope: Option<Scope>,
+}
+
+impl Position {
+    /// True if a reader at this position has a change.
+    pub fn includes(&self, change: &Change) -> bool {
+        (change.index, change.place) <= (self.index, self.place.unwrap_or(u32::MAX))
+    }
+
+    /// The last index of which the reader has all changes.
+    pub fn whole_index(&self) -> Index {
+        Index(self.index.0.saturating_sub(self.place.is_some().into()))
+    }
+}
+
+/// Whose rows a reader has. Readers with the same scope get the same rows, whatever their tokens.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Scope {
+    /// From the id of the cluster.
+    pub cluster: u32,
+    /// From the hash of the rules; 0 without access control.
+    pub rights: u64,
+}
+
+/// One row. Variants are appended.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Row {
+    Key(Arc<KvRow>),
+    Instance(Arc<Instance>),
+    Node(Arc<NodeRow>),
+    Check(Arc<CheckRow>),
+}
+
+/// The memory of a row besides its texts.
+const ROW_FIXED_BYTES: usize = 128;
+
+impl Row {
+    pub fn is_shown(&self, filter: &RowFilter<'_>) -> bool {
+        match self {
+            Row::Key(row) => filter.shows(Resource::Key, row.key()),
+            Row::Instance(row) => filter.shows_instance(&row.service),
+            Row::Node(row) => filter.shows(Resource::Node, &row.node),
+            Row::Check(row) => filter.shows_check(row),
+        }
+    }
+
+    /// Its memory, as if it shared nothing with others.
+    pub fn bytes(&self) -> usize {
+        ROW_FIXED_BYTES
+            + match self {
+                Row::Key(row) => row.key().len() + row.value().len(),
+                row => encoded_bytes(row),
+            }
+    }
+}
+
+/// One change of a row. It has a row before it, after it, or both.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Change {
+    pub index: Index,
+    /// Its number among all changes of that index.
+    pub place: u32,
+    pub before: Option<Row>,
+    pub after: Option<Row>,
+}
+
+/// The answer to a read of the feed. It has all changes of each of its indexes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Batch {
+    /// Where the reader goes on.
+    pub end: Position,
+    /// When the token of the reader expires, in milliseconds since 1970.
+    pub expires_ms: Option<u64>,
+    /// All rows at the end. They replace those of the reader.
+    pub snapshot: Option<(ResetCause, Vec<Row>)>,
+    pub changes: Vec<Change>,
+    /// Only for a view, and only if it may have moved.
+    pub topic_index: Option<TopicIndex>,
+}
+
+impl Batch {
+    /// True if it only moves the position of its reader.
+    pub fn is_empty(&self) -> bool {
+        self.snapshot.is_none() && self.changes.is_empty() && self.topic_index.is_none()
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = &Row> {
+        let changed = self.changes.iter().flat_map(|change| [&change.before, &change.after]);
+        self.snapshot.iter().flat_map(|(_, rows)| rows).chain(changed.flatten())
+    }
+
+    /// What a batch that was read from `from` is to a reader at another position.
+    pub fn fit(&self, from: Position, reader: Position) -> Fit {
+        let has_begun = self.changes.first().is_some_and(|first| reader.includes(first));
+        let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
+        if from == reader && from != self.end {
+            Fit::Next
+        } else if self.end.index <= reader.whole_index() && cluster(self.end) == cluster(reader) {
+            Fit::Known
+        } else if self.end.scope != reader.scope || self.snapshot.is_some() {
+            Fit::Gap
+        } else if from.index > reader.whole_index() || has_begun {
+            Fit::Gap
+        } else {
+            Fit::Next
+        }
+    }
+}
+
+/// What the batch of one reader is to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fit {
+    /// It has all of it.
+    Known,
+    /// It has nothing of it, and all before it.
+    Next,
+    /// It must read for itself.
+    Gap,
+}
+
+/// Why a reader gets a snapshot. Variants are appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ResetCause {
+    Start,
+    /// The journal does not reach back to its position.
+    TooOld,
+    Rights,
+    /// Its position is of another cluster, or of none.
+    UnknownPosition,
+}
+
+/// The head of an answer to the queries of a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicIndex {
+    pub index: Index,
+    /// True if access control left rows out.
+    pub is_filtered: bool,
+}

@@ -1,0 +1,142 @@
+//! Answers a read of the feed: with the changes after its position, or else with a snapshot.
+//!
+//! Invariant: the index of an answer is above that of the reader only if the reader should wake.
+
+use std::sync::Arc;
+
+use super::{Batch, Change, FeedQuery, FeedTopic, Position, ResetCause, Row, Scope, TopicIndex};
+use crate::acl::{Rights, RowFilter};
+use crate::catalog::CatalogBody;
+use crate::ids::Index;
+use crate::kv::KvBody;
+use crate::query::Body;
+use crate::view::View;
+use crate::watch::Topic;
+
+/// The index and the rows of the answer; none if a snapshot is too large.
+pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<(Index, Batch)> {
+    let cluster_id = view.system().cluster_id;
+    let scope = Scope { cluster: cluster_id.as_fields().0, rights: rights.fingerprint() };
+    let end = Position { index: view.index(), place: None, scope: Some(scope) };
+    let reading = Reading { view, query, rights };
+    let batch = Batch { end, expires_ms: rights.expires_ms(), ..Batch::default() };
+    let Some(after) = query.after else { return reading.snapshot(ResetCause::Start, batch) };
+    let is_ahead = after.index > end.index;
+    let cause = match after.scope {
+        // The reader was at a server with a newer state. This one will have it too.
+        Some(known) if is_ahead && (known.cluster == scope.cluster || cluster_id.is_nil()) => {
+            return Some((Index(0), Batch { end: after, ..batch }));
+        }
+        Some(known) if known.cluster != scope.cluster => ResetCause::UnknownPosition,
+        Some(known) if known.rights != scope.rights => ResetCause::Rights,
+        None if is_ahead => ResetCause::UnknownPosition,
+        _ if view.journal().reaches(after, end.index) => {
+            return Some(reading.changes(after, batch));
+        }
+        _ if query.topics.iter().all(|topic| reading.index(topic).index <= after.whole_index()) => {
+            let topic = query.topics.first().filter(|_| query.is_for_view);
+            let topic_index = topic.map(|topic| reading.index(topic));
+            return Some((view.journal().turned, Batch { topic_index, ..batch }));
+        }
+        _ => ResetCause::TooOld,
+    };
+    reading.snapshot(cause, batch)
+}
+
+/// What wakes a reader.
+pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
+    let mut all: Vec<_> = query.topics.iter().flat_map(|it| view.topics(&it.query())).collect();
+    all.extend((!query.topics.is_empty()).then_some(Topic::Journal));
+    all.sort();
+    all.dedup();
+    all
+}
+
+struct Reading<'a> {
+    view: &'a View,
+    query: &'a FeedQuery,
+    rights: &'a Rights,
+}
+
+impl Reading<'_> {
+    fn snapshot(&self, cause: ResetCause, batch: Batch) -> Option<(Index, Batch)> {
+        let (topics, mut rows, mut topic_index) = (&self.query.topics, Vec::new(), None);
+        for (number, topic) in topics.iter().enumerate() {
+            let answer = self.view.answer(&topic.query(), self.rights);
+            let is_new = |row: &Row| !topics.iter().take(number).any(|earlier| earlier.has(row));
+            rows.extend(rows_of(answer.body)?.into_iter().filter(|it| topic.has(it) && is_new(it)));
+            topic_index = Some(TopicIndex { index: answer.index, is_filtered: answer.is_filtered });
+        }
+        let topic_index = topic_index.filter(|_| self.query.is_for_view);
+        Some((batch.end.index, Batch { snapshot: Some((cause, rows)), topic_index, ..batch }))
+    }
+
+    fn changes(&self, after: Position, batch: Batch) -> (Index, Batch) {
+        let (FeedQuery { topics, is_for_view, .. }, journal) = (self.query, self.view.journal());
+        let since = after.whole_index();
+        let is_quiet = |topic: &FeedTopic| {
+            self.view.indexes(&topic.query()).is_some_and(|indexes| indexes.answer <= since)
+        };
+        if topics.iter().all(is_quiet) {
+            return (journal.turned, batch);
+        }
+        let (filter, mut has_changed) = (RowFilter::new(self.rights), false);
+        let mut shown = |row: &Option<Row>| {
+            let row = row.as_ref().filter(|row| topics.iter().any(|topic| topic.has(row)))?;
+            has_changed = true;
+            row.is_shown(&filter).then(|| row.clone())
+        };
+        let changes = journal.after(after).filter_map(|change| {
+            let (before, after) = (shown(&change.before), shown(&change.after));
+            let before = before.filter(|_| !is_for_view || after.is_none());
+            (before.is_some() || after.is_some()).then_some(Change { before, after, ..*change })
+        });
+        let mut changes: Vec<Change> = changes.collect();
+        changes.reverse();
+        let topic = topics.first().filter(|_| *is_for_view);
+        let topic = topic.filter(|topic| has_changed || self.moves_alone(topic, since));
+        let topic_index = topic.map(|topic| self.index(topic));
+        let indexes = [changes.last().map(|it| it.index), topic_index.map(|it| it.index)];
+        let index = indexes.into_iter().flatten().fold(journal.turned, Index::max);
+        (index, Batch { changes, topic_index, ..batch })
+    }
+
+    /// True if the index of a topic may have moved without a change of its rows.
+    fn moves_alone(&self, topic: &FeedTopic, since: Index) -> bool {
+        let kv = self.view.kv();
+        match topic {
+            FeedTopic::Key(key) => kv.index > since && kv.get(key).is_none(),
+            FeedTopic::Prefix(prefix) => {
+                let is_empty = || kv.under(prefix).next().is_none();
+                let has_all = prefix.is_empty() || is_empty();
+                self.view.journal().floor_raised > since || kv.index > since && has_all
+            }
+            _ => true,
+        }
+    }
+
+    fn index(&self, topic: &FeedTopic) -> TopicIndex {
+        let query = topic.query();
+        match self.view.indexes(&query) {
+            Some(indexes) if *self.rights == Rights::All || !self.query.is_for_view => {
+                TopicIndex { index: indexes.answer, is_filtered: false }
+            }
+            _ => {
+                let answer = self.view.answer(&query, self.rights);
+                TopicIndex { index: answer.index, is_filtered: answer.is_filtered }
+            }
+        }
+    }
+}
+
+pub(super) fn rows_of(body: Body) -> Option<Vec<Row>> {
+    Some(match body {
+        Body::Kv(KvBody::Rows(rows)) => rows.into_iter().map(Row::Key).collect(),
+        Body::Catalog(CatalogBody::Instances(rows)) => {
+            rows.into_iter().map(Arc::new).map(Row::Instance).collect()
+        }
+        Body::Catalog(CatalogBody::Nodes(rows)) => rows.into_iter().map(Row::Node).collect(),
+        Body::Catalog(CatalogBody::Checks(rows)) => rows.into_iter().map(Row::Check).collect(),
+        _ => return None,
+    })
+}

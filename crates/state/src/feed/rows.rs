@@ -1,0 +1,84 @@
+//! The rows of one topic at a reader. They answer the queries of that topic as the state does.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Row};
+use crate::catalog;
+use crate::ids::{Key, NodeName};
+use crate::kv::{self, KvBody, KvQuery};
+use crate::query::{Body, Query};
+use crate::table::Table;
+
+/// In the order of the state. A clone shares all of it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Vec<Row>", into = "Vec<Row>")]
+pub struct TopicRows {
+    rows: Table<(NodeName, Key), Row>,
+    bytes: usize,
+}
+
+impl TopicRows {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn apply(&mut self, change: &Change) {
+        let old = match (&change.before, &change.after) {
+            (_, Some(row)) => self.put(row.clone()),
+            (before, None) => before.as_ref().and_then(|row| self.rows.remove(&id(row))),
+        };
+        self.bytes -= old.map_or(0, |row| row.bytes());
+    }
+
+    fn put(&mut self, row: Row) -> Option<Row> {
+        self.bytes += row.bytes();
+        self.rows.insert(id(&row), row)
+    }
+
+    /// The rows of the answer to a query of this topic.
+    pub fn answer(&self, query: &Query) -> Option<Body> {
+        let rows = || self.rows.values();
+        let keys = rows().filter_map(|row| if let Row::Key(row) = row { Some(row) } else { None });
+        match query {
+            Query::Kv(KvQuery::Keys { prefix, separator }) => {
+                Some(Body::Kv(KvBody::Keys(kv::names(keys, prefix, separator))))
+            }
+            Query::Kv(_) => Some(Body::Kv(KvBody::Rows(keys.cloned().collect()))),
+            Query::Catalog(query) => {
+                let instances = rows().filter_map(|row| match row {
+                    Row::Instance(row) => Some(&**row),
+                    _ => None,
+                });
+                let nodes = rows().filter_map(|row| match row {
+                    Row::Node(row) => Some(row),
+                    _ => None,
+                });
+                catalog::body_of_rows(query, instances, nodes).map(Body::Catalog)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl From<Vec<Row>> for TopicRows {
+    fn from(rows: Vec<Row>) -> TopicRows {
+        let mut all = TopicRows::default();
+        rows.into_iter().for_each(|row| drop(all.put(row)));
+        all
+    }
+}
+
+impl From<TopicRows> for Vec<Row> {
+    fn from(all: TopicRows) -> Vec<Row> {
+        all.rows.values().cloned().collect()
+    }
+}
+
+fn id(row: &Row) -> (NodeName, Key) {
+    match row {
+        Row::Key(row) => (NodeName::default(), row.key_owned()),
+        Row::Instance(row) => (row.node.node.folded(), row.service.id.as_str().into()),
+        Row::Node(row) => (row.node.folded(), Key::default()),
+        Row::Check(row) => (row.node.folded(), row.id.as_str().into()),
+    }
+}

@@ -1,0 +1,182 @@
+//! The feed against the state itself: a reader that applies its batches has the same answers.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+use crate::codec::{decode_answer, encode_answer};
+use crate::kv::{KvCommand, KvSet};
+use crate::tests::{apply, command, fresh, queries, restored, wakes};
+use crate::{Body, Command, Event, Rights, Store};
+
+fn feed(topic: &FeedTopic, after: Option<Position>, is_for_view: bool) -> Query {
+    Query::Feed(Box::new(FeedQuery { topics: vec![topic.clone()], after, is_for_view }))
+}
+
+fn read(store: &Store, query: &Query) -> (Index, Batch) {
+    let sent = encode_answer(&store.view().answer(query, &Rights::All), usize::MAX).unwrap();
+    let answer = decode_answer(&sent).unwrap();
+    let Body::Feed(batch) = answer.body else { panic!("{answer:?}") };
+    (answer.index, *batch)
+}
+
+fn put(store: &mut Store, key: &str, bytes: usize) -> Vec<Event> {
+    let value = vec![b'v'; bytes].into();
+    let set = KvSet { key: key.into(), value, flags: store.at().0 };
+    apply(store, Command::Kv(KvCommand::Set(set)))
+}
+
+fn with_cluster() -> Store {
+    let mut store = fresh();
+    let id = uuid::Uuid::from_u128(u128::MAX);
+    apply(&mut store, Command::System(crate::system::SystemCommand::ClusterId(id)));
+    store
+}
+
+fn bytes(value: &impl Serialize) -> Vec<u8> {
+    crate::codec::append(value, Vec::new())
+}
+
+struct Reader {
+    topic: FeedTopic,
+    rows: TopicRows,
+    index: Index,
+    position: Option<Position>,
+}
+
+impl Reader {
+    fn follow(&mut self, store: &Store, is_for_view: bool) {
+        let (_, batch) = read(store, &feed(&self.topic, self.position, is_for_view));
+        if let Some((_, rows)) = batch.snapshot {
+            self.rows = rows.into();
+        }
+        batch.changes.iter().for_each(|change| self.rows.apply(change));
+        self.index = batch.topic_index.map_or(self.index, |it| it.index);
+        self.position = Some(batch.end);
+    }
+}
+
+fn reader(topic: FeedTopic) -> Reader {
+    Reader { topic, rows: TopicRows::default(), index: Index(0), position: None }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_view_has_the_answers_and_indexes_of_the_state(steps in vec((command(), 0..8_u8), 0..40)) {
+        let mut store = with_cluster();
+        let with_reader = |query| Some((reader(FeedTopic::of(&query)?), query));
+        let mut all = Vec::from_iter(queries().into_iter().filter_map(with_reader));
+        for (command, step) in steps {
+            apply(&mut store, command);
+            if step == 0 {
+                store = restored(&store);
+            }
+            for (reader, query) in all.iter_mut().filter(|_| step < 5) {
+                reader.follow(&store, true);
+                let answer = store.view().answer(query, &Rights::All);
+                prop_assert_eq!(bytes(&reader.rows.answer(query).unwrap()), bytes(&answer.body));
+                let indexes = [answer.index, answer.index_without_wait];
+                prop_assert_eq!([reader.index; 2], indexes, "{:?}", query);
+            }
+        }
+    }
+
+    #[test]
+    fn each_change_wakes_its_readers_and_has_the_row_before(commands in vec(command(), 0..50)) {
+        let mut store = with_cluster();
+        let topics = [
+            FeedTopic::Services, FeedTopic::Service("web".into()), FeedTopic::Nodes,
+            FeedTopic::NodeChecks("n2".into()), FeedTopic::ServiceChecks("db".into()),
+            FeedTopic::Checks, FeedTopic::Prefix("a".into()), FeedTopic::Key("a/b".into()),
+        ];
+        let mut readers = topics.map(reader);
+        readers.iter_mut().for_each(|reader| reader.follow(&store, false));
+        for command in commands {
+            let before = store.view();
+            let events = apply(&mut store, command);
+            for reader in &mut readers {
+                let query = feed(&reader.topic, reader.position, false);
+                let (index, batch) = read(&store, &query);
+                prop_assert!(batch.snapshot.is_none());
+                prop_assert_eq!(index > before.index(), !batch.changes.is_empty());
+                prop_assert!(batch.changes.is_empty() || wakes(&events, &before.topics(&query)));
+                for change in &batch.changes {
+                    let rows = Vec::from(reader.rows.clone());
+                    let is_known = |row| rows.iter().any(|known| bytes(known) == bytes(row));
+                    prop_assert!(change.before.iter().all(is_known), "{:?}", change);
+                    reader.rows.apply(change);
+                }
+                reader.position = Some(batch.end);
+                let (_, all) = read(&store, &feed(&reader.topic, None, false));
+                let all = TopicRows::from(all.snapshot.unwrap().1);
+                prop_assert_eq!(bytes(&reader.rows), bytes(&all));
+            }
+        }
+    }
+
+    /// A group reads from one position, and a reader at another takes its batch only if that is
+    /// what it would read itself.
+    #[test]
+    fn a_batch_fits_only_a_reader_that_would_read_the_same(
+        is_ours in vec(any::<bool>(), 1..8),
+        at in any::<[prop::sample::Index; 3]>(),
+    ) {
+        let (mut store, topic) = (with_cluster(), FeedTopic::Key("a".into()));
+        let mut stores = vec![store.clone()];
+        for is_ours in is_ours {
+            put(&mut store, if is_ours { "a" } else { "b" }, 1);
+            stores.push(store.clone());
+        }
+        let [from, until, reader] = at.map(|at| at.get(&stores));
+        let end = |store| read(store, &feed(&topic, None, false)).1.end;
+        let (_, batch) = read(until, &feed(&topic, Some(end(from)), false));
+        let (_, own) = read(until, &feed(&topic, Some(end(reader)), false));
+        prop_assume!(from.at() < until.at());
+        match batch.fit(end(from), end(reader)) {
+            Fit::Known => prop_assert!(own.changes.is_empty()),
+            Fit::Next => prop_assert_eq!(bytes(&own.changes), bytes(&batch.changes)),
+            Fit::Gap => prop_assert!(from.at() != reader.at()),
+        }
+    }
+}
+
+#[test]
+fn a_reader_goes_on_in_the_middle_of_an_entry() {
+    let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("a".into()));
+    ["a1", "a2", "a3"].into_iter().for_each(|key| drop(put(&mut store, key, 1)));
+    apply(&mut store, Command::Kv(KvCommand::DeleteTree("a".into())));
+    let end = read(&store, &feed(&topic, None, false)).1.end;
+    let (_, rest) = read(&store, &feed(&topic, Some(Position { place: Some(0), ..end }), false));
+    assert_eq!(Vec::from_iter(rest.changes.iter().map(|change| change.place)), [1, 2]);
+}
+
+#[test]
+fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
+    let (mut store, mut turns) = (with_cluster(), 0);
+    let [quiet, busy] = ["quiet", "busy"].map(|key| FeedTopic::Key(key.into()));
+    put(&mut store, "quiet", 1);
+    let start = read(&store, &feed(&quiet, None, false)).1.end;
+    for _ in 0..40 {
+        let before = store.view();
+        let position = Position { index: before.index(), ..start };
+        let (query, events) =
+            (feed(&quiet, Some(position), false), put(&mut store, "busy", 500 << 10));
+        let is_woken =
+            wakes(&events, &before.topics(&query)) && read(&store, &query).0 > position.index;
+        turns += usize::from(is_woken);
+        assert!(store.view().journal_bytes() <= JOURNAL_BYTES_MAX);
+    }
+    assert_eq!(turns, 4);
+    let cause =
+        |topic, after| read(&store, &feed(topic, Some(after), false)).1.snapshot.map(|it| it.0);
+    assert_eq!((cause(&quiet, start), cause(&busy, start)), (None, Some(ResetCause::TooOld)));
+    let ahead = Position { index: Index(1000), ..start };
+    assert_eq!(cause(&quiet, ahead), None, "it was at a server with a newer state");
+    for scope in [None, Some(Scope::default())] {
+        assert_eq!(cause(&quiet, Position { scope, ..ahead }), Some(ResetCause::UnknownPosition));
+    }
+    let scope = start.scope.map(|scope| Scope { rights: 7, ..scope });
+    assert_eq!(cause(&quiet, Position { scope, ..start }), Some(ResetCause::Rights));
+}

@@ -1,0 +1,3 @@
+module tribune.example/feed
+
+go 1.23
