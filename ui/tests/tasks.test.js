@@ -192,6 +192,24 @@ test('a list follows changes, and keeps the focus, the text and the address', as
   await page.sees('The check answers on n1 is flapping.');
 });
 
+test('the page of a service follows the feed on one connection', async (t) => {
+  await agent.register('followed');
+  const page = await tab(t, 'dc1/services');
+  const feeds = [];
+  page.on('request', (request) => request.url().includes('/v1/feed') && feeds.push(request.url()));
+  await page.evaluate(() => history.pushState(null, '', 'services/followed'));
+  await page.reload();
+  await until('the feed is open', () => feeds.length === 1);
+  for (const output of ['first change', 'second change']) {
+    await agent.register('followed', { status: 'critical', output });
+    await page.sees(output);
+  }
+  assert.deepEqual(
+    feeds.map((url) => new URL(url).searchParams.get('topic')),
+    ['service:followed'],
+  );
+});
+
 test('a visible tab has one waiting request, a hidden one none, and eight tabs work', async (t) => {
   const page = await tab(t, 'dc1/services');
   const waiting = new Set();

@@ -57,6 +57,7 @@ pub use self::input::{
     ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
 pub use self::journal::RestoreError;
+pub use self::maintain::maintenance_check;
 pub use self::schedule::probe_limiter::ProbesMax;
 use self::schedule::timer_queue::Timer;
 pub use self::settings::{ProxyPorts, Scripts, Settings};

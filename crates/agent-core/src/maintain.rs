@@ -30,7 +30,29 @@ pub(crate) fn maintain(
     if let Some(unknown) = service.as_ref().filter(|id| !state.services.contains_key(*id)) {
         return Err(RequestError::NotFound(messages::unknown_service_id(unknown.as_str())));
     }
-    let (id, name, default_reason) = match &service {
+    let definition = maintenance_check(service.as_ref(), reason);
+    let check: CheckId = definition.check_id.as_str().into();
+    if !enable {
+        register::drop_check(state, &check);
+        return Ok(());
+    }
+    // The first reason stays. Source: transcripts/agent/maintenance.txt.
+    if state.checks.by_id().contains_key(&check) {
+        return Ok(());
+    }
+    size::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
+    let plan = plan(&definition);
+    let service = service.unwrap_or_default();
+    let persisted =
+        PersistedCheck { definition, service, within_service: false, maintenance: true, token };
+    let ready = ReadyCheck { id: check, persisted, plan };
+    register::put_check(state, ready, Origin::Request);
+    Ok(())
+}
+
+/// The check that stands for the maintenance of a service, or of the node if there is none.
+pub fn maintenance_check(service: Option<&ServiceId>, reason: String) -> CheckDefinition {
+    let (id, name, default_reason) = match service {
         Some(service) => (
             format!("{}{service}", messages::SERVICE_MAINTENANCE_CHECK),
             messages::SERVICE_MAINTENANCE_NAME,
@@ -42,29 +64,12 @@ pub(crate) fn maintain(
             messages::NODE_MAINTENANCE_REASON,
         ),
     };
-    let check: CheckId = id.as_str().into();
-    if !enable {
-        register::drop_check(state, &check);
-        return Ok(());
-    }
-    // The first reason stays. Source: transcripts/agent/maintenance.txt.
-    if state.checks.by_id().contains_key(&check) {
-        return Ok(());
-    }
-    let definition = CheckDefinition {
+    CheckDefinition {
         check_id: id,
         name: name.to_owned(),
         notes: if reason.is_empty() { default_reason.to_owned() } else { reason },
         ..CheckDefinition::default()
-    };
-    size::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
-    let plan = plan(&definition);
-    let service = service.unwrap_or_default();
-    let persisted =
-        PersistedCheck { definition, service, within_service: false, maintenance: true, token };
-    let ready = ReadyCheck { id: check, persisted, plan };
-    register::put_check(state, ready, Origin::Request);
-    Ok(())
+    }
 }
 
 pub(crate) fn plan(definition: &CheckDefinition) -> Plan {

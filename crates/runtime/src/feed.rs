@@ -55,6 +55,16 @@ struct Latest {
     quiet: (Position, Position),
 }
 
+impl Latest {
+    /// Without a batch, a reader from before the start of the group would not notice its gap.
+    fn serves(&self, reader: Position) -> bool {
+        match &self.batch {
+            Ok(batch) => batch.is_some() || self.quiet.0.index <= reader.whole_index(),
+            Err(_) => false,
+        }
+    }
+}
+
 /// Gets each batch after a position.
 pub struct FeedReader {
     group: Arc<Group>,
@@ -91,7 +101,7 @@ impl FeedReader {
         let (feeds, key) = (cluster.feeds(), (FeedQuery { after: None, ..query }, caller));
         let known = feeds.lock().get(&key).and_then(Weak::upgrade);
         let group =
-            known.filter(|group| group.latest.borrow().batch.is_ok()).unwrap_or_else(|| {
+            known.filter(|group| group.latest.borrow().serves(position)).unwrap_or_else(|| {
                 let source = FeedSource { cluster, key: key.clone() };
                 let (sender, latest) =
                     watch::channel(Latest { batch: Ok(None), quiet: (position, position) });
@@ -106,8 +116,9 @@ impl FeedReader {
     /// The newest position up to which it has all changes.
     pub fn position(&mut self) -> Position {
         let (from, until) = self.latest.borrow().quiet;
-        let is_within = (from.index..=until.index).contains(&self.position.whole_index());
-        if is_within && self.position.scope == until.scope {
+        let is_within =
+            from.index <= self.position.whole_index() && self.position.index <= until.index;
+        if is_within && self.position.scope == until.scope && until.place.is_none() {
             self.position = until;
         }
         self.position

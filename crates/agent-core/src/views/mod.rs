@@ -11,16 +11,18 @@ pub mod keepers;
 mod saved;
 #[cfg(test)]
 mod tests;
+mod token;
 mod view;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Position, Scope, Seal};
+use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Scope, Seal};
 use tribune_state::{Caller, LogIndex, ServiceName};
 
 pub use self::saved::SavedViews;
+use self::token::Token;
 pub use self::view::{Confirmation, Content, SealedRows};
 use self::view::{Stream, View};
 
@@ -36,8 +38,6 @@ pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 const BUSY_TIME: Duration = Duration::from_secs(10);
 /// A topic that was refused or too large gets no view for this time.
 const PAUSE_TIME: Duration = Duration::from_secs(60);
-/// The streams of one connection end within this time of each other.
-const LOSS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The hash of a token.
 pub type TokenId = [u8; 32];
@@ -81,36 +81,6 @@ pub struct Views {
     /// Counts the changes of who may read which view.
     grants: u64,
     effects: Vec<ViewEffect>,
-}
-
-#[derive(Debug, Default)]
-struct Token {
-    /// None after a restart, until a program sends it again.
-    caller: Option<Caller>,
-    /// Where a server last said its scope.
-    position: Option<Position>,
-    expires_ms: Option<u64>,
-    stream: Stream,
-    /// Those that a server has let it read, with their last use.
-    topics: BTreeMap<FeedTopic, Duration>,
-}
-
-impl Token {
-    fn scope(&self) -> Option<Scope> {
-        self.position?.scope
-    }
-
-    fn reads(&self, topic: &FeedTopic, scope: Scope) -> bool {
-        self.scope() == Some(scope) && self.topics.contains_key(topic)
-    }
-
-    /// False if the view has rows from a time in which the token may have lost its rights.
-    fn is_confirmed_for(&self, view: &View) -> bool {
-        let Stream { is_live, confirmed, .. } = self.stream;
-        // A token of an earlier process has no caller.
-        let is_before = |at| self.caller.is_some() && at <= confirmed.at + LOSS_TIME_MAX;
-        is_live || view.changed_at.is_none_or(is_before)
-    }
 }
 
 impl Views {
@@ -176,7 +146,9 @@ impl Views {
             content: view.content.clone().filter(|_| is_valid)?,
             version: view.version,
             age: view.stream.age(now).max(token.stream.age(now)),
-            is_followed: token.stream.is_started && view.stream.is_started,
+            is_followed: [token.stream, view.stream]
+                .iter()
+                .all(|it| it.is_started && !it.is_delayed),
         })
     }
 
@@ -238,7 +210,7 @@ impl Views {
             }
             StreamId::View(topic, _) => self.apply(now, topic, batch, at),
         };
-        stream.into_iter().for_each(|stream| stream.is_live = true);
+        stream.into_iter().for_each(|it| (it.is_live, it.is_delayed) = (true, false));
         true
     }
 
@@ -274,13 +246,7 @@ impl Views {
 
     /// A stream has ended. Its server was last heard at that time.
     pub fn lose(&mut self, id: &StreamId, confirmed: Confirmation) {
-        let stream = match id {
-            StreamId::Token(id) => self.tokens.get_mut(id).map(|token| &mut token.stream),
-            StreamId::View(topic, scope) => {
-                self.views.get_mut(&(topic.clone(), *scope)).map(|view| &mut view.stream)
-            }
-        };
-        if let Some(stream) = stream.filter(|stream| stream.is_live) {
+        if let Some(stream) = self.stream(id).filter(|stream| stream.is_live) {
             (stream.is_live, stream.confirmed) = (false, confirmed);
         }
     }
@@ -299,14 +265,32 @@ impl Views {
 
     /// The server cannot send a stream: its topics get no view for a while.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
-        let topics = match id {
+        self.topics_of(id).iter().for_each(|topic| self.pause(now, topic));
+        self.remove_unused_tokens();
+    }
+
+    /// The server has no room for a stream now. Its views stay, but nobody should wait on them.
+    pub fn delay(&mut self, id: &StreamId) {
+        self.stream(id).into_iter().for_each(|stream| stream.is_delayed = true);
+        self.effects.extend(self.topics_of(id).into_iter().map(ViewEffect::Changed));
+    }
+
+    fn stream(&mut self, id: &StreamId) -> Option<&mut Stream> {
+        match id {
+            StreamId::Token(id) => self.tokens.get_mut(id).map(|token| &mut token.stream),
+            StreamId::View(topic, scope) => {
+                self.views.get_mut(&(topic.clone(), *scope)).map(|view| &mut view.stream)
+            }
+        }
+    }
+
+    fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
+        match id {
             StreamId::View(topic, _) => vec![topic.clone()],
             StreamId::Token(id) => {
                 self.tokens.get(id).into_iter().flat_map(|it| it.topics.keys().cloned()).collect()
             }
-        };
-        topics.iter().for_each(|topic| self.pause(now, topic));
-        self.remove_unused_tokens();
+        }
     }
 
     fn pause(&mut self, now: Duration, topic: &FeedTopic) {

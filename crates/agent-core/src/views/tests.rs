@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tribune_state::Index;
 use tribune_state::catalog::NodeRow;
-use tribune_state::feed::{ResetCause, Row};
+use tribune_state::feed::{Position, ResetCause, Row};
 
 use super::*;
 

@@ -51,6 +51,8 @@ pub(super) struct Stream {
     pub is_started: bool,
     /// True while a server sends each change.
     pub is_live: bool,
+    /// True after a server had no room for it, until one has.
+    pub is_delayed: bool,
     pub confirmed: Confirmation,
 }
 

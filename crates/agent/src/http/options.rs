@@ -46,7 +46,9 @@ impl Options {
         if cached && consistency == Consistency::Consistent {
             return Err(HttpError::bad(messages::CACHED_AND_CONSISTENT));
         }
-        let is_cached = !must_revalidate(&call.headers)? && cached;
+        let age_max = cached_age_max(&call.headers)?;
+        let is_cached = cached && age_max != Some(Duration::ZERO);
+        let stale_max = stale_max.or(age_max.filter(|_| is_cached));
         let wait = wait(params, config)?;
         refuse_tenancy(call)?;
         let datacenter = datacenter(params, config);
@@ -114,14 +116,14 @@ pub fn refuse_tenancy(call: &Call) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// True if Cache-Control forbids a cached answer.
+/// The longest age of a cached answer by Cache-Control; zero if it forbids one.
 ///
 /// # Errors
 /// 400 if a number in it is invalid.
 ///
 /// Source: Consul 2.1 documentation, "Agent Caching".
-pub fn must_revalidate(headers: &HeaderMap) -> Result<bool, HttpError> {
-    let mut revalidate = false;
+pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError> {
+    let (mut revalidate, mut max_age, mut if_error) = (false, None, 0);
     for value in headers.get_all(CACHE_CONTROL) {
         let text = String::from_utf8_lossy(value.as_bytes());
         for directive in text.split(',').map(str::trim) {
@@ -134,13 +136,15 @@ pub fn must_revalidate(headers: &HeaderMap) -> Result<bool, HttpError> {
             };
             match name.trim().to_ascii_lowercase().as_str() {
                 "must-revalidate" => revalidate = true,
-                "max-age" => revalidate |= seconds()? == 0,
-                "stale-if-error" => drop(seconds()?),
+                "max-age" => max_age = Some(seconds()?),
+                "stale-if-error" => if_error = seconds()?,
                 _ => {}
             }
         }
     }
-    Ok(revalidate)
+    // A view is old only while servers fail, so the longer of both times counts.
+    let seconds = max_age.map(|age| if age == 0 { 0 } else { age.max(if_error) });
+    Ok(if revalidate { Some(0) } else { seconds }.map(Duration::from_secs))
 }
 
 fn stale_max(params: &Params) -> Result<Option<Duration>, HttpError> {

@@ -108,7 +108,7 @@ pub async fn serve(handle: Arc<ApiHandle>) {
     loop {
         relays.has_request.notified().await;
         if let Err(error) = answer_all(&handle.api()).await {
-            tracing::warn!(%error, "cannot answer a request of another agent, which will time out");
+            tracing::warn!(%error, "cannot answer another agent: repeat the request there");
         }
     }
 }
@@ -193,7 +193,14 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     };
     local.request(change).await?;
     let service = Some(id).filter(|id| !id.is_empty());
-    tracing::info!(request = ?request.work, service, "carried out a request for this node");
+    let request = match request.work {
+        NodeWork::Maintain { enable: true, .. } => "start maintenance",
+        NodeWork::Maintain { .. } => "end maintenance",
+        NodeWork::Drain { enable: true } => "drain",
+        NodeWork::Drain { .. } => "end draining",
+        _ => "deregister",
+    };
+    tracing::info!(request, service, "carried out a request for this node");
     Ok(String::new())
 }
 

@@ -24,15 +24,17 @@ use crate::load::{self, Request, Until};
 use crate::report::Report;
 use crate::wire::Connection;
 
-const CHANGES: u32 = 60;
+const CHANGES: u32 = 30;
 const SERVICES_OF_AGENT: usize = 10;
 const CHANGE_EVERY: Duration = Duration::from_millis(5);
-const STEADY_TIME: Duration = Duration::from_secs(20);
+const START_EVERY: Duration = Duration::from_millis(3);
+const STEADY_TIME: Duration = Duration::from_secs(15);
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(300);
 
 struct Servers {
     commands: Vec<AgentCommand>,
     agents: Vec<Agent>,
+    services: usize,
     _folder: TempDir,
 }
 
@@ -46,7 +48,7 @@ impl Servers {
         let limits = "limits { rpc_max_conns_per_client = 20000 }";
         let commands = AgentCommand::cluster(&options.program, folder.path(), count).into_iter();
         let commands = commands.map(|it| it.arg("-log-level=warn").config(limits)).collect();
-        let mut servers = Servers { commands, agents: Vec::new(), _folder: folder };
+        let mut servers = Servers { commands, agents: Vec::new(), services, _folder: folder };
         servers.spawn()?;
         servers.agents.iter_mut().try_for_each(|agent| agent.first_write().map(drop))?;
         let register = move |number| {
@@ -135,6 +137,7 @@ async fn watch(agent: ClientAgent, source: Source, answers: mpsc::Sender<()>) {
 pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
     let services = options.size(3000);
     let mut servers = Servers::start(options, 3, (services, 10)).await?;
+    change_steadily(&servers, "without agents", "critical", report).await?;
     let fleet = servers.fleet(options.size(10_000));
     let queries = |agent: usize| {
         let service =
@@ -144,24 +147,11 @@ pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
         Vec::from_iter((0..SERVICES_OF_AGENT).map(|own| Catalog::ServiceStatus(read(own)).into()))
     };
     let agents = Vec::from_iter(fleet.agents.iter().cloned().zip((0..).map(queries)));
-    let _resolvers = JoinSet::from_iter(agents.iter().cloned().map(resolve));
-    report.note("fleet: until all views are current", "s", await_views(&agents).await?);
+    let _resolvers = JoinSet::from_iter((0..).zip(agents.iter().cloned()).map(resolve));
+    await_views(&agents).await?;
     sleep(5 * SETTLE).await;
 
-    let (mut changer, mut ticks) =
-        (Connection::open(servers.http()).await?, interval(CHANGE_EVERY));
-    let (before, began, mut changes) = (servers.used()?, Instant::now(), 0_u32);
-    while began.elapsed() < STEADY_TIME {
-        ticks.tick().await;
-        let (service, round) = (changes as usize % services, changes as usize / services);
-        changer.ask("PUT", REGISTER, &instance(service, round % 10, "warning")).await?.good()?;
-        changes += 1;
-    }
-    let seconds = began.elapsed().as_secs_f64();
-    let [cpu, bytes] = servers.used_since(before)?.map(|all| all / seconds);
-    report.note("fleet: changes", "/s", f64::from(changes) / seconds);
-    report.note("fleet: CPU of all servers, of one core", "%", cpu / 10.0);
-    report.note("fleet: all packets", "Mb/s", bytes * 8.0 / 1e6);
+    change_steadily(&servers, "fleet", "warning", report).await?;
     for server in &servers.agents {
         report.note("fleet: memory of a server", "MiB", mib(server, "VmRSS")?);
     }
@@ -181,8 +171,34 @@ pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
+async fn change_steadily(
+    servers: &Servers,
+    name: &str,
+    status: &str,
+    report: &mut Report,
+) -> Result<()> {
+    let (mut changer, mut ticks) =
+        (Connection::open(servers.http()).await?, interval(CHANGE_EVERY));
+    let (before, began, mut changes) = (servers.used()?, Instant::now(), 0_u32);
+    while began.elapsed() < STEADY_TIME {
+        ticks.tick().await;
+        let (service, round) =
+            (changes as usize % servers.services, changes as usize / servers.services);
+        changer.ask("PUT", REGISTER, &instance(service, round % 10, status)).await?.good()?;
+        changes += 1;
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    let [cpu, bytes] = servers.used_since(before)?.map(|all| all / seconds);
+    report.note(format!("{name}: changes"), "/s", f64::from(changes) / seconds);
+    report.note(format!("{name}: CPU of all servers, of one core"), "%", cpu / 10.0);
+    report.note(format!("{name}: all packets"), "Mb/s", bytes * 8.0 / 1e6);
+    Ok(())
+}
+
 /// Reads as DNS does: all its services, and then one each second.
-async fn resolve((agent, queries): (ClientAgent, Vec<Query>)) {
+async fn resolve((turn, (agent, queries)): (u32, (ClientAgent, Vec<Query>))) {
+    // All agents share one thread, so they begin one after the other.
+    sleep(START_EVERY * turn).await;
     for (number, query) in queries.iter().cycle().enumerate() {
         if agent.memory(&Caller::Anonymous).answer(query).is_none() {
             let _ = agent.ask(query.clone(), Read::stale(&Caller::Anonymous)).await;

@@ -27,6 +27,8 @@ pub(super) struct RememberedAnswer {
     pub received_at: Duration,
     /// Those of its caller at that time.
     pub rights: tribune_state::Rights,
+    /// That of the view that gave it.
+    pub version: Option<u64>,
 }
 
 impl Answers {
@@ -64,6 +66,7 @@ mod tests {
                 contact,
                 received_at,
                 rights: Default::default(),
+                version: None,
             }
         };
         let mut answers = Answers::default();

@@ -15,7 +15,7 @@ use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
 use super::connection::ReceivedAnswer;
 use super::memory::AgentMemory;
 use super::reads::read_rows;
-use super::{ClientAgent, REQUESTS_BYTES_MAX, Shared, rights, views};
+use super::{ClientAgent, REQUESTS_BYTES_MAX, Shared, rights};
 use crate::cluster::{
     Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, Pending, Read,
     Signal, SignalOutcome, Status, Write,
@@ -187,7 +187,6 @@ impl Cluster for ClientAgent {
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have logged out.
                 self.shared.rights.forget(&write.caller);
-                views::step(&self.shared, |views, _| views.revoke(None, &write.caller));
             }
             outcome
         })

@@ -99,7 +99,7 @@ impl Memory for AgentMemory {
             if found.is_none() && self.is_repeated(query) {
                 views::step(&self.shared, |views, now| views.want(now, topic, &self.caller));
             }
-            return found?.content.rows.answer(query);
+            return Some(views::answer(&self.shared, &found?, query, &self.caller)?.body);
         }
         let (shared, key) = (&self.shared, (query.clone(), self.caller.clone()));
         let now = shared.clock.now();

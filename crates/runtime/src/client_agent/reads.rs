@@ -1,18 +1,19 @@
 //! The reads of a client agent. A stale one comes from a view, else from a server. Without a server
 //! it comes from a keeper or from the last answer, whichever is newer.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tribune_agent_core::client_agent::RequestKind;
 use tribune_replica::requests::{Priority, check_datacenter, wait_time};
 use tribune_state::acl::TokenRules;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedTopic;
-use tribune_state::{Caller, Index, Query, Source, query};
+use tribune_state::{Caller, Query, Source, query};
 
 use super::answers::RememberedAnswer;
 use super::cluster::{admit, check_rate, with_token};
@@ -20,7 +21,7 @@ use super::connection::{ReceivedAnswer, ReceivedRows};
 use super::views::{self, ViewRead};
 use super::{Shared, keepers, rights};
 use crate::clock::whole_ms;
-use crate::cluster::{ClusterError, Consistency, Contact, Read};
+use crate::cluster::{ClusterError, Consistency, Contact, Read, Wait};
 use crate::entropy::random_u64;
 use crate::rpc::agent_message::{self, AgentRead, AgentWork};
 use crate::shared::{Rows, SharedAnswer};
@@ -33,59 +34,34 @@ pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
 
+/// How long a stale read waits for a server. After its start, an agent soon knows those that run.
+pub(super) fn stale_wait(shared: &Shared) -> Duration {
+    let knows_none = shared.own_cluster.borrow().servers.is_empty();
+    let is_alone = knows_none && !shared.state().requests.is_connected();
+    if is_alone { STALE_WAIT_MAX.saturating_sub(shared.clock.now()) } else { STALE_WAIT_MAX }
+}
+
 /// Reads, and waits for a change if `read` says so.
 pub(super) async fn read_rows(shared: &Arc<Shared>, query: Query, read: Read) -> ReadResult {
     check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
     check_rate(shared, read.source != Source::Agent)?;
-    let mut wait = read
-        .wait
-        .filter(|wait| wait.index.0 > 0 && query.can_wait())
-        .map(|wait| (wait.index, Instant::now() + wait_time(wait.max, random_u64())));
-    let mut read = read;
-    if let Some(view) = ViewRead::new(shared, &query, &read.caller) {
-        let is_local = read.is_cached || read.consistency == Consistency::Stale;
-        // The leader has the change too, so a wait there ends at once. Equal ones share it.
-        if let Some((index, until)) = wait
-            && let Some(has_changed) = view.await_change(index, until).await
-        {
-            wait = wait.filter(|_| has_changed && !is_local);
-        }
-        if is_local
-            && wait.is_none()
-            && let Some(answer) = view.answer().await
-        {
-            return Ok(answer);
-        }
-        if is_local && shared.state().requests.is_unreachable() {
-            read.consistency = Consistency::Stale;
-        }
-    }
-    with_token(&read.caller, |caller| read_as(shared, &query, &read, wait, caller)).await
+    with_token(&read.caller, |caller| read_as(shared, &query, &read, caller)).await
 }
 
-/// `wait` has the index that the answer must exceed, and the end of the wait.
-async fn read_as(
-    shared: &Arc<Shared>,
-    query: &Query,
-    read: &Read,
-    wait: Option<(Index, Instant)>,
-    caller: Caller,
-) -> ReadResult {
-    let encoded = encode_query(query, &caller);
-    admit(shared, Priority::of_read(query, read), encoded.len())?;
-    let reading = Reading { shared, query, encoded, read };
-    let changed = match wait {
-        Some((index, until)) => {
-            let change = timeout_at(until, reading.request(RequestKind::Wait, index.0));
-            shared.ending.run_until_cancelled(change).await.and_then(Result::ok)
-        }
+async fn read_as(shared: &Arc<Shared>, query: &Query, read: &Read, caller: Caller) -> ReadResult {
+    let reading = Reading { shared, query, encoded: encode_query(query, &caller), read };
+    admit(shared, Priority::of_read(query, read), reading.encoded.len())?;
+    let view = ViewRead::new(shared, query, &read.caller);
+    let changed = match read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+        Some(wait) => reading.await_change(view.as_ref(), wait).await,
         None => None,
     };
-    let answer = match changed {
-        Some(Ok(rows)) => reading.remember(&rows).await,
-        Some(Err(error)) => Err(error),
+    let answer = match (changed, view.filter(|_| reading.accepts_copy())) {
+        (Some(Ok(rows)), _) => reading.remember(&rows).await,
+        (Some(Err(error)), _) => Err(error),
         // If the time is over, the client gets the current answer.
-        None => reading.now().await,
+        (None, Some(view)) if let Some(answer) = view.answer().await => Ok(answer),
+        (None, _) => reading.now().await,
     };
     if let Err(ClusterError::Denied(why)) = &answer {
         shared.answers().forget(&reading.encoded);
@@ -118,32 +94,54 @@ impl Reading<'_> {
         request_rows(self.shared, kind, self.read.source, read).await
     }
 
+    fn accepts_copy(&self) -> bool {
+        self.read.is_cached || self.read.consistency == Consistency::Stale
+    }
+
+    /// The answer of a server with a higher index; none if it is time to read the current one.
+    async fn await_change(
+        &self,
+        view: Option<&ViewRead<'_>>,
+        Wait { index, max }: Wait,
+    ) -> Option<Result<Arc<ReceivedRows>, ClusterError>> {
+        let until = Instant::now() + wait_time(max, random_u64());
+        if let Some(view) = view
+            && let Some(has_changed) = view.await_change(index, until).await
+            && (!has_changed || self.accepts_copy())
+        {
+            return None;
+        }
+        // After a change of the view this ends at once, and equal reads share it.
+        let change = timeout_at(until, self.request(RequestKind::Wait, index.0));
+        self.shared.ending.run_until_cancelled(change).await?.ok()
+    }
+
     async fn now(&self) -> ReadResult {
-        if self.read.consistency != Consistency::Stale {
+        if !self.accepts_copy() {
             return self.remember(&self.request(RequestKind::Read, 0).await?).await;
         }
-        let remembered = self.shared.answers().find(&self.encoded);
-        let request = self.request(RequestKind::Stale, 0);
-        let answered = match remembered {
-            None => request.await,
-            // A server whose machine is gone says nothing for a while.
-            Some(_) => {
-                let answered = timeout_at(Instant::now() + STALE_WAIT_MAX, request).await;
-                answered.unwrap_or(Err(ClusterError::NoLeader))
-            }
+        let mut request = pin!(self.request(RequestKind::Stale, 0));
+        // A server whose machine is gone says nothing for a while.
+        let answered = match timeout(stale_wait(self.shared), &mut request).await {
+            Ok(answered) => answered,
+            Err(_) => match Box::pin(self.without_server()).await {
+                Err(ClusterError::NoLeader) => request.await,
+                own => return own,
+            },
         };
         match answered {
             Ok(rows) => self.remember(&rows).await,
             Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {
-                Box::pin(self.without_server(remembered)).await
+                Box::pin(self.without_server()).await
             }
             Err(error) => Err(error),
         }
     }
 
-    async fn without_server(&self, remembered: Option<RememberedAnswer>) -> ReadResult {
+    async fn without_server(&self) -> ReadResult {
         let (shared, caller) = (self.shared, &self.read.caller);
         let of_keeper = keepers::answer(shared, self.query, caller).await;
+        let remembered = shared.answers().find(&self.encoded);
         let Some(remembered) = remembered else { return of_keeper.ok_or(ClusterError::NoLeader) };
         let contact = aged_contact(shared, &remembered);
         let is_newer = |answer: &Arc<SharedAnswer>| {
@@ -169,11 +167,11 @@ impl Reading<'_> {
             return Ok(answer);
         }
         let is_repeated = shared.answers().find(encoded).is_some();
-        let is_local = read.is_cached || read.consistency == Consistency::Stale;
         let topic = FeedTopic::of(query).filter(|topic| {
             // One read may be the only one of its kind: of a key, or of a name that does not exist.
             let is_usual = !topic.has_keys() && !views::is_empty(&answer.answer().body);
-            let is_lasting = read.wait.is_some() || is_local && (is_repeated || is_usual);
+            let is_lasting =
+                read.wait.is_some() || self.accepts_copy() && (is_repeated || is_usual);
             is_lasting && read.source != Source::Agent
         });
         if let Some(topic) = topic {
@@ -182,7 +180,7 @@ impl Reading<'_> {
         let (contact, received_at) = (rows.contact(), shared.clock.now());
         if let Ok(rights) = rights::of(shared, &read.caller, Consistency::Stale).await {
             let rows = rows.bytes().clone();
-            let remembered = RememberedAnswer { rows, contact, received_at, rights };
+            let remembered = RememberedAnswer { rows, contact, received_at, rights, version: None };
             shared.answers().put(encoded.clone(), remembered);
         }
         Ok(answer)

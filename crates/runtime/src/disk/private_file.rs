@@ -21,11 +21,15 @@ pub fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
     read_up_to(file, PRIVATE_BYTES_MAX)
 }
 
-/// The same for what [`write_value`] has written.
-pub(crate) fn read_value<T: DeserializeOwned>(
-    file: &Path,
-    bytes_max: u64,
-) -> io::Result<Option<T>> {
+/// What [`write_cached`] has written. It is only a cache, so an error is a warning.
+pub(crate) fn read_cached<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> Option<T> {
+    let warn = |error: &io::Error| {
+        tracing::warn!(file = %file.display(), %error, "ignoring a file: its data comes again");
+    };
+    read_value(file, bytes_max).inspect_err(warn).ok()?
+}
+
+fn read_value<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> io::Result<Option<T>> {
     let Some(content) = read_up_to(file, bytes_max)? else { return Ok(None) };
     let checked = content.split_last_chunk::<SHA256_OUTPUT_LEN>();
     let checked = checked.filter(|(bytes, hash)| digest(&SHA256, bytes).as_ref() == *hash);
@@ -34,10 +38,12 @@ pub(crate) fn read_value<T: DeserializeOwned>(
 }
 
 /// Writes a value with its checksum.
-pub(crate) fn write_value(file: &Path, value: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write_cached(file: &Path, value: &impl Serialize) {
     let mut content = agent_message::encode(value);
     content.extend_from_slice(digest(&SHA256, &content).as_ref());
-    write(file, &content)
+    if let Err(error) = write(file, &content) {
+        tracing::warn!(%error, "after a restart this agent would need a server: check the disk");
+    }
 }
 
 fn read_up_to(file: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {

@@ -49,7 +49,6 @@ pub(crate) struct AgentRequest {
 
 /// The work of a request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "it lives only while a message is decoded")]
 pub(crate) enum AgentWork {
     /// Nobody waits for the answer to the request with this number any more.
     Cancel,

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Change, Position, Row};
+use super::{Change, FeedTopic, Position, Row};
 use crate::catalog::{CatalogTables, Instance, InstanceKey};
 use crate::event::Event;
 use crate::ids::Index;
@@ -22,8 +22,7 @@ pub(crate) type KeyChange = (Option<Arc<KvRow>>, Option<Arc<KvRow>>);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
-    /// With their bytes.
-    changes: Queue<Arc<(Change, usize)>>,
+    changes: Queue<Slot>,
     bytes: usize,
     /// It has all changes after this index; none before the first entry.
     floor: Option<Index>,
@@ -31,6 +30,54 @@ pub(crate) struct Journal {
     /// When the smallest index of all prefixes last rose, which changes no row.
     pub floor_raised: Index,
     bytes_since_turn: usize,
+}
+
+/// A reader passes thousands of changes of other topics. This lets it do so without a look at them.
+#[derive(Clone, Debug)]
+struct Slot {
+    index: Index,
+    sort: Sort,
+    /// With its bytes.
+    change: Arc<(Change, usize)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sort {
+    Key,
+    Node,
+    Check,
+    /// With a hash of its service; none if it has moved to another.
+    Instance(Option<u16>),
+}
+
+impl Sort {
+    fn of_row(row: &Row) -> Sort {
+        match row {
+            Row::Key(_) => Sort::Key,
+            Row::Node(_) => Sort::Node,
+            Row::Check(_) => Sort::Check,
+            Row::Instance(row) => Sort::of_topic(&FeedTopic::Service(row.service.service.folded())),
+        }
+    }
+
+    fn of_topic(topic: &FeedTopic) -> Sort {
+        let hash = |hash: u16, byte| hash.wrapping_mul(31).wrapping_add(u16::from(byte));
+        match topic {
+            FeedTopic::Service(name) => Sort::Instance(Some(name.as_str().bytes().fold(0, hash))),
+            FeedTopic::Services => Sort::Instance(None),
+            FeedTopic::Nodes => Sort::Node,
+            FeedTopic::Key(_) | FeedTopic::Prefix(_) => Sort::Key,
+            FeedTopic::Checks | FeedTopic::NodeChecks(_) | FeedTopic::ServiceChecks(_) => {
+                Sort::Check
+            }
+        }
+    }
+
+    fn may_be(self, other: Sort) -> bool {
+        let (any, pair) = (Sort::Instance(None), [self, other]);
+        self == other
+            || matches!(pair, [Sort::Instance(_), Sort::Instance(_)]) && pair.contains(&any)
+    }
 }
 
 impl Journal {
@@ -75,12 +122,19 @@ impl Journal {
     }
 
     fn push(&mut self, change: Change, bytes: usize) {
-        self.changes.push_back(Arc::new((change, bytes)));
+        let sorts = change.before.iter().chain(&change.after).map(Sort::of_row);
+        let sort = sorts.reduce(|one, other| if one == other { one } else { Sort::Instance(None) });
+        let Some(sort) = sort else { return };
+        self.changes.push_back(Slot {
+            index: change.index,
+            sort,
+            change: Arc::new((change, bytes)),
+        });
         self.bytes += bytes;
         while self.bytes > JOURNAL_BYTES_MAX
             && let Some(oldest) = self.changes.pop_front()
         {
-            (self.floor, self.bytes) = (Some(oldest.0.index), self.bytes - oldest.1);
+            (self.floor, self.bytes) = (Some(oldest.index), self.bytes - oldest.change.1);
         }
     }
 
@@ -93,10 +147,13 @@ impl Journal {
         self.floor.unwrap_or(newest) <= position.whole_index()
     }
 
-    /// The changes after a position, the newest first.
-    pub fn after(&self, position: Position) -> impl Iterator<Item = &Change> {
-        let changes = self.changes.iter().rev().map(|change| &change.0);
-        changes.take_while(move |change| !position.includes(change))
+    /// The changes after a position that may be of these topics, the newest first.
+    pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
+        let sorts = Vec::from_iter(topics.iter().map(Sort::of_topic));
+        let slots = self.changes.leaves().rev().flat_map(|chunk| chunk.iter().rev());
+        let slots = slots.take_while(move |slot| slot.index > position.whole_index());
+        let slots = slots.filter(move |slot| sorts.iter().any(|sort| sort.may_be(slot.sort)));
+        slots.map(|slot| &slot.change.0).filter(move |change| !position.includes(change))
     }
 }
 

@@ -215,14 +215,13 @@ impl Batch {
     /// What a batch that was read from `from` is to a reader at another position.
     pub fn fit(&self, from: Position, reader: Position) -> Fit {
         let has_begun = self.changes.first().is_some_and(|first| reader.includes(first));
+        let is_other = self.end.scope != reader.scope || self.snapshot.is_some();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
         if from == reader && from != self.end {
             Fit::Next
         } else if self.end.index <= reader.whole_index() && cluster(self.end) == cluster(reader) {
             Fit::Known
-        } else if self.end.scope != reader.scope || self.snapshot.is_some() {
-            Fit::Gap
-        } else if from.index > reader.whole_index() || has_begun {
+        } else if is_other || from.index > reader.whole_index() || has_begun {
             Fit::Gap
         } else {
             Fit::Next

@@ -86,7 +86,7 @@ impl Reading<'_> {
             has_changed = true;
             row.is_shown(&filter).then(|| row.clone())
         };
-        let changes = journal.after(after).filter_map(|change| {
+        let changes = journal.after(after, topics).filter_map(|change| {
             let (before, after) = (shown(&change.before), shown(&change.after));
             let before = before.filter(|_| !is_for_view || after.is_none());
             (before.is_some() || after.is_some()).then_some(Change { before, after, ..*change })

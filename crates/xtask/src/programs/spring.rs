@@ -1,7 +1,8 @@
 //! Spring Boot with its settings in keys: a running application sees every change at once.
 //!
 //! It watches several prefixes in turn, most of them empty. If changes of other keys did not end a
-//! wait at an empty prefix, that wait would delay all others.
+//! wait at an empty prefix, that wait would delay all others. It uses a client agent, so it waits
+//! on views.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -24,7 +25,7 @@ pub fn prepare(folder: &Path) -> Result<()> {
 }
 
 pub fn attempt(stage: &Stage) -> Result<String> {
-    let agent = acl::start(stage.agent_command())?;
+    let (_server, agent) = stage.client_agent()?;
     acl::put(&agent, KEY, "0")?;
     let mut command = SPRING.command(&stage.folder);
     command.args(["--spring.application.name=app", "--spring.config.import=consul:"]);

@@ -7,6 +7,9 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use tribune_testkit::{Agent, AgentCommand, Process};
 
+use super::acl;
+use crate::workspace;
+
 /// The environment of one tested program.
 pub struct Stage {
     /// Holds the built program and the logs.
@@ -23,6 +26,15 @@ impl Stage {
 
     pub fn agent_command(&self) -> AgentCommand {
         AgentCommand::dev(&self.tribune).usual_ports().folder(&self.folder)
+    }
+
+    /// Starts a server with access control, and then a client agent on the default ports.
+    pub fn client_agent(&self) -> Result<(Agent, Agent)> {
+        let (server, data) = (AgentCommand::dev(&self.tribune), self.folder.join("client"));
+        workspace::empty_folder(&data)?;
+        let running = acl::start(server.clone())?;
+        let client = AgentCommand::client(&self.tribune, "client", &data, &[server]);
+        Ok((running, acl::start(client.usual_ports().folder(&self.folder))?))
     }
 
     /// Starts a program in the folder, which also gets its log.

@@ -24,7 +24,7 @@ pub fn prepare(folder: &Path) -> Result<()> {
 }
 
 pub fn attempt(stage: &Stage) -> Result<String> {
-    let agent = acl::start(stage.agent_command())?;
+    let (_server, agent) = stage.client_agent()?;
     let a = Sample::start("a", ([127, 0, 0, 1], 9001))?;
     let b = Sample::start("b", ([127, 0, 0, 1], 9002))?;
     a.register(&agent, "web", &["blue"])?;

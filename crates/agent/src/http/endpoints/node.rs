@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use hyper::StatusCode;
+use tribune_agent_core::maintenance_check;
 use tribune_api::messages;
 use tribune_runtime::cluster::Read;
 use tribune_runtime::cluster::relay::{NodeWork, RelayedAnswer, RelayedRequest};
@@ -118,16 +119,12 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
         service_id: service_id.clone().unwrap_or_default(),
         ..CheckRow::default()
     };
+    let maintenance = |reason: &str| {
+        let made = maintenance_check(service_id.as_ref(), reason.to_owned());
+        check(made.check_id, &made.name, CheckStatus::Critical, &made.notes)
+    };
     let (row, enable) = match (&work, &service_id) {
-        (NodeWork::Maintain { enable, reason }, None) => {
-            let (id, name) = (messages::NODE_MAINTENANCE_CHECK, messages::NODE_MAINTENANCE_NAME);
-            (Some(check(id.to_owned(), name, CheckStatus::Critical, reason)), *enable)
-        }
-        (NodeWork::Maintain { enable, reason }, Some(id)) => {
-            let id = format!("{}{id}", messages::SERVICE_MAINTENANCE_CHECK);
-            let name = messages::SERVICE_MAINTENANCE_NAME;
-            (Some(check(id, name, CheckStatus::Critical, reason)), *enable)
-        }
+        (NodeWork::Maintain { enable, reason }, _) => (Some(maintenance(reason)), *enable),
         (NodeWork::Drain { enable }, Some(id)) => {
             let id = format!("{}{id}", messages::SERVICE_DRAIN_CHECK);
             (Some(check(id, relay::DRAIN_NAME, CheckStatus::Warning, relay::DRAIN_NOTES)), *enable)

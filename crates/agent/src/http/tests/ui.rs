@@ -56,11 +56,14 @@ async fn lists_refuse_parameters_that_they_cannot_follow() {
 
 #[tokio::test]
 async fn blocked_endpoints_stay_blocked_in_the_new_routes() {
-    let api = api(r#"http_config { block_endpoints = ["/v1/kv/secret", "/v1/agent/maint"] }"#);
+    let blocked = r#"["/v1/kv/secret", "/v1/agent/maint", "/v1/node/runs/hidden"]"#;
+    let api = api(&format!("http_config {{ block_endpoints = {blocked} }}"));
     let exchanges = [
         ("PUT /v1/catalog/register", r#"{"Node":"n","Address":"a"}"#, S::OK, "*"),
         ("GET /v1/list/nodes", "", S::OK, "*"),
         ("GET /v1/list/keys", "", S::FORBIDDEN, "*"),
+        ("GET /v1/feed?topic=kv:", "", S::FORBIDDEN, "*"),
+        ("GET /v1/node/runs/?name=hidden", "", S::FORBIDDEN, "*"),
         ("PUT /v1/node/maintenance/n?enable=true", "", S::FORBIDDEN, "*"),
     ];
     script(&api, &exchanges).await;

@@ -50,10 +50,9 @@ pub(in super::super) async fn answer(
 ) -> Option<Arc<SharedAnswer>> {
     let FeedTopic::Service(service) = FeedTopic::of(query)? else { return None };
     let pass = shared.copies.keepers.pass.load_full().filter(|it| wall_ms() < it.note.until_ms)?;
-    let rights = match pass.note.is_checked {
-        true => shared.rights.last(caller, shared.clock.now())?,
-        false => Rights::All,
-    };
+    // An agent without access control knows no rights.
+    let rights = shared.rights.last(caller, shared.clock.now());
+    let rights = rights.filter(|rights| !pass.note.is_checked || *rights != Rights::All)?;
     let SealedRows { seal, rows, .. } = list(shared, &pass, &service).await?;
     let last_contact_ms = wall_ms().saturating_sub(seal.at_ms);
     if !views::may_answer(shared, Duration::from_millis(last_contact_ms)) {
@@ -87,7 +86,8 @@ async fn list(shared: &Shared, pass: &Pass, service: &ServiceName) -> Option<Sea
         }
     };
     let ask_all = async || {
-        let living = keepers.living.load_full();
+        let living = Some(keepers.living.load_full()).filter(|living| !living.is_empty());
+        let living = living.unwrap_or_else(|| keepers.remembered.load_full());
         let holders = holders(service, living.keys().map(String::as_str));
         let addresses = holders.into_iter().filter_map(|name| living.get(name));
         let answers = join_all(addresses.map(|address| ask(pass, *address, service))).await;

@@ -26,9 +26,9 @@ const NAMES_PAUSE: Duration = Duration::from_secs(1);
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
 /// The most agents that it answers at a time. Others wait.
-const ASKERS_MAX: usize = 256;
-/// The time for one of them.
-const ASKER_TIME_MAX: Duration = Duration::from_secs(3);
+const ASKERS_MAX: usize = 1024;
+/// The time for one of them, which does not wait longer either.
+const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn hold(agent: &ClientAgent, tokens: &watch::Receiver<AgentTokens>) {
     let (shared, mut index, mut held) = (&agent.shared, Index(0), BTreeSet::new());

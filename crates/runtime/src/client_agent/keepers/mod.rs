@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_replica::agents;
 use tribune_state::acl::AgentTokens;
@@ -25,7 +26,11 @@ pub(super) use self::hold::held_count;
 use self::pass::Pass;
 use super::{ClientAgent, Shared, rights};
 use crate::cluster::{ClusterError, Consistency};
+use crate::disk::private_file;
 use crate::gossip::Members;
+
+const FILE: &str = "keepers.bin";
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A note is renewed this often. So it outlasts the servers by most of its life.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
@@ -48,6 +53,8 @@ pub struct KeeperConfig {
 pub(super) struct Keepers {
     /// By their names.
     living: ArcSwap<BTreeMap<String, SocketAddr>>,
+    /// The last ones while there was a server. An agent that has left the pool knows no others.
+    remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
     pass: ArcSwapOption<Pass>,
     lists: Mutex<ask::Lists>,
 }
@@ -62,21 +69,34 @@ pub(super) async fn run(agent: ClientAgent, config: KeeperConfig) {
             tokio::join!(hold::hold(&agent, &tokens), hold::serve(shared, listener));
         }
     };
-    let renew = renew(&agent, has_keepers.subscribe(), tokens.clone(), data_dir);
-    tokio::join!(follow_pool(shared, members, &has_keepers), renew, keep);
+    let renew = renew(&agent, has_keepers.subscribe(), tokens.clone(), data_dir.clone());
+    tokio::join!(follow_pool(shared, members, &has_keepers, data_dir), renew, keep);
 }
 
 async fn follow_pool(
     shared: &Shared,
     mut members: watch::Receiver<Members>,
     has_keepers: &watch::Sender<bool>,
+    data_dir: Option<PathBuf>,
 ) {
+    let (keepers, file) = (&shared.copies.keepers, data_dir.map(|dir| dir.join(FILE)));
+    let saved = file.as_ref().and_then(|file| private_file::read_cached(file, FILE_BYTES_MAX));
+    keepers.remembered.store(Arc::new(saved.unwrap_or_default()));
     loop {
         let cluster = shared.own_cluster.borrow().id().map(|cluster| cluster.id);
         let living =
             agents::keepers(&members.borrow_and_update(), &shared.greeting.datacenter, cluster);
         has_keepers.send_if_modified(|has| !living.is_empty() && !std::mem::replace(has, true));
-        shared.copies.keepers.living.store(Arc::new(living));
+        let living = Arc::new(living);
+        keepers.living.store(living.clone());
+        let has_server = !shared.own_cluster.borrow().servers.is_empty();
+        if has_server
+            && !living.is_empty()
+            && keepers.remembered.swap(living.clone()) != living
+            && let Some(file) = file.clone()
+        {
+            let _ = spawn_blocking(move || private_file::write_cached(&file, &*living)).await;
+        }
         sleep(POOL_PAUSE).await;
         if members.changed().await.is_err() {
             return;
@@ -107,6 +127,10 @@ async fn renew(
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
+                if matches!(error, ClusterError::Denied(_)) {
+                    shared.copies.keepers.pass.store(None);
+                    data_dir.as_deref().into_iter().for_each(Pass::remove);
+                }
                 if !std::mem::replace(&mut is_reported, true) {
                     tracing::info!(
                         %error,

@@ -47,7 +47,12 @@ pub(super) struct Pass {
 impl Pass {
     /// That of an earlier process, if it can be read.
     pub fn load(data_dir: &Path) -> Option<Pass> {
-        private_file::read_value(&data_dir.join(FILE), FILE_BYTES_MAX).ok()?
+        private_file::read_cached(&data_dir.join(FILE), FILE_BYTES_MAX)
+    }
+
+    pub fn remove(data_dir: &Path) {
+        // Usually there is none.
+        let _ = std::fs::remove_file(data_dir.join(FILE));
     }
 
     /// Makes a certificate, and asks a server for its note.
@@ -64,10 +69,7 @@ impl Pass {
         };
         let pass = Pass { certificate, key, note, signature, servers };
         let save = move || {
-            let saved = data_dir.map(|dir| private_file::write_value(&dir.join(FILE), &pass));
-            if let Some(Err(error)) = saved {
-                tracing::warn!(%error, "cannot save the note for keepers: check the disk");
-            }
+            data_dir.iter().for_each(|dir| private_file::write_cached(&dir.join(FILE), &pass));
             pass
         };
         spawn_blocking(save).await.map_err(|_| ClusterError::Stopping)

@@ -15,16 +15,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use tribune_agent_core::views::{Confirmation, Found, StreamId, TokenId, ViewEffect, Views};
+use tribune_agent_core::views::{
+    Confirmation, Content, Found, StreamId, TokenId, ViewEffect, Views,
+};
 use tribune_state::cache::Cache;
 use tribune_state::catalog::CatalogBody;
-use tribune_state::feed::FeedTopic;
-use tribune_state::{Body, Query};
+use tribune_state::codec::{encode_answer, encode_query};
+use tribune_state::feed::{FeedTopic, TopicIndex};
+use tribune_state::{Answer, Body, Caller, Query};
 
 pub(super) use self::file::save;
 pub(super) use self::read::ViewRead;
 use super::Shared;
-use crate::clock::wall_ms;
+use super::answers::RememberedAnswer;
+use crate::clock::{wall_ms, whole_ms};
+use crate::cluster::Contact;
 use crate::metrics::{ComputedGauge, Registry, count_as_f64};
 use crate::shared::SharedAnswer;
 
@@ -107,6 +112,35 @@ pub(super) fn step<T>(shared: &Arc<Shared>, change: impl FnOnce(&mut Views, Dura
 pub(super) fn find(shared: &Arc<Shared>, topic: &FeedTopic, token: &TokenId) -> Option<Found> {
     let found = step(shared, |views, now| views.find(now, wall_ms(), topic, token))?;
     found.age.is_none_or(|age| may_answer(shared, age)).then_some(found)
+}
+
+/// The answer of a view. It replaces the remembered one, which outlasts the view.
+pub(super) fn answer(
+    shared: &Shared,
+    found: &Found,
+    query: &Query,
+    caller: &Caller,
+) -> Option<Answer> {
+    let Content { rows, index: TopicIndex { index, is_filtered }, at, .. } = found.content.clone();
+    let answer =
+        Answer { index, index_without_wait: index, at, body: rows.answer(query)?, is_filtered };
+    query.unload();
+    let (key, version) = (encode_query(query, caller), Some(found.version));
+    let is_outdated = shared.answers().find(&key).is_some_and(|it| it.version != version);
+    if is_outdated {
+        let received_at = shared.clock.now();
+        let contact =
+            Contact { known_leader: false, last_contact_ms: found.age.map_or(0, whole_ms) };
+        match encode_answer(&answer, usize::MAX).zip(shared.rights.last(caller, received_at)) {
+            Some((rows, rights)) => {
+                shared
+                    .answers()
+                    .put(key, RememberedAnswer { rows, contact, received_at, rights, version });
+            }
+            None => shared.answers().forget(&key),
+        }
+    }
+    Some(answer)
 }
 
 pub(super) fn may_answer(shared: &Shared, age: Duration) -> bool {

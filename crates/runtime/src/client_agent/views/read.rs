@@ -10,10 +10,10 @@ use tribune_agent_core::views::{Found, TokenId};
 use tribune_replica::requests::answer_cache::CountedAnswer;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::feed::{FeedQuery, FeedTopic};
-use tribune_state::{Answer, Caller, Index, Query};
+use tribune_state::{Caller, Index, Query};
 
 use super::super::Shared;
-use super::super::reads::{STALE_WAIT_MAX, request_own};
+use super::super::reads::{request_own, stale_wait};
 use super::{find, last_confirmation, may_answer, step};
 use crate::clock::whole_ms;
 use crate::cluster::{ClusterError, Consistency, Contact};
@@ -59,18 +59,18 @@ impl<'a> ViewRead<'a> {
     /// True once the index of the view is higher. False if the time is over, or the caller has
     /// other rights now. None if it has no view to wait on.
     pub async fn await_change(&self, index: Index, until: Instant) -> Option<bool> {
-        let scope = self.find().filter(|found| found.is_followed)?.content.position.scope;
+        let scope = self.find()?.content.position.scope;
         loop {
             let mut changed = {
                 let mut state = self.shared.copies.views.lock();
                 state.waiting.entry(self.topic.clone()).or_default().subscribe()
             };
             let found = self.find().filter(|found| found.content.position.scope == scope);
-            let Some(newest) = found.map(|found| found.content.index.index) else {
-                return Some(false);
-            };
-            if newest > index {
-                return Some(true);
+            match found {
+                None => return Some(false),
+                Some(found) if found.content.index.index > index => return Some(true),
+                Some(found) if !found.is_followed => return None,
+                Some(_) => {}
             }
             let waited =
                 self.shared.ending.run_until_cancelled(timeout_at(until, changed.changed()));
@@ -88,7 +88,7 @@ impl<'a> ViewRead<'a> {
         let is_silent = heard.at + SILENCE_MAX < shared.clock.now();
         let mut age = None;
         if is_silent || found.age.is_some() || is_behind {
-            let confirmed = timeout(STALE_WAIT_MAX, self.confirm(&found)).await;
+            let confirmed = timeout(stale_wait(shared), self.confirm(&found)).await;
             found = self.find()?;
             match confirmed {
                 Ok(Ok(())) => {}
@@ -97,6 +97,9 @@ impl<'a> ViewRead<'a> {
                     age = Some(may_answer(shared, known).then_some(known)?);
                 }
                 Ok(Err(_)) => return None,
+            }
+            if !found.is_followed {
+                step(shared, |views, now| views.want(now, self.topic.clone(), self.caller));
             }
         }
         self.shown(&found, age)
@@ -109,27 +112,14 @@ impl<'a> ViewRead<'a> {
         let answer = request_own(self.shared, &request, self.caller, Consistency::Stale).await?;
         let (at, batch) = (answer.answer().at, batch_of(answer)?);
         let confirmed = last_confirmation(self.shared);
-        step(self.shared, |views, now| {
-            views.confirm(confirmed, (&query, self.caller), &batch, at);
-            if !found.is_followed {
-                views.want(now, self.topic.clone(), self.caller);
-            }
-        });
+        step(self.shared, |views, _| views.confirm(confirmed, (&query, self.caller), &batch, at));
         Ok(())
     }
 
     /// Reads of a current view share their answer.
-    fn shown(
-        &self,
-        Found { content, version, .. }: &Found,
-        age: Option<Duration>,
-    ) -> Option<Arc<SharedAnswer>> {
-        let answer = || {
-            let (index, body) = (content.index.index, content.rows.answer(self.query)?);
-            self.query.unload();
-            let is_filtered = content.index.is_filtered;
-            Some(Answer { index, index_without_wait: index, at: content.at, body, is_filtered })
-        };
+    fn shown(&self, found: &Found, age: Option<Duration>) -> Option<Arc<SharedAnswer>> {
+        let Found { content, version, .. } = found;
+        let answer = || super::answer(self.shared, found, self.query, self.caller);
         if let Some(age) = age {
             let contact = Contact { known_leader: false, last_contact_ms: whole_ms(age) };
             return Some(Arc::new(SharedAnswer::of_server(answer()?, contact)));

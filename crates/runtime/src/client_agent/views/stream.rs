@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tribune_agent_core::views::StreamId;
+use tribune_replica::requests::wait_time;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::{FeedQuery, ResetCause};
 use tribune_state::{Caller, Query};
@@ -14,11 +15,13 @@ use super::super::connection::ReceivedAnswer;
 use super::super::{Shared, reads, rights};
 use super::{last_confirmation, step};
 use crate::cluster::{ClusterError, Consistency};
+use crate::entropy::random_u64;
 use crate::feed::batch_of;
 use crate::rpc::agent_message::{AgentWork, Reply};
 
 /// A stream that ends again and again must not keep a server busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(shared: Arc<Shared>, id: StreamId) {
     while let Some((query, caller)) = step(&shared, |views, _| views.subscription(&id)) {
@@ -27,11 +30,14 @@ pub(super) async fn run(shared: Arc<Shared>, id: StreamId) {
         if matches!(ended, Err(ClusterError::Denied(_))) {
             shared.rights.forget(&caller);
         }
+        let is_overloaded =
+            matches!(ended, Err(ClusterError::Overloaded | ClusterError::TooManyWait));
         let confirmed = last_confirmation(&shared);
         step(&shared, |views, now| {
             views.lose(&id, confirmed);
             match ended {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
+                Err(_) if is_overloaded => views.delay(&id),
                 Err(ClusterError::Denied(why)) => {
                     views.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
                 }
@@ -41,7 +47,8 @@ pub(super) async fn run(shared: Arc<Shared>, id: StreamId) {
                 }
             }
         });
-        sleep(RESTART_PAUSE).await;
+        sleep(if is_overloaded { wait_time(OVERLOAD_PAUSE, random_u64()) } else { RESTART_PAUSE })
+            .await;
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 use tribune_client::feed::Feed;
 use tribune_client::{Client, Config, Token};
 use tribune_testkit::http::{Answer, request};
-use tribune_testkit::{Agent, WAIT_MAX, wait_until, wait_until_equal};
+use tribune_testkit::{Agent, AgentCommand, WAIT_MAX, wait_until, wait_until_equal};
 
 use super::client_agents::{Clients, resolve};
 use crate::stop;
@@ -116,7 +116,7 @@ fn a_reader_gets_each_change_once_while_servers_are_killed() {
 
 #[test]
 fn a_reader_that_does_not_read_is_reset() {
-    let agent = tribune_testkit::AgentCommand::dev(crate::PROGRAM).start().expect("an agent");
+    let agent = AgentCommand::dev(crate::PROGRAM).start().expect("an agent");
     let mut reader = Reader::new(agent.http, "", &["kv:"]);
     assert_eq!(reader.next(2), "reset start, ready");
     for round in 0..120 {
@@ -125,6 +125,20 @@ fn a_reader_that_does_not_read_is_reset() {
     let before_reset = (0..120).take_while(|_| reader.next(1) != "reset too-old").count();
     assert!(before_reset < 120);
     assert_eq!(reader.next(2), "key large, ready");
+}
+
+#[test]
+fn a_reader_with_a_later_position_keeps_no_change_from_others() {
+    let agent = AgentCommand::dev(crate::PROGRAM).start().expect("an agent");
+    let mut other = Reader::new(agent.http, "", &["nodes"]);
+    while other.event().0 != "ready" {}
+    let id = format!("999999{}", other.1.last_id());
+    let mut ahead = Reader::new(agent.http, "", &["kv:"]).with(|feed| feed.after(id));
+    assert_eq!(ahead.0.block_on(ahead.1.next_json()).expect("an event").0, "bookmark");
+    let mut reader = Reader::new(agent.http, "", &["kv:"]);
+    assert_eq!(reader.next(2), "reset start, ready");
+    agent.put("/v1/kv/a", "1").expect("written");
+    assert_eq!(reader.next(1), "key a");
 }
 
 #[test]
@@ -187,6 +201,11 @@ fn without_servers_an_agent_gets_a_service_that_it_never_asked_for_from_keepers(
     let has_notes =
         || Ok((3..6).all(|agent| clients.data_of(agent).join("keeper-note.bin").exists()));
     wait_until_equal("the notes", &true, has_notes).expect("in time");
+    let saved = || {
+        let file = std::fs::read(clients.data_of(3).join("keepers.bin"))?;
+        Ok(String::from_utf8_lossy(&file).matches("client").count())
+    };
+    wait_until_equal("the saved keepers", &3, saved).expect("in time");
     clients.cluster.agents.clear();
     clients.agents.remove(0).process.kill();
     for (last, service) in (1..).zip(services) {
@@ -198,4 +217,10 @@ fn without_servers_an_agent_gets_a_service_that_it_never_asked_for_from_keepers(
         assert_ne!(answer.header("X-Consul-LastContact"), Some("0"));
     }
     assert_eq!(get(&clients.agents[4], "/v1/health/service/none?stale").status, 500);
+
+    // It leaves the pool, and then knows only the addresses of the servers.
+    stop(clients.agents.remove(2));
+    let again = clients.commands[3].spawn().expect("it starts");
+    let found = || Ok(again.get("/v1/health/service/mail?cached")?.contains("mail4"));
+    wait_until_equal("after a restart", &true, found).expect("in time");
 }

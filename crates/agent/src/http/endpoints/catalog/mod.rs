@@ -17,6 +17,7 @@ use tribune_runtime::cluster::Consistency;
 use tribune_runtime::shared::{FORMS, SharedAnswer};
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead, ServiceRow};
+use tribune_state::feed::FeedTopic;
 use tribune_state::filter::{Model, NODE, NODE_SERVICE, SERVICE_NODE};
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{Body, NodeName, Query, ServiceName};
@@ -47,7 +48,7 @@ const OF_NODE: ReadSpec = ReadSpec { filter: Some(&NODE_SERVICE), node_meta: fal
 
 /// Lists only this datacenter: there are no connections to others yet.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let revalidates = options::must_revalidate(&call.headers)?;
+    let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
     let cached = match api.config.http.use_cache && call.params.has("cached") {
         true => api.cached.note(&"datacenters", revalidates),
         false => Cached::No,
@@ -332,7 +333,10 @@ impl<'a, T: Default> Read<'a, T> {
             Err(error) => error.with_meta(),
         };
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
-        let is_of_service = matches!(self.query.what, Catalog::Service(_));
+        let is_of_service = matches!(
+            FeedTopic::of(&Query::Catalog(self.query.clone())),
+            Some(FeedTopic::Service(_))
+        );
         if error.text == messages::NO_LEADER
             && accepts_copy
             && is_of_service

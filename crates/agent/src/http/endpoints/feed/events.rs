@@ -120,7 +120,7 @@ fn put_position(out: &mut Vec<u8>, name: &str, position: Position, contact: Cont
 fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, values: Values) {
     let Some(row) = change.after.as_ref().or(change.before.as_ref()) else { return };
     let (kind, node, name, service) = match row {
-        Row::Key(row) => ("key", None, String::from_utf8_lossy(row.key()).into_owned(), ""),
+        Row::Key(row) => ("key", None, key_name(row.key()), ""),
         Row::Instance(row) => (
             "instance",
             Some(&row.node.node),
@@ -145,6 +145,15 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
         after: after.filter(|_| values != Values::Hash),
     };
     put(out, kind, position.map(id).as_deref(), &data);
+}
+
+/// Two keys that are not UTF-8 must not get one name.
+fn key_name(key: &[u8]) -> String {
+    key.utf8_chunks().fold(String::new(), |mut name, chunk| {
+        name.push_str(chunk.valid());
+        chunk.invalid().iter().for_each(|byte| _ = write!(name, "%{byte:02X}"));
+        name
+    })
 }
 
 fn put(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
