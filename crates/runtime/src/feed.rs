@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_state::feed::{Batch, FeedQuery, Fit, Position};
 use tribune_state::{Body, Caller, Query, Source};
@@ -21,7 +21,7 @@ use crate::shared::{Rows, SharedAnswer};
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
-/// The pause after a read that failed or brought nothing.
+/// The next read begins no sooner after one that failed or brought nothing.
 const RETRY_TIME: Duration = Duration::from_millis(200);
 
 /// A group waits this long for each reader before it reads on, so that all get the last batch.
@@ -184,12 +184,13 @@ impl FeedSource {
         let query = FeedQuery { after: Some(after), ..query.clone() };
         let wait = wait_max.map(|max| Wait { index: after.whole_index(), max });
         let options = Read { wait, source: Source::Agent, ..Read::stale(caller) };
+        let began = Instant::now();
         match read(&*self.cluster, query, options).await {
             Ok(batch) if batch.end != after => return Ok(Some(batch)),
             Ok(_) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
             Err(error) => return Err(error),
         }
-        sleep(RETRY_TIME).await;
+        sleep_until(began + RETRY_TIME).await;
         Ok(None)
     }
 }

@@ -58,13 +58,17 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/agent/service/register" => json!({ "Name": "web" }),
         _ => json!({}),
     };
-    let peer = if has("exported") { "&peer=a" } else { "" };
-    (format!("{pattern}{rest}?enable=false&resource=key&access=read{peer}"), body)
+    let more = match pattern {
+        "/v1/feed" => "&topic=service:web",
+        _ if has("exported") => "&peer=a",
+        _ => "",
+    };
+    (format!("{pattern}{rest}?enable=false&resource=key&access=read{more}"), body)
 }
 
 /// The text of the answer; of a stream, its status line.
 pub fn answer(user: &User, method: &str, (path, body): &(String, Value)) -> String {
-    if !["/v1/agent/monitor", "/v1/agent/metrics/stream"]
+    if !["/v1/agent/monitor", "/v1/agent/metrics/stream", "/v1/feed"]
         .iter()
         .any(|stream| path.starts_with(stream))
     {
