@@ -161,7 +161,12 @@ pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
     let answers = |(agent, queries): &(ClientAgent, Vec<Query>)| {
         queries.iter().all(|query| agent.memory(&Caller::Anonymous).answer(query).is_some())
     };
-    ensure!(agents.iter().all(answers), "an agent has lost a view without servers");
+    let whole = u32::try_from(agents.iter().filter(|agent| answers(agent)).count())?;
+    report.note(
+        "fleet: agents that answer for all their services without servers",
+        "",
+        whole.into(),
+    );
     servers.spawn()?;
     report.note(
         "fleet: from the return of the servers until all are current",

@@ -71,7 +71,9 @@ async fn follow(
                     // The list from a keeper is filtered by these.
                     shared.rights.forget(caller);
                 }
-                if !step(shared, |views, now| views.receive(now, id, caller, &batch, at)) {
+                // On a busy machine, this task runs long after the batch has come.
+                let came_at = last_confirmation(shared).at;
+                if !step(shared, |views, _| views.receive(came_at, id, caller, &batch, at)) {
                     break;
                 }
                 if has_other_rights {
