@@ -27,8 +27,8 @@ const ASK_TIME_MAX: Duration = Duration::from_secs(1);
 /// Keepers are asked for a service again after this time.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The memory for the lists from keepers.
-const LISTS_BYTES_MAX: usize = 2 * VIEW_BYTES_MAX;
+/// The memory for the lists from keepers: twice that of the largest one.
+const LISTS_BYTES_MAX: usize = 32 << 20;
 /// The memory of one besides its rows.
 const LIST_FIXED_BYTES: usize = 1 << 10;
 
