@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use ecow::EcoString;
 use serde::{Deserialize, Serialize};
 
 /// The position of an entry in the Raft log.
@@ -87,7 +88,7 @@ macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        pub struct $name(pub std::sync::Arc<str>);
+        pub struct $name(EcoString);
 
         impl $name {
             /// The name as text.
@@ -100,11 +101,18 @@ macro_rules! name_type {
                 self.0.is_empty()
             }
 
+            /// Uses the memory of another name, if that is equal.
+            pub fn share(&mut self, other: &$name) {
+                if self == other {
+                    self.clone_from(other);
+                }
+            }
+
             /// The name in lower case, the form in which rows are found.
             #[must_use]
             pub fn folded(&self) -> $name {
                 if self.0.chars().any(char::is_uppercase) {
-                    $name(self.0.to_lowercase().into())
+                    $name(self.as_str().to_lowercase().into())
                 } else {
                     self.clone()
                 }
@@ -164,6 +172,13 @@ name_type! {
 name_type! {
     /// A check's id, unique on its node.
     CheckId
+}
+
+impl ServiceId {
+    /// The same text as the name of a service, in the same memory.
+    pub(crate) fn as_service_name(&self) -> ServiceName {
+        ServiceName(self.0.clone())
+    }
 }
 
 /// Datacenters are the same in any case: an agent keeps the name of its own in lower case, and

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 use tribune_testkit::{Agent, AgentCommand, command, wait_until};
 
@@ -35,7 +35,7 @@ async fn save_and_restore(keys: usize, options: &Options, report: &mut Report) -
     source.first_write()?;
     load::run(source.http, 64, Until::Sent(keys), put).await?;
     load::run(source.http, 64, Until::Sent(keys / 2), register).await?;
-    tokio::time::sleep(2 * SETTLE).await;
+    await_idle(&source).await?;
 
     let state = mib(&source, "VmRSS")?;
     let (mut writer, mut pause, mut peak) = (source.connect()?, Duration::ZERO, state);
@@ -64,6 +64,18 @@ async fn save_and_restore(keys: usize, options: &Options, report: &mut Report) -
         note("memory for the restore", "MiB", mib(server, "VmHWM")? - state);
     }
     Ok(())
+}
+
+/// The server writes a snapshot of its own after the load, which takes longer with more data.
+async fn await_idle(server: &Agent) -> Result<()> {
+    for _ in 0..60 {
+        let before = server.process.cpu()?;
+        tokio::time::sleep(2 * SETTLE).await;
+        if server.process.cpu()?.saturating_sub(before) < SETTLE / 10 {
+            return Ok(());
+        }
+    }
+    bail!("the server stays busy")
 }
 
 fn cluster(program: &Path, folder: &Path) -> Result<Vec<Agent>> {

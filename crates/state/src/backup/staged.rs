@@ -7,10 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
-use crate::catalog::CatalogTables;
-use crate::ids::Index;
+use crate::catalog::{CatalogTables, ServiceRow};
+use crate::ids::{Index, ServiceName};
 use crate::kv::Lock;
 use crate::store::Tables;
+use crate::table::Table;
 
 /// How far a restore is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,12 +28,15 @@ pub struct RestoreProgress {
 pub(crate) struct StagedRestore {
     pub progress: RestoreProgress,
     pub tables: Tables,
+    /// One instance of each service. Instances arrive by node, so a search of all instances of a
+    /// service would read another part of the large tables for each row.
+    pub(super) examples: Table<ServiceName, Arc<ServiceRow>>,
 }
 
 impl StagedRestore {
     pub fn new(id: u64) -> StagedRestore {
         let progress = RestoreProgress { id, ..RestoreProgress::default() };
-        StagedRestore { progress, tables: Tables::default() }
+        StagedRestore { progress, ..StagedRestore::default() }
     }
 
     /// The rows without the secondary indexes of the catalog. Rows arrive in the order of their
@@ -43,7 +47,7 @@ impl StagedRestore {
         let mut catalog = CatalogTables::default();
         (catalog.nodes, catalog.services, catalog.checks) = (nodes, services, checks);
         let tables = Tables { catalog, ..self.tables.clone() };
-        StagedRestore { progress: self.progress.clone(), tables }
+        StagedRestore { progress: self.progress.clone(), tables, examples: Table::new() }
     }
 
     /// Loads a part, unless it has arrived before.
@@ -94,8 +98,12 @@ impl StagedRestore {
                 {
                     return Err(format!("service {:?} lacks its node, or is in it twice", row.id));
                 }
-                let row = catalog.load_service(Arc::unwrap_or_clone(row));
-                catalog.indexes.set_service(&row.service, index);
+                let like = self.examples.get(&row.service).map(Arc::as_ref);
+                let row = catalog.load_service_like(Arc::unwrap_or_clone(row), like);
+                if like.is_none() {
+                    catalog.indexes.set_service(&row.service, index);
+                    self.examples.insert(row.service.clone(), row.clone());
+                }
                 if let Some(service) = row.connect_destination() {
                     catalog.indexes.set_connect(&service, index);
                 }

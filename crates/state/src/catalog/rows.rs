@@ -278,7 +278,6 @@ impl CatalogTables {
 
 /// These methods change a row and its secondary indexes together.
 impl CatalogTables {
-    /// Inserts a row.
     pub(crate) fn load_node(&mut self, row: Arc<NodeRow>) {
         if !row.id.is_empty() {
             self.node_ids.insert(row.id.to_lowercase(), row.node.clone());
@@ -286,8 +285,18 @@ impl CatalogTables {
         self.nodes.insert(row.node.folded(), row);
     }
 
-    pub(crate) fn load_service(&mut self, mut row: ServiceRow) -> Arc<ServiceRow> {
-        self.share_service(&mut row);
+    pub(crate) fn load_service(&mut self, row: ServiceRow) -> Arc<ServiceRow> {
+        let like = self.instances(&row.service).next().cloned();
+        self.load_service_like(row, like.as_deref())
+    }
+
+    /// The same if the caller knows another instance of the service, or that there is none.
+    pub(crate) fn load_service_like(
+        &mut self,
+        mut row: ServiceRow,
+        like: Option<&ServiceRow>,
+    ) -> Arc<ServiceRow> {
+        self.share_service(&mut row, like);
         let row = Arc::new(row);
         let key = (row.node.folded(), row.id.clone());
         let service = row.service.folded();
@@ -320,19 +329,19 @@ impl CatalogTables {
         row
     }
 
-    /// Lets an instance share equal texts with its node and with the first instance of its service:
+    /// Lets an instance share equal texts with its node and with another instance of its service:
     /// there are many rows, and most texts are the same in all instances.
-    fn share_service(&self, row: &mut ServiceRow) {
+    fn share_service(&self, row: &mut ServiceRow, like: Option<&ServiceRow>) {
         if let Some(node) = self.node(&row.node) {
-            share(&mut row.node.0, &node.node.0);
+            row.node.share(&node.node);
         }
         if row.service.as_str() == row.id.as_str() {
-            row.service.0 = row.id.0.clone();
+            row.service = row.id.as_service_name();
         }
-        let Some(like) = self.instances(&row.service).next() else { return };
-        share(&mut row.service.0, &like.service.0);
+        let Some(like) = like else { return };
+        row.service.share(&like.service);
         share(&mut row.other.0, &like.other.0);
-        share(&mut row.proxy_destination.0, &like.proxy_destination.0);
+        row.proxy_destination.share(&like.proxy_destination);
         share_some(&mut row.tags, like.tags.as_ref());
         share_map(&mut row.meta, like.meta.as_ref());
     }
@@ -340,14 +349,14 @@ impl CatalogTables {
     /// The same for a check, its instance and its node.
     fn share_check(&self, row: &mut CheckRow) {
         if let Some(node) = self.node(&row.node) {
-            share(&mut row.node.0, &node.node.0);
+            row.node.share(&node.node);
         }
         if row.other.0.is_empty() {
             row.other = OtherFields::default();
         }
         let Some(service) = self.service(&row.node, &row.service_id) else { return };
         row.service_id = service.id.clone();
-        share(&mut row.service_name.0, &service.service.0);
+        row.service_name.share(&service.service);
         share_some(&mut row.service_tags, service.tags.as_ref());
     }
 

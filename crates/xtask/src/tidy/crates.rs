@@ -89,6 +89,7 @@ const CORE: &[(&str, &[&str])] = &[
         &[
             "serde",
             "serde_json",
+            "ecow",
             "imbl",
             "postcard",
             "thiserror",
