@@ -12,7 +12,7 @@ use crate::codec::{self, CodecError, DataFormat, Record};
 use crate::command::Command;
 use crate::entry::Entry;
 use crate::event::Event;
-use crate::feed::{Journal, KeyChange};
+use crate::feed::{Journal, KeyChanges};
 use crate::ids::{Index, LogIndex};
 use crate::level::{self, UnknownLevel};
 use crate::outcome::Outcome;
@@ -61,12 +61,12 @@ pub(crate) struct Writer<'a> {
     pub index: Index,
     pub events: Vec<Event>,
     /// For the journal.
-    pub keys: Vec<KeyChange>,
+    pub keys: KeyChanges,
 }
 
 impl Writer<'_> {
     pub fn new(tables: &mut Tables, index: Index) -> Writer<'_> {
-        Writer { tables, index, events: Vec::new(), keys: Vec::new() }
+        Writer { tables, index, events: Vec::new(), keys: KeyChanges::new() }
     }
 
     /// Does all of `work`, or nothing of it if it fails.
@@ -221,7 +221,7 @@ impl Store {
         self.run(entry, if is_remembered { Answers::Kept } else { Answers::Counted }).0.events
     }
 
-    fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, Vec<KeyChange>) {
+    fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, KeyChanges) {
         assert!(entry.at > self.at, "entries are applied in order, each once");
         self.at = entry.at;
         let system = &mut self.tables.system;

@@ -5,7 +5,10 @@
 //! journal *turns* each time half of it is new, which wakes all readers and moves them on.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::iter::{once, repeat_with};
+use std::sync::{Arc, OnceLock};
+
+use smallvec::SmallVec;
 
 use super::{Change, FeedTopic, Position, Row};
 use crate::catalog::{CatalogTables, Instance, InstanceKey};
@@ -17,12 +20,17 @@ use crate::table::Queue;
 /// The most bytes of the rows before and after all changes. The state has many of them anyway.
 pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
 
-/// A key before and after a write.
-pub(crate) type KeyChange = (Option<Arc<KvRow>>, Option<Arc<KvRow>>);
+/// The journal grows and shrinks by pages. One ends after so many changes, or so many bytes.
+const PAGE_CHANGES: usize = 256;
+const PAGE_BYTES: usize = 256 << 10;
+
+/// The keys that an entry has changed, each before and after.
+pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
-    changes: Queue<Slot>,
+    full_pages: Queue<Page>,
+    last_page: Page,
     bytes: usize,
     /// It has all changes after this index; none before the first entry.
     floor: Option<Index>,
@@ -32,13 +40,41 @@ pub(crate) struct Journal {
     bytes_since_turn: usize,
 }
 
-/// A reader passes thousands of changes of other topics. This lets it do so without a look at them.
+/// Clones share the slots, and each knows how many are its own. So a page that views have is not
+/// copied for the next change.
+#[derive(Clone, Debug, Default)]
+struct Page {
+    slots: Arc<[OnceLock<Slot>]>,
+    len: usize,
+    bytes: usize,
+}
+
+impl Page {
+    fn push(&mut self, mut slot: Slot, bytes: usize) {
+        loop {
+            let refused = match self.slots.get(self.len) {
+                Some(free) => free.set(slot).err(),
+                None => Some(slot),
+            };
+            let Some(refused) = refused else { break };
+            // The page is new, or a clone of the store has gone on.
+            let taken = self.slots.iter().take(self.len).cloned();
+            self.slots = taken.chain(repeat_with(OnceLock::new)).take(PAGE_CHANGES).collect();
+            slot = refused;
+        }
+        (self.len, self.bytes) = (self.len + 1, self.bytes + bytes);
+    }
+
+    fn newest_first(&self) -> impl Iterator<Item = &Slot> {
+        self.slots.iter().take(self.len).rev().filter_map(OnceLock::get)
+    }
+}
+
+/// A reader passes thousands of changes of other topics, without a look at their rows.
 #[derive(Clone, Debug)]
 struct Slot {
-    index: Index,
     sort: Sort,
-    /// With its bytes.
-    change: Arc<(Change, usize)>,
+    change: Change,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +128,7 @@ impl Journal {
         &mut self,
         index: Index,
         events: &[Event],
-        keys: Vec<KeyChange>,
+        keys: KeyChanges,
         catalogs: Option<[&CatalogTables; 2]>,
     ) -> bool {
         let keys =
@@ -125,16 +161,16 @@ impl Journal {
         let sorts = change.before.iter().chain(&change.after).map(Sort::of_row);
         let sort = sorts.reduce(|one, other| if one == other { one } else { Sort::Instance(None) });
         let Some(sort) = sort else { return };
-        self.changes.push_back(Slot {
-            index: change.index,
-            sort,
-            change: Arc::new((change, bytes)),
-        });
+        if self.last_page.len == PAGE_CHANGES || self.last_page.bytes >= PAGE_BYTES {
+            self.full_pages.push_back(std::mem::take(&mut self.last_page));
+        }
+        self.last_page.push(Slot { sort, change }, bytes);
         self.bytes += bytes;
         while self.bytes > JOURNAL_BYTES_MAX
-            && let Some(oldest) = self.changes.pop_front()
+            && let Some(oldest) = self.full_pages.pop_front()
         {
-            (self.floor, self.bytes) = (Some(oldest.index), self.bytes - oldest.change.1);
+            self.floor = oldest.newest_first().next().map(|slot| slot.change.index);
+            self.bytes -= oldest.bytes;
         }
     }
 
@@ -150,10 +186,11 @@ impl Journal {
     /// The changes after a position that may be of these topics, the newest first.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
         let sorts = Vec::from_iter(topics.iter().map(Sort::of_topic));
-        let slots = self.changes.leaves().rev().flat_map(|chunk| chunk.iter().rev());
-        let slots = slots.take_while(move |slot| slot.index > position.whole_index());
+        let pages = once(&self.last_page).chain(self.full_pages.iter().rev());
+        let slots = pages.flat_map(Page::newest_first);
+        let slots = slots.take_while(move |slot| slot.change.index > position.whole_index());
         let slots = slots.filter(move |slot| sorts.iter().any(|sort| sort.may_be(slot.sort)));
-        slots.map(|slot| &slot.change.0).filter(move |change| !position.includes(change))
+        slots.map(|slot| &slot.change).filter(move |change| !position.includes(change))
     }
 }
 

@@ -153,6 +153,31 @@ fn a_reader_goes_on_in_the_middle_of_an_entry() {
 }
 
 #[test]
+fn views_and_clones_of_a_store_have_only_their_own_changes() {
+    let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("".into()));
+    let start = read(&store, &feed(&topic, None, false)).1.end;
+    let keys = |store: &Store| {
+        let changes = read(store, &feed(&topic, Some(start), false)).1.changes;
+        let key = |change: &Change| match &change.after {
+            Some(Row::Key(row)) => row.key_owned().to_string(),
+            other => panic!("{other:?}"),
+        };
+        Vec::from_iter(changes.iter().map(key))
+    };
+    let mut expected = Vec::new();
+    for number in 0..600 {
+        let (earlier, mut other) = (store.clone(), store.clone());
+        let mut writers = [(&mut store, number.to_string()), (&mut other, "other".to_owned())];
+        writers.rotate_left(number % 2);
+        writers.into_iter().for_each(|(store, key)| drop(put(store, &key, 1)));
+        assert_eq!(keys(&earlier), expected);
+        assert_eq!(keys(&other), [&expected[..], &["other".to_owned()]].concat());
+        expected.push(number.to_string());
+        assert_eq!(keys(&store), expected);
+    }
+}
+
+#[test]
 fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
     let (mut store, mut turns) = (with_cluster(), 0);
     let [quiet, busy] = ["quiet", "busy"].map(|key| FeedTopic::Key(key.into()));

@@ -6,6 +6,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 
 use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
@@ -328,8 +329,8 @@ fn end_of(start: &[u8]) -> Vec<u8> {
     end
 }
 
-fn full_key(key: &Key) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(TENANCY_BYTES + key.as_bytes().len());
+fn full_key(key: &Key) -> SmallVec<[u8; 128]> {
+    let mut bytes = SmallVec::with_capacity(TENANCY_BYTES + key.as_bytes().len());
     bytes.extend_from_slice(&Tenancy::default().0.to_be_bytes());
     bytes.extend_from_slice(key.as_bytes());
     bytes
