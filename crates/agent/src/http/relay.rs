@@ -108,7 +108,11 @@ pub async fn serve(handle: Arc<ApiHandle>) {
     loop {
         relays.has_request.notified().await;
         if let Err(error) = answer_all(&handle.api()).await {
-            tracing::warn!(%error, "cannot answer another agent: repeat the request there");
+            tracing::warn!(
+                %error,
+                "cannot answer what other agents ask of this node, such as maintenance. This \
+                 agent needs a server, and a token with node:write"
+            );
         }
     }
 }

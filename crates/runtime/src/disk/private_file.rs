@@ -24,7 +24,8 @@ pub fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
 /// What [`write_cached`] has written. It is only a cache, so an error is a warning.
 pub(crate) fn read_cached<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> Option<T> {
     let warn = |error: &io::Error| {
-        tracing::warn!(file = %file.display(), %error, "ignoring a file: its data comes again");
+        let file = file.display();
+        tracing::warn!(%file, %error, "cannot read a cache file: the agent asks a server instead");
     };
     read_value(file, bytes_max).inspect_err(warn).ok()?
 }
@@ -42,7 +43,11 @@ pub(crate) fn write_cached(file: &Path, value: &impl Serialize) {
     let mut content = agent_message::encode(value);
     content.extend_from_slice(digest(&SHA256, &content).as_ref());
     if let Err(error) = write(file, &content) {
-        tracing::warn!(%error, "after a restart this agent would need a server: check the disk");
+        tracing::warn!(
+            file = %file.display(),
+            %error,
+            "cannot save a cache file, so this agent needs a server after a restart. Check the disk"
+        );
     }
 }
 
