@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub use tribune_replica::requests::answer_cache::CountedAnswer;
+use tribune_replica::requests::answer_cache::rows_bytes;
 use tribune_state::codec::{encode_answer, encoded_bytes};
 use tribune_state::{Answer, Body};
 
@@ -27,6 +28,8 @@ pub struct SharedAnswer {
 
 /// The bytes for client agents, with the memory that they need if they are many.
 type EncodedForAgents = (Bytes, Option<OwnedSemaphorePermit>);
+
+const LONG_ROWS_BYTES: usize = 64 << 10;
 
 /// The number of forms of an answer. The HTTP API numbers them.
 pub const FORMS: usize = 8;
@@ -97,6 +100,11 @@ impl SharedAnswer {
         let bytes = render(self.answer())?;
         self.answer.add_bytes(bytes.len());
         Ok(cell.get_or_init(|| bytes).clone())
+    }
+
+    /// True if it is quick to encode. Others need a thread for blocking work.
+    pub(crate) fn is_short(&self) -> bool {
+        rows_bytes(&self.answer().body) <= LONG_ROWS_BYTES
     }
 
     /// The bytes for client agents. They take `memory` as long as this answer exists.

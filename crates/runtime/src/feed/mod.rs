@@ -4,16 +4,21 @@
 //! A group keeps only its last batch. A reader that has missed one reads for itself, from its own
 //! position, so a slow reader needs no queue.
 
+mod direct;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_state::feed::{Batch, FeedQuery, Fit, Position};
 use tribune_state::{Body, Caller, Query, Source};
 
+use self::direct::DirectReaders;
+pub(crate) use self::direct::SendNow;
 use crate::cluster::{Cluster, ClusterError, Read, Wait};
 use crate::shared::{Rows, SharedAnswer};
 
@@ -39,6 +44,7 @@ pub struct Feeds(Arc<Mutex<BTreeMap<GroupKey, Weak<Group>>>>);
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
+    direct: Arc<DirectReaders>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -70,6 +76,9 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
+    /// Its own read after a gap. It may take longer than the caller waits for one batch.
+    catching_up: Option<BoxFuture<'static, Result<Option<Rows<Batch>>, ClusterError>>>,
+    send_now: Option<SendNow>,
 }
 
 /// Reads the feed once.
@@ -105,12 +114,21 @@ impl FeedReader {
                 let source = FeedSource { cluster, key: key.clone() };
                 let (sender, latest) =
                     watch::channel(Latest { batch: Ok(None), quiet: (position, position) });
-                let task = tokio::spawn(follow(source.clone(), sender, position));
-                let group = Arc::new(Group { source, latest, _task: AbortOnDropHandle::new(task) });
+                let direct = Arc::<DirectReaders>::default();
+                let task = tokio::spawn(follow(source.clone(), sender, direct.clone(), position));
+                let _task = AbortOnDropHandle::new(task);
+                let group = Arc::new(Group { source, latest, direct, _task });
                 feeds.lock().insert(key, Arc::downgrade(&group));
                 group
             });
-        FeedReader { latest: group.latest.clone(), group, position }
+        let latest = group.latest.clone();
+        FeedReader { latest, group, position, catching_up: None, send_now: None }
+    }
+
+    /// Lets the group send batches itself while [`FeedReader::next`] waits. That then returns only
+    /// the others.
+    pub(crate) fn send_directly(&mut self, send_now: SendNow) {
+        self.send_now = Some(send_now);
     }
 
     /// The newest position up to which it has all changes.
@@ -118,7 +136,8 @@ impl FeedReader {
         let (from, until) = self.latest.borrow().quiet;
         let is_within =
             from.index <= self.position.whole_index() && self.position.index <= until.index;
-        if is_within && self.position.scope == until.scope && until.place.is_none() {
+        let is_whole = until.place.is_none() && self.catching_up.is_none();
+        if is_within && is_whole && self.position.scope == until.scope {
             self.position = until;
         }
         self.position
@@ -130,21 +149,13 @@ impl FeedReader {
     /// If the token may not read on, or no server can send the topics.
     pub async fn next(&mut self) -> Result<Rows<Batch>, ClusterError> {
         loop {
-            let fitted = match &self.latest.borrow_and_update().batch {
-                Ok(Some((from, batch))) => Some((batch.fit(*from, self.position), batch.share())),
-                Ok(None) => None,
-                Err(error) => return Err(error.clone()),
-            };
-            let batch = match fitted {
-                Some((Fit::Next, batch)) => Some(batch),
-                Some((Fit::Gap, _)) => {
-                    Box::pin(self.group.source.read(self.position, None)).await?
+            let batch = match &mut self.catching_up {
+                Some(read) => {
+                    let batch = read.await;
+                    self.catching_up = None;
+                    batch?
                 }
-                Some((Fit::Known, _)) | None => {
-                    drop(fitted);
-                    self.latest.changed().await.map_err(|_| ClusterError::Stopping)?;
-                    continue;
-                }
+                None => self.next_of_group().await?,
             };
             if let Some(batch) = batch {
                 self.position = batch.end;
@@ -153,6 +164,33 @@ impl FeedReader {
                 }
             }
         }
+    }
+
+    /// The last batch of the group if it fits. Otherwise waits for another, or begins to catch up.
+    async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
+        let fit = match &self.latest.borrow_and_update().batch {
+            Ok(Some((from, batch))) => match batch.fit(*from, self.position) {
+                Fit::Next => return Ok(Some(batch.share())),
+                fit => fit,
+            },
+            Ok(None) => Fit::Known,
+            Err(error) => return Err(error.clone()),
+        };
+        if fit == Fit::Gap {
+            let (source, after) = (self.group.source.clone(), self.position);
+            self.catching_up = Some(Box::pin(async move { source.read(after, None).await }));
+            return Ok(None);
+        }
+        if let Some(send_now) = &self.send_now {
+            let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
+            // A batch from before `add` was not offered to it.
+            if self.latest.has_changed().is_ok_and(|has_changed| !has_changed) {
+                reader.woken().await;
+                return Ok(None);
+            }
+        }
+        self.latest.changed().await.map_err(|_| ClusterError::Stopping)?;
+        Ok(None)
     }
 }
 
@@ -195,26 +233,39 @@ impl FeedSource {
     }
 }
 
-async fn follow(source: FeedSource, latest: watch::Sender<Latest>, mut position: Position) {
+async fn follow(
+    source: FeedSource,
+    latest: watch::Sender<Latest>,
+    direct: Arc<DirectReaders>,
+    mut position: Position,
+) {
     let wait_max = if source.key.0.is_for_view { VIEW_WAIT_TIME } else { BOOKMARK_INTERVAL };
     loop {
         let batch = match source.read(position, Some(wait_max)).await {
             Ok(Some(batch)) => batch,
             Ok(None) => continue,
-            Err(error) => return latest.send_modify(|latest| latest.batch = Err(error)),
+            Err(error) => {
+                latest.send_modify(|latest| latest.batch = Err(error));
+                return direct.wake_all();
+            }
         };
+        let from = latest.borrow().quiet.0;
         position = batch.end;
         let has_news = latest.send_if_modified(|latest| {
             latest.quiet.1 = position;
             if !batch.is_empty() {
-                let from = std::mem::replace(&mut latest.quiet.0, position);
+                latest.quiet.0 = position;
                 latest.batch = Ok(Some((from, batch.share())));
             }
             !batch.is_empty()
         });
-        let pause = READER_TIME * u32::try_from(latest.receiver_count()).unwrap_or(u32::MAX);
-        if has_news && pause >= PAUSE_MIN {
-            sleep(pause).await;
+        if has_news {
+            let pause = READER_TIME * u32::try_from(latest.receiver_count()).unwrap_or(u32::MAX);
+            let until = Instant::now() + pause;
+            direct.offer(from, &batch).await;
+            if pause >= PAUSE_MIN {
+                sleep_until(until).await;
+            }
         }
         tokio::task::yield_now().await;
     }

@@ -167,7 +167,10 @@ const FORMAT: u8 = 1;
 
 /// The bytes of a message or of its begin.
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
-    tribune_state::codec::append(message, vec![FORMAT])
+    // Most are short.
+    let mut bytes = Vec::with_capacity(64);
+    bytes.push(FORMAT);
+    tribune_state::codec::append(message, bytes)
 }
 
 /// Reads a message back.

@@ -29,6 +29,12 @@ pub(crate) fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
     length.is_some()
 }
 
+/// One frame with a head and a part of an answer, which are far shorter than the limit.
+pub(crate) fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(head.len() + part.len()).unwrap_or(u32::MAX);
+    [&length.to_le_bytes(), head, part].concat()
+}
+
 /// Reads the length of the next frame; none if the connection ended before it.
 ///
 /// # Errors

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, Settings};
@@ -42,6 +42,8 @@ pub struct MemoryCluster {
     pub has_leader: bool,
     /// False for an agent that has to ask the cluster for everything.
     pub has_memory: bool,
+    /// While this is true, answers to reads are made but do not arrive.
+    pub holds_answers: watch::Sender<bool>,
 }
 
 impl MemoryCluster {
@@ -55,7 +57,8 @@ impl MemoryCluster {
 
     /// A cluster with this state.
     pub fn of(store: Store) -> Self {
-        MemoryCluster { inner: Mutex::new((store, 10)), has_leader: true, has_memory: true }
+        let (inner, holds_answers) = (Mutex::new((store, 10)), watch::Sender::default());
+        MemoryCluster { inner, has_leader: true, has_memory: true, holds_answers }
     }
 }
 
@@ -90,6 +93,7 @@ impl Cluster for MemoryCluster {
         Box::pin(async move {
             known(read.datacenter.as_ref())?;
             let answer = self.view().answer(&query, &Rights::All);
+            self.holds_answers.subscribe().wait_for(|holds| !holds).await.map(drop).unwrap();
             Ok(Arc::new(SharedAnswer::from(CountedAnswer::from(answer))))
         })
     }
@@ -196,7 +200,7 @@ impl Agent {
             settings,
             None,
             cluster.clone(),
-            tokio::sync::watch::Sender::default().subscribe(),
+            watch::Sender::default().subscribe(),
             Arc::new(AlwaysPassing),
             stop,
             &mut tasks,

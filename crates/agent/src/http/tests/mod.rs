@@ -2,6 +2,7 @@
 //! check the exact answers.
 
 mod bodies;
+mod feed;
 mod fields;
 pub mod memory;
 mod reads;

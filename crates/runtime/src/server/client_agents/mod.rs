@@ -5,6 +5,7 @@
 //! Invariant: too many requests are refused, never left unread. So an agent always learns the
 //! status, whatever it and the others do.
 
+mod frames;
 mod memory;
 mod streams;
 
@@ -17,17 +18,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{BufReader, ReadHalf, WriteHalf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tribune_replica::requests::answer_cache::rows_bytes;
 use tribune_replica::requests::{Priority, ServerAccess};
 use tribune_state::codec::decode_query;
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Index, Outcome, Query, Source};
 
+use self::frames::Frames;
 pub(super) use self::memory::AgentsMemory;
 use super::Server;
 use super::access::known_rights;
@@ -55,15 +56,6 @@ const WAIT_FIXED_BYTES: usize = 4 << 10;
 /// A request must arrive in this time after its first byte.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The maximum number of frames that wait for a connection.
-const FRAMES_MAX: usize = 16;
-
-/// An agent must accept the frames that are written together in this time.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
-
-/// An answer of more bytes is encoded on a thread for blocking work.
-const LONG_ROWS_BYTES: usize = 64 << 10;
-
 /// An agent, for its requests.
 struct Agent {
     server: Server,
@@ -79,7 +71,7 @@ struct Agent {
     exports: AgentExports,
     /// False for an agent of a version without access control.
     knows_tokens: AtomicBool,
-    frames: mpsc::Sender<Vec<u8>>,
+    frames: Frames<WriteHalf<Stream>>,
     /// Cancelled when this server cannot carry out requests any more. Another one can.
     stopping: CancellationToken,
 }
@@ -126,7 +118,7 @@ pub(super) async fn serve_agent(
 ) -> io::Result<()> {
     let address = stream.socket().peer_addr()?.ip();
     let (reader, writer) = tokio::io::split(stream);
-    let (frames, outgoing) = mpsc::channel(FRAMES_MAX);
+    let (frames, outgoing) = Frames::new(writer);
     let stopping = CancellationToken::new();
     let agent = Agent {
         server,
@@ -142,28 +134,13 @@ pub(super) async fn serve_agent(
         stopping: stopping.clone(),
     };
     let (tasks, running) = (JoinSet::new(), BTreeMap::new());
-    let mut connection = AgentConnection { agent: Arc::new(agent), tasks, running };
+    let agent = Arc::new(agent);
+    let mut connection = AgentConnection { agent: agent.clone(), tasks, running };
     tokio::select! {
         received = connection.receive(reader) => received,
-        sent = send_frames(outgoing, writer) => sent,
+        sent = agent.frames.write(outgoing) => sent,
         () = stopping.cancelled() => Ok(()),
     }
-}
-
-async fn send_frames(
-    mut frames: mpsc::Receiver<Vec<u8>>,
-    mut writer: WriteHalf<Stream>,
-) -> io::Result<()> {
-    while let Some(mut bytes) = frames.recv().await {
-        // One write for many short answers.
-        while bytes.len() < PART_BYTES
-            && let Ok(more) = frames.try_recv()
-        {
-            bytes.extend_from_slice(&more);
-        }
-        timeout(WRITE_TIME_MAX, frame::write(&mut writer, &bytes)).await??;
-    }
-    Ok(())
 }
 
 impl AgentConnection {
@@ -222,6 +199,7 @@ impl AgentConnection {
 }
 
 /// A request that is carried out.
+#[derive(Clone)]
 struct Answering {
     agent: Arc<Agent>,
     number: u64,
@@ -336,7 +314,7 @@ impl Answering {
     }
 
     async fn send_rows(&self, answer: Arc<SharedAnswer>) {
-        if rows_bytes(&answer.answer().body) <= LONG_ROWS_BYTES {
+        if answer.is_short() {
             return self.send_encoded(answer.encoded_for_agents(None)).await;
         }
         // The semaphore is never closed.
@@ -383,8 +361,11 @@ impl Answering {
     }
 
     async fn reply_status(&self) {
-        let server = &self.agent.server;
-        self.reply(&Reply::Status(Box::new(server.status()))).await;
+        let reply = Reply::Status(Box::new(self.agent.server.status()));
+        let frame = self.frame(Content::Reply, &agent_message::encode(&reply));
+        if !self.agent.frames.send_now(&frame) {
+            self.agent.frames.send(frame).await;
+        }
     }
 
     async fn reply(&self, reply: &Reply) {
@@ -397,14 +378,19 @@ impl Answering {
         while let Some((part, more)) = rest.split_at_checked(PART_BYTES)
             && !more.is_empty()
         {
-            self.send_part(Content::Part, part).await;
+            self.agent.frames.send(self.frame(Content::Part, part)).await;
             rest = more;
         }
-        self.send_part(content, rest).await;
+        self.agent.frames.send(self.frame(content, rest)).await;
     }
 
-    async fn send_part(&self, content: Content, bytes: &[u8]) {
-        let Agent { server, frames, .. } = &*self.agent;
+    /// Sends rows if that needs no wait.
+    fn send_now(&self, rows: &[u8]) -> bool {
+        rows.len() <= PART_BYTES && self.agent.frames.send_now(&self.frame(Content::Rows, rows))
+    }
+
+    fn frame(&self, content: Content, bytes: &[u8]) -> Vec<u8> {
+        let server = &self.agent.server;
         let head = AnswerHead {
             number: self.number,
             content,
@@ -412,12 +398,7 @@ impl Answering {
             leader: server.shared.role().leader,
             last_contact_ms: server.contact().last_contact_ms,
         };
-        let mut message = agent_message::encode(&head);
-        message.extend_from_slice(bytes);
-        let mut framed = Vec::with_capacity(message.len() + frame::HEAD_BYTES);
-        frame::put_frame(&mut framed, &message);
-        // The connection may have ended.
-        let _ = frames.send(framed).await;
+        frame::of_parts(&agent_message::encode(&head), bytes)
     }
 }
 

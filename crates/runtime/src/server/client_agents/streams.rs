@@ -50,6 +50,10 @@ async fn follow(
         .map_err(|_| ClusterError::Overloaded)?;
     let (mut reader, sealed) = Box::pin(begin(answering, query)).await?;
     let sealed = sealed.filter(|_| wants_seals);
+    if sealed.is_none() {
+        let answering = answering.clone();
+        reader.send_directly(Arc::new(move |rows| answering.send_now(rows)));
+    }
     loop {
         let is_due = async {
             if sealed.is_some() { Box::pin(sleep(SEAL_INTERVAL)).await } else { pending().await }

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 use tribune_client::feed::Feed;
 use tribune_client::{Client, Config, Token};
 use tribune_testkit::http::{Answer, request};
-use tribune_testkit::{Agent, AgentCommand, WAIT_MAX, wait_until, wait_until_equal};
+use tribune_testkit::{Agent, AgentCommand, Signal, WAIT_MAX, wait_until, wait_until_equal};
 
 use super::client_agents::{Clients, resolve};
 use crate::stop;
@@ -179,6 +179,21 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
         unknown.contains("No cluster leader") && unknown.contains("keeper = true"),
         "{unknown}"
     );
+}
+
+#[test]
+fn a_view_has_all_changes_after_its_agent_stood_still() {
+    let clients = Clients::start(1);
+    let (agent, server) = (&clients.agents[0], &clients.cluster.agents[0]);
+    let write = |number| server.put(&format!("/v1/kv/a/{number}"), &"v".repeat(40_000));
+    let keys = || Ok(agent.get("/v1/kv/a/?keys&stale")?.matches("a/").count());
+    write(0).expect("written");
+    wait_until_equal("the view", &1, keys).expect("in time");
+    agent.process.signal(Signal::STOP).expect("stopped");
+    // More than the buffers of the connection take.
+    (1..200).for_each(|number| drop(write(number).expect("written")));
+    agent.process.signal(Signal::CONT).expect("continued");
+    wait_until_equal("the view is current", &200, keys).expect("in time");
 }
 
 #[test]
