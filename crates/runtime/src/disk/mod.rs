@@ -263,16 +263,16 @@ impl Disk for FileDisk {
 /// True if a path leads to this file. After another error than a missing one, nobody knows.
 fn is_at(file: &File, path: &Path) -> bool {
     match file_ids(path, file) {
-        (Ok(there), Ok(opened)) => there == opened,
-        (Err(error), _) => {
+        [Ok(there), Ok(opened)] => there == opened,
+        [Err(error), _] => {
             !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
         }
-        (Ok(_), Err(_)) => true,
+        [Ok(_), Err(_)] => true,
     }
 }
 
 /// The device and the inode at a path, and those of a file.
-fn file_ids(path: &Path, file: &File) -> (io::Result<(u64, u64)>, io::Result<(u64, u64)>) {
+fn file_ids(path: &Path, file: &File) -> [io::Result<(u64, u64)>; 2] {
     // If somebody has read the times of a file, Linux 6.13 and later give its next write a new
     // time. Then each sync of the log has to write the inode too.
     #[cfg(target_os = "linux")]
@@ -282,11 +282,11 @@ fn file_ids(path: &Path, file: &File) -> (io::Result<(u64, u64)>, io::Result<(u6
         if let Ok(there) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO)
             && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO)
         {
-            return (id(there), id(opened));
+            return [there, opened].map(id);
         }
     }
     let id = |found: fs::Metadata| (found.dev(), found.ino());
-    (fs::metadata(path).map(id), file.metadata().map(id))
+    [fs::metadata(path).map(id), file.metadata().map(id)]
 }
 
 /// Creates a directory and its missing parents, and syncs each one's parent.
