@@ -39,7 +39,14 @@ struct Shared {
     root: PathBuf,
     directory: File,
     /// The open files. They stay open until they are removed; there are a dozen at most.
-    open: Mutex<BTreeMap<String, Arc<File>>>,
+    open: Mutex<BTreeMap<String, OpenFile>>,
+}
+
+#[derive(Debug, Clone)]
+struct OpenFile {
+    file: Arc<File>,
+    /// If the file is shorter, somebody else has cut it.
+    len_min: u64,
 }
 
 impl FileDisk {
@@ -69,21 +76,22 @@ impl FileDisk {
         &self.shared.root
     }
 
-    /// What somebody else removed or replaced since it was opened: the directory, or one of its
-    /// open files. The files must not be written by other handles.
+    /// What somebody else removed, replaced or cut since it was opened: the directory, or one of
+    /// its open files. The files must not be written by other handles.
     pub fn removed(&self) -> Option<PathBuf> {
-        if !is_at(&self.shared.directory, &self.shared.root) {
+        if !self.is_directory_in_place() {
             return Some(self.shared.root.clone());
         }
         // Nothing is renamed or removed meanwhile.
         let files = self.files();
-        let removed = files.iter().find(|(name, file)| !is_at(file, &self.path(name)));
+        let removed =
+            files.iter().find(|(name, it)| !is_at(&it.file, &self.path(name), it.len_min));
         removed.map(|(name, _)| self.path(name))
     }
 
     /// False if somebody else removed or replaced the directory.
     pub fn is_directory_in_place(&self) -> bool {
-        is_at(&self.shared.directory, &self.shared.root)
+        is_at(&self.shared.directory, &self.shared.root, 0)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -91,20 +99,32 @@ impl FileDisk {
     }
 
     /// No call panics while it holds the lock, so the map of a poisoned lock is still consistent.
-    fn files(&self) -> MutexGuard<'_, BTreeMap<String, Arc<File>>> {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<String, OpenFile>> {
         self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn file(&self, name: &str) -> Result<Arc<File>, DiskError> {
+    fn open_file(&self, name: &str) -> Result<OpenFile, DiskError> {
         let mut files = self.files();
-        if let Some(file) = files.get(name) {
-            return Ok(Arc::clone(file));
+        if let Some(open) = files.get(name) {
+            return Ok(open.clone());
         }
         flat(name)?;
-        let opened = OpenOptions::new().read(true).write(true).open(self.path(name));
-        let file = Arc::new(opened.map_err(|error| translate("open", name, &error))?);
-        files.insert(name.to_owned(), Arc::clone(&file));
-        Ok(file)
+        let failed = |error| translate("open", name, &error);
+        let file = OpenOptions::new().read(true).write(true).open(self.path(name));
+        let file = Arc::new(file.map_err(failed)?);
+        let open = OpenFile { len_min: file.metadata().map_err(failed)?.len(), file };
+        files.insert(name.to_owned(), open.clone());
+        Ok(open)
+    }
+
+    fn file(&self, name: &str) -> Result<Arc<File>, DiskError> {
+        Ok(self.open_file(name)?.file)
+    }
+
+    fn set_len_min(&self, name: &str, len_min: u64) {
+        if let Some(open) = self.files().get_mut(name) {
+            open.len_min = len_min;
+        }
     }
 
     /// Creates a file with pages of these bytes.
@@ -125,14 +145,16 @@ impl FileDisk {
         })?;
         // Insert the file before the prefill, which takes long and must not hold the lock.
         let file = Arc::new(file);
-        files.insert(name.to_owned(), Arc::clone(&file));
+        files.insert(name.to_owned(), OpenFile { file: Arc::clone(&file), len_min: 0 });
         drop(files);
         FileDisk::prefill(&file, len, page).map_err(|error| {
             self.files().remove(name);
             // Best effort: the earlier error is the one to report.
             let _ = fs::remove_file(&path);
             translate("create", name, &error)
-        })
+        })?;
+        self.set_len_min(name, len);
+        Ok(())
     }
 
     fn prefill(
@@ -240,6 +262,9 @@ impl Disk for FileDisk {
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         flat(name)?;
+        // The system frees a file when it is closed, which takes long for a snapshot. With this
+        // handle that happens after the lock, which each append to the log needs.
+        let _last_handle = self.file(name);
         let mut files = self.files();
         let removed = fs::remove_file(self.path(name));
         removed.map_err(|error| translate("remove", name, &error))?;
@@ -248,22 +273,25 @@ impl Disk for FileDisk {
     }
 
     fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
-        let truncated = self.file(name)?.set_len(len);
+        let open = self.open_file(name)?;
+        self.set_len_min(name, open.len_min.min(len));
+        let truncated = open.file.set_len(len);
         truncated.map_err(|error| translate("truncate", name, &error))
     }
 
     fn is_in_place(&self, name: &str) -> bool {
-        match self.file(name) {
-            Ok(file) => is_at(&file, &self.path(name)),
+        match self.open_file(name) {
+            Ok(open) => is_at(&open.file, &self.path(name), open.len_min),
             Err(error) => !matches!(error, DiskError::NotFound { .. }),
         }
     }
 }
 
-/// True if a path leads to this file. After another error than a missing one, nobody knows.
-fn is_at(file: &File, path: &Path) -> bool {
-    match file_ids(path, file) {
-        [Ok(there), Ok(opened)] => there == opened,
+/// True if a path leads to this file, and it has at least this length. After another error than a
+/// missing file, nobody knows.
+fn is_at(file: &File, path: &Path, len_min: u64) -> bool {
+    match statuses(path, file) {
+        [Ok(there), Ok(opened)] => there.id == opened.id && opened.len >= len_min,
         [Err(error), _] => {
             !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
         }
@@ -271,22 +299,31 @@ fn is_at(file: &File, path: &Path) -> bool {
     }
 }
 
-/// The device and the inode at a path, and those of a file.
-fn file_ids(path: &Path, file: &File) -> [io::Result<(u64, u64)>; 2] {
+struct Status {
+    /// The device and the inode.
+    id: (u64, u64),
+    len: u64,
+}
+
+/// The status of a path, and that of a file.
+fn statuses(path: &Path, file: &File) -> [io::Result<Status>; 2] {
     // If somebody has read the times of a file, Linux 6.13 and later give its next write a new
     // time. Then each sync of the log has to write the inode too.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, makedev, statx};
-        let id = |it: Statx| Ok((makedev(it.stx_dev_major, it.stx_dev_minor), it.stx_ino));
-        if let Ok(there) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO)
-            && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO)
+        let wanted = StatxFlags::INO | StatxFlags::SIZE;
+        if let Ok(there) = statx(CWD, path, AtFlags::empty(), wanted)
+            && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, wanted)
         {
-            return [there, opened].map(id);
+            return [there, opened].map(|it: Statx| {
+                let id = (makedev(it.stx_dev_major, it.stx_dev_minor), it.stx_ino);
+                Ok(Status { id, len: it.stx_size })
+            });
         }
     }
-    let id = |found: fs::Metadata| (found.dev(), found.ino());
-    [fs::metadata(path).map(id), file.metadata().map(id)]
+    let status = |found: fs::Metadata| Status { id: (found.dev(), found.ino()), len: found.len() };
+    [fs::metadata(path).map(status), file.metadata().map(status)]
 }
 
 /// Creates a directory and its missing parents, and syncs each one's parent.

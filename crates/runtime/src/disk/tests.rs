@@ -182,6 +182,23 @@ fn a_removed_log_file_is_no_full_disk_and_may_come_back() {
     assert_eq!(wal.append(&batch), Err(AppendError::Removed));
     fs::rename(&aside, &file).unwrap();
     wal.append(&batch).unwrap();
+
+    let whole = fs::read(&file).unwrap();
+    fs::write(&file, b"").unwrap();
+    assert_eq!(wal.append(&batch), Err(AppendError::Removed), "the file was emptied");
+    fs::write(&file, whole).unwrap();
+    wal.append(&batch).unwrap();
+}
+
+#[test]
+fn a_file_that_somebody_else_has_cut_is_named() {
+    let scratch = Scratch::new();
+    FileDisk::open(&scratch.0).unwrap().create("old", 100).unwrap();
+    let mut disk = FileDisk::open(&scratch.0).unwrap();
+    disk.truncate("old", 50).unwrap();
+    assert_eq!(disk.removed(), None, "the handle may cut it");
+    fs::write(disk.path("old"), [0; 49]).unwrap();
+    assert_eq!(disk.removed(), Some(disk.path("old")));
 }
 
 #[test]
