@@ -13,6 +13,7 @@ pub mod lookup;
 mod meta;
 pub mod operation;
 mod options;
+pub mod pages;
 mod redirect;
 pub mod relay;
 pub mod routes;

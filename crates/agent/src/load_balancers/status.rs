@@ -2,24 +2,18 @@
 //! `tribune lb`.
 
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
 
-use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HeaderValue};
-use hyper::{Request, Response, StatusCode};
+use hyper::header::HeaderValue;
+use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::json::Layout;
 use tribune_balancer::proxy::Observer;
 use tribune_config::runtime::TelemetryConfig;
 use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
 
-use crate::http::wire::memory::Transfer;
-use crate::http::wire::reply::{ReplyBody, TYPE_HTML};
-use crate::http::wire::{HangUp, Service};
-use crate::http::{Listener, Reply, Server, ServerLimits};
+use crate::http::wire::reply::TYPE_HTML;
+use crate::http::{Reply, pages};
 use crate::telemetry::Telemetry;
 use crate::ui;
 
@@ -76,43 +70,18 @@ fn values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {
 pub async fn serve(listener: TcpListener, observers: Observers, config: &TelemetryConfig) {
     let registry = Registry::new();
     observers.register(&registry);
-    let pages = Arc::new(Pages { observers, telemetry: Telemetry::new(registry, config, "") });
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let limits = ServerLimits { header_bytes_max: HEADER_BYTES_MAX, connections };
-    Server::new(pages, limits, CancellationToken::new()).run(Listener::Tcp(listener, None)).await;
-}
-
-struct Pages {
-    observers: Observers,
-    telemetry: Telemetry,
-}
-
-impl Service for Pages {
-    const IDLE_TIME: Duration = Duration::from_secs(2);
-
-    fn connections_per_client_max(&self) -> usize {
-        0
-    }
-
-    async fn serve(
-        self: Arc<Self>,
-        _: Arc<Transfer>,
-        request: Request<Incoming>,
-    ) -> Result<Response<ReplyBody>, HangUp> {
+    let telemetry = Telemetry::new(registry, config, "");
+    let page = move |url: &Uri| {
         let page = |kind, text: String| Reply::bytes(StatusCode::OK, kind, text.into());
-        let reply = match request.uri().path() {
-            "/" => page(TYPE_HTML, ui::balancers_page(&self.observers.status())),
-            "/json" => Reply::json(&self.observers.status(), Layout::Compact),
-            "/metrics" => page(TYPE_METRICS, self.telemetry.prometheus().unwrap_or_default()),
+        match url.path() {
+            "/" => page(TYPE_HTML, ui::balancers_page(&observers.status())),
+            "/json" => Reply::json(&observers.status(), Layout::Compact),
+            "/metrics" => page(TYPE_METRICS, telemetry.prometheus().unwrap_or_default()),
             _ => Reply::text(StatusCode::NOT_FOUND, NOT_FOUND),
-        };
-        Ok(reply.with(CONNECTION, HeaderValue::from_static("close")).into_response())
-    }
+        }
+    };
+    pages::serve(listener, page, std::future::pending()).await
 }
 
-/// The readers of the status at a time.
-const CONNECTIONS_MAX: usize = 256;
-/// More than browsers send, with all their cookies.
-const HEADER_BYTES_MAX: usize = 256 << 10;
 const TYPE_METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
 const NOT_FOUND: &str = "not found: the status is at /, /json and /metrics\n";

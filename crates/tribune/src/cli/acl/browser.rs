@@ -5,21 +5,19 @@ use std::process::Stdio;
 use std::time::Duration;
 use std::{io, process};
 
+use hyper::{StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tribune_agent::http::{Reply, pages};
 
 use super::requests::{Requests, text};
 use crate::cli::base::Failure;
 
 /// Servers accept a login for this time.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(600);
-const HEAD_BYTES_MAX: u64 = 128 << 10;
-/// Browsers open connections that they do not use.
-const CONNECTIONS_MAX: usize = 64;
 const FAILURE: &str = "Error logging in";
 
 type Params = BTreeMap<String, String>;
@@ -43,10 +41,7 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
             .spawn();
     }
     let state = params(page).remove("state").unwrap_or_default();
-    let late = |_| io::Error::other("the browser did not come back within ten minutes");
-    let returned =
-        async { timeout(LOGIN_TIME_MAX, await_browser(listener, &state)).await.map_err(late)? };
-    let returned = requests.console.wait(returned, FAILURE)?;
+    let returned = requests.console.wait(await_browser(listener, state.clone()), FAILURE)?;
     if let Some(why) = returned.get("error_description").or(returned.get("error")) {
         return Err(Failure::text(format!("{FAILURE}: the provider says {why:?}")));
     }
@@ -54,32 +49,20 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
     requests.send("POST", "oidc/callback", &login, FAILURE)
 }
 
-async fn await_browser(listener: std::net::TcpListener, state: &str) -> io::Result<Params> {
+async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Result<Params> {
     listener.set_nonblocking(true)?;
-    let (listener, mut open) = (TcpListener::from_std(listener)?, JoinSet::new());
-    loop {
-        tokio::select! {
-            accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => {
-                open.spawn(answer(accepted?.0));
-            }
-            Some(answered) = open.join_next() => {
-                let params = answered?.unwrap_or_default();
-                if params.get("state").is_some_and(|sent| sent == state) {
-                    return Ok(params);
-                }
-            }
+    let (sender, mut returned) = mpsc::channel(1);
+    let page = move |url: &Uri| {
+        let params = params(url.query().unwrap_or_default());
+        if params.get("state") == Some(&state) {
+            // The first one counts.
+            let _ = sender.try_send(params);
         }
-    }
-}
-
-async fn answer(mut stream: TcpStream) -> io::Result<Params> {
-    let mut lines = BufReader::new((&mut stream).take(HEAD_BYTES_MAX)).lines();
-    let first = lines.next_line().await?.unwrap_or_default();
-    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let page = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-                You can close this page, and return to the terminal.\n";
-    stream.write_all(page.as_bytes()).await?;
-    Ok(params(first.split(' ').nth(1).unwrap_or_default()))
+        Reply::text(StatusCode::OK, "You can close this page, and return to the terminal.\n")
+    };
+    let end = timeout(LOGIN_TIME_MAX, returned.recv());
+    let params = pages::serve(TcpListener::from_std(listener)?, page, end).await.ok().flatten();
+    params.ok_or_else(|| io::Error::other("the browser did not come back within ten minutes"))
 }
 
 fn params(url: &str) -> Params {
