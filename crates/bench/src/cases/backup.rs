@@ -14,56 +14,86 @@ use crate::Options;
 use crate::load::{self, Request, Until};
 use crate::report::Report;
 
+/// How often `tenfold` measures in a round. To fill its servers takes longer than that.
+const REPEATS: usize = 5;
+
 pub async fn usual(options: &Options, report: &mut Report) -> Result<()> {
-    save_and_restore(options.size(100_000), options, report).await
+    Source::fill(options.size(100_000), options).await?.measure(options, report).await.map(drop)
 }
 
+/// Measures both sizes in turns, so that a change of the machine's speed affects both.
 pub async fn tenfold(options: &Options, report: &mut Report) -> Result<()> {
-    save_and_restore(options.size(1_000_000), options, report).await
-}
-
-/// With half as many instances as keys.
-async fn save_and_restore(keys: usize, options: &Options, report: &mut Report) -> Result<()> {
-    let folder = TempDir::new_in(std::env::current_exe()?.parent().context("no folder")?)?;
-    let snapshot = |verb, agent: &Agent| {
-        let mut run = command(&options.program);
-        run.args(["snapshot", verb, &format!("-http-addr={}", agent.http), "backup.snap"]);
-        run.current_dir(&folder).stdout(Stdio::null()).spawn()
-    };
-    let mut note = |what, unit, figure| report.note(format!("{keys} keys: {what}"), unit, figure);
-    let mut source = AgentCommand::server(&options.program, &folder.path().join("one")).spawn()?;
-    source.first_write()?;
-    load::run(source.http, 64, Until::Sent(keys), put).await?;
-    load::run(source.http, 64, Until::Sent(keys / 2), register).await?;
-    await_idle(&source).await?;
-
-    let state = mib(&source, "VmRSS")?;
-    let (mut writer, mut pause, mut peak) = (source.connect()?, Duration::ZERO, state);
-    let (began, mut save) = (Instant::now(), snapshot("save", &source)?);
-    while save.try_wait()?.is_none() {
-        let sent = Instant::now();
-        writer.send("PUT", "/v1/kv/writer", format!("{sent:?}").as_bytes())?.good()?;
-        (pause, peak) = (pause.max(sent.elapsed()), peak.max(mib(&source, "VmRSS")?));
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    ensure!(save.wait()?.success(), "the save failed");
-    note("save and verify", "s", began.elapsed().as_secs_f64());
-    note("slowest write meanwhile", "ms", millis(pause));
-    note("memory for the save", "MiB", peak - state);
-    note("memory of the server", "MiB", state);
-    drop(source);
-
-    let servers = cluster(&options.program, folder.path())?;
-    let began = Instant::now();
-    ensure!(snapshot("restore", &servers[0])?.wait()?.success(), "the restore failed");
-    for server in &servers {
-        wait_until("the keys", || server.get("/v1/kv/0/0?stale").map(drop))?;
-    }
-    note("restore into three servers", "s", began.elapsed().as_secs_f64());
-    for server in &servers {
-        note("memory for the restore", "MiB", mib(server, "VmHWM")? - state);
+    let small = Source::fill(options.size(100_000), options).await?;
+    let large = Source::fill(options.size(1_000_000), options).await?;
+    for _ in 0..REPEATS {
+        let (save, restore) = small.measure(options, report).await?;
+        let (large_save, large_restore) = large.measure(options, report).await?;
+        report.note("ten times the data: save", "x", large_save / save);
+        report.note("ten times the data: restore", "x", large_restore / restore);
     }
     Ok(())
+}
+
+/// A server with data.
+struct Source {
+    keys: usize,
+    server: Agent,
+    folder: TempDir,
+}
+
+impl Source {
+    /// With half as many instances as keys.
+    async fn fill(keys: usize, options: &Options) -> Result<Source> {
+        let folder = TempDir::new_in(std::env::current_exe()?.parent().context("no folder")?)?;
+        let data = folder.path().join("source");
+        let mut server = AgentCommand::server(&options.program, &data).spawn()?;
+        server.first_write()?;
+        load::run(server.http, 64, Until::Sent(keys), put).await?;
+        load::run(server.http, 64, Until::Sent(keys / 2), register).await?;
+        Ok(Source { keys, server, folder })
+    }
+
+    /// Returns the seconds of a save and of a restore.
+    async fn measure(&self, options: &Options, report: &mut Report) -> Result<(f64, f64)> {
+        let (Source { keys, server: source, .. }, folder) = (self, TempDir::new_in(&self.folder)?);
+        let snapshot = |verb, agent: &Agent| {
+            let mut run = command(&options.program);
+            run.args(["snapshot", verb, &format!("-http-addr={}", agent.http), "backup.snap"]);
+            run.current_dir(&folder).stdout(Stdio::null()).spawn()
+        };
+        let mut note =
+            |what, unit, figure| report.note(format!("{keys} keys: {what}"), unit, figure);
+        await_idle(source).await?;
+
+        let state = mib(source, "VmRSS")?;
+        let (mut writer, mut pause, mut peak) = (source.connect()?, Duration::ZERO, state);
+        let (began, mut save) = (Instant::now(), snapshot("save", source)?);
+        while save.try_wait()?.is_none() {
+            let sent = Instant::now();
+            writer.send("PUT", "/v1/kv/writer", format!("{sent:?}").as_bytes())?.good()?;
+            (pause, peak) = (pause.max(sent.elapsed()), peak.max(mib(source, "VmRSS")?));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        ensure!(save.wait()?.success(), "the save failed");
+        let saved = began.elapsed().as_secs_f64();
+        note("save and verify", "s", saved);
+        note("slowest write meanwhile", "ms", millis(pause));
+        note("memory for the save", "MiB", peak - state);
+        note("memory of the server", "MiB", state);
+
+        let servers = cluster(&options.program, folder.path())?;
+        let began = Instant::now();
+        ensure!(snapshot("restore", &servers[0])?.wait()?.success(), "the restore failed");
+        for server in &servers {
+            wait_until("the keys", || server.get("/v1/kv/0/0?stale").map(drop))?;
+        }
+        let restored = began.elapsed().as_secs_f64();
+        note("restore into three servers", "s", restored);
+        for server in &servers {
+            note("memory for the restore", "MiB", mib(server, "VmHWM")? - state);
+        }
+        Ok((saved, restored))
+    }
 }
 
 /// The server writes a snapshot of its own after the load, which takes longer with more data.
