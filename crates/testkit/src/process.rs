@@ -171,6 +171,10 @@ impl Process {
 impl Drop for Process {
     #[expect(clippy::print_stderr, reason = "whoever reads a failed test wants to see it")]
     fn drop(&mut self) {
+        // A program that counts for a profile writes its counts only if it ends in order.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some() && self.check_running().is_ok() {
+            let _ = self.signal(Signal::TERM).and_then(|()| self.wait());
+        }
         // The process may have ended by itself. A destructor cannot return an error.
         let _ = self.child.kill();
         let _ = self.child.wait();

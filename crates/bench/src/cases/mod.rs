@@ -70,6 +70,7 @@ cases! { NAMED_CASES:
     "mixed" => mixed::memory,
     "balancer-http" => balancer::http,
     "balancer-tcp" => balancer::tcp,
+    "balancer-alone" => balancer::alone,
     "balancer-bad" => balancer::faults::with_bad_instances,
     "balancer-changes" => balancer::faults::many_changes,
     "balancer-restart" => balancer::restart::under_load,

@@ -10,7 +10,8 @@ use anyhow::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Architecture, VERSION, files, glibc_version, tool};
+use super::program::glibc_version;
+use super::{Architecture, VERSION, files, tool};
 use crate::workspace;
 
 const UI_PACKAGES: &str = "ui/package-lock.json";

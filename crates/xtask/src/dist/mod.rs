@@ -4,6 +4,7 @@
 mod image;
 mod licenses;
 mod packages;
+mod program;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,8 +18,6 @@ use sha2::{Digest as _, Sha256};
 use crate::workspace;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The first glibc that resolves names without loading a module.
-const GLIBC_MIN: (u32, u32) = (2, 34);
 
 #[derive(Args)]
 pub struct Options {
@@ -87,14 +86,14 @@ pub fn run(options: &Options) -> Result<()> {
     if options.native || options.program.is_some() {
         architectures.truncate(1);
     }
-    check_tools(&architectures)?;
+    check_tools(&architectures, options.program.is_none())?;
     let programs = match &options.program {
         Some(program) => {
             // The completions are for the name of the file.
             ensure!(program.ends_with("tribune"), "the program must have the name tribune");
             vec![std::path::absolute(program)?]
         }
-        None => architectures.iter().copied().map(build).collect::<Result<_>>()?,
+        None => architectures.iter().copied().map(program::build).collect::<Result<_>>()?,
     };
     let out = &workspace::root().join("dist");
     workspace::empty_folder(out)?;
@@ -119,11 +118,14 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 /// Names all that this machine lacks, before the long build.
-fn check_tools(architectures: &[Architecture]) -> Result<()> {
+fn check_tools(architectures: &[Architecture], builds: bool) -> Result<()> {
     let lacks = |tool: &str| Command::new(tool).arg("--version").output().is_err();
     let tools = [("zip", "zip"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
     let tools = tools.into_iter().filter(|(tool, _)| lacks(tool));
     let mut missing: Vec<_> = tools.map(|(_, package)| format!("apt install {package}")).collect();
+    if builds && !program::merge_tool()?.exists() {
+        missing.push("rustup component add llvm-tools".to_owned());
+    }
     for architecture in architectures {
         let target = architecture.target();
         let library =
@@ -137,24 +139,6 @@ fn check_tools(architectures: &[Architecture]) -> Result<()> {
     }
     ensure!(missing.is_empty(), "tools are missing; on Debian, run:\n  {}", missing.join("\n  "));
     Ok(())
-}
-
-fn glibc_version() -> Result<(u32, u32)> {
-    let text = tool(&workspace::root(), "getconf", &["GNU_LIBC_VERSION"])?;
-    let mut numbers = text.split([' ', '.', '\n']).filter_map(|word| word.parse().ok());
-    numbers.next().zip(numbers.next()).context("cannot read the version of glibc")
-}
-
-fn build(architecture: Architecture) -> Result<PathBuf> {
-    ensure!(glibc_version()? >= GLIBC_MIN, "the build needs glibc 2.34 or later, as in Debian 12");
-    let (target, mut build) = (architecture.target(), workspace::cargo());
-    build.args(["build", "--quiet", "--locked", "--profile", "dist", "--target", &target]);
-    build.env("RUSTFLAGS", "-C target-feature=+crt-static");
-    if !architecture.is_native() {
-        build.arg(format!("--config=target.{target}.linker='{}'", architecture.compiler()));
-    }
-    workspace::step(&format!("build for {}", architecture.name), &mut build)?;
-    Ok(std::path::absolute(workspace::target().join(target).join("dist/tribune"))?)
 }
 
 /// Runs a tool in a folder, and returns its output.

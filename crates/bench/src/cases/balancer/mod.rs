@@ -36,17 +36,34 @@ pub async fn tcp(options: &Options, report: &mut Report) -> Result<()> {
     apart(compare("tcp", options, report)).await
 }
 
+/// Needs no other program, and no second core.
+pub async fn alone(options: &Options, report: &mut Report) -> Result<()> {
+    let origin = Server::bare(ANSWER_BYTES)?;
+    for protocol in ["http", "tcp"] {
+        let measured = through_tribune(protocol, origin.http, options).await?;
+        note(&format!("{protocol}, Tribune alone"), &measured, report);
+    }
+    Ok(())
+}
+
+async fn through_tribune(
+    protocol: &str,
+    origin: SocketAddr,
+    options: &Options,
+) -> Result<Measured> {
+    let agent = Server::agent(&options.program, Mode::Dev)?;
+    register(agent.http, "web", origin).await?;
+    let arguments = ["-service=web", &format!("-protocol={protocol}")];
+    load(&tribune(&options.program, agent.http, free_address(), &arguments)?, options).await
+}
+
 async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Result<()> {
     let (folder, origin) = (TempDir::new()?, Server::bare(ANSWER_BYTES)?);
-    let agent = Server::agent(&options.program, Mode::Dev)?;
-    register(agent.http, "web", origin.http).await?;
-    let arguments = ["-service=web", &format!("-protocol={protocol}")];
-    let balancer = tribune(&options.program, agent.http, free_address(), &arguments)?;
     let mut others = vec![("HAProxy", haproxy(protocol, origin.http, folder.path())?)];
     if protocol == "http" {
         others.push(("nginx", nginx(origin.http, folder.path())?));
     }
-    let through_tribune = load(&balancer, options).await?;
+    let through_tribune = through_tribune(protocol, origin.http, options).await?;
     note(&format!("{protocol}, Tribune"), &through_tribune, report);
     for (name, server) in others {
         let other = load(&server, options).await?;

@@ -1,0 +1,78 @@
+//! Builds the program of the packages. That for this machine's processor is built twice: first with
+//! counters, which the benchmarks fill, and then optimised for what they counted (ADR 19).
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+
+use super::{Architecture, tool};
+use crate::workspace;
+
+/// The first glibc that resolves names without loading a module.
+const GLIBC_MIN: (u32, u32) = (2, 34);
+
+/// The runs of the benchmarks that fill the counters. The compiler makes code that they do not reach
+/// small instead of fast. Cases with long loops are small, or their counts would hide the others.
+const TRAINING: [[&str; 3]; 2] = [
+    [
+        "--rounds=1",
+        "--seconds=3",
+        "--only=kv-put,kv-get,kv-list,health,register,dns,acl,tls,watch,balancer-alone",
+    ],
+    ["--smoke", "--seconds=1", "--only=start,memory,feed-readers,checks,backup,views,mixed"],
+];
+
+pub fn build(architecture: Architecture) -> Result<PathBuf> {
+    ensure!(glibc_version()? >= GLIBC_MIN, "the build needs glibc 2.34 or later, as in Debian 12");
+    let folder = std::path::absolute(workspace::target())?;
+    if !architecture.is_native() {
+        return compile(architecture, &folder, None);
+    }
+    let counting = folder.join("instrumented");
+    let program = compile(architecture, &counting, Some("profile-generate"))?;
+    let profile = train(&program, &counting.join("counts"))?;
+    compile(architecture, &folder, Some(&format!("profile-use={}", profile.display())))
+}
+
+/// The tool that merges the counts. It must be that of the compiler's LLVM.
+pub fn merge_tool() -> Result<PathBuf> {
+    let library = tool(&workspace::root(), "rustc", &["--print=target-libdir"])?;
+    Ok(Path::new(library.trim()).with_file_name("bin").join("llvm-profdata"))
+}
+
+pub fn glibc_version() -> Result<(u32, u32)> {
+    let text = tool(&workspace::root(), "getconf", &["GNU_LIBC_VERSION"])?;
+    let mut numbers = text.split([' ', '.', '\n']).filter_map(|word| word.parse().ok());
+    numbers.next().zip(numbers.next()).context("cannot read the version of glibc")
+}
+
+fn compile(architecture: Architecture, folder: &Path, option: Option<&str>) -> Result<PathBuf> {
+    let (target, mut build) = (architecture.target(), workspace::cargo());
+    build.args(["build", "--quiet", "--locked", "--profile", "dist", "--target", &target]);
+    build.arg("--target-dir").arg(folder);
+    // This form of the flags allows a space in a path.
+    let options = ["target-feature=+crt-static"].into_iter().chain(option);
+    let flags: Vec<&str> = options.flat_map(|option| ["-C", option]).collect();
+    build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    if !architecture.is_native() {
+        build.arg(format!("--config=target.{target}.linker='{}'", architecture.compiler()));
+    }
+    workspace::step(&format!("build for {}", architecture.name), &mut build)?;
+    Ok(folder.join(target).join("dist/tribune"))
+}
+
+/// Runs the benchmarks against a program with counters, and returns the file with the counts.
+fn train(program: &Path, folder: &Path) -> Result<PathBuf> {
+    let (bench, raw) = (workspace::program("tribune-bench")?, folder.join("raw"));
+    workspace::empty_folder(&raw)?;
+    for arguments in TRAINING {
+        let mut run = Command::new(&bench);
+        run.arg("run").args(arguments).arg("--program").arg(program).stdout(Stdio::null());
+        // With %m, all processes add their counts to one file.
+        workspace::step("train", run.env("LLVM_PROFILE_FILE", raw.join("%m.profraw")))?;
+    }
+    let profile = folder.join("all.profdata");
+    workspace::output(Command::new(merge_tool()?).args(["merge", "-o"]).args([&profile, &raw]))?;
+    Ok(profile)
+}
