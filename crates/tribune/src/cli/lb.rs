@@ -69,7 +69,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let failed = |error: std::io::Error| Failure::text(error.to_string());
     let ended = runtime()?.block_on(async {
-        let mut place = own_place(&client).await;
+        // To ask for it takes seconds while no server answers.
+        let uses_place = settings.prefer != Prefer::Any;
+        let mut place = if uses_place { own_place(&client).await } else { None };
         let address = settings.check().map_err(|error| Failure::text(error.to_string()))?;
         let cannot_listen =
             |error| Failure::text(format!("cannot listen on {}: {error}", settings.listen));
@@ -100,7 +102,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut reloads = signal(SignalKind::hangup()).map_err(failed)?;
         let mut ends = Ends::listen().map_err(failed)?;
         loop {
-            let needs_place = place.is_none() && settings.prefer != Prefer::Any;
+            let needs_place = uses_place && place.is_none();
             tokio::select! {
                 _ = reloads.recv() => if running.has_current_files() { continue },
                 found = wait_for_place(&client), if needs_place => place = Some(found),

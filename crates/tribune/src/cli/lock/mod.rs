@@ -69,10 +69,11 @@ enum Holding {
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let holders_max = flags.text_or("n", "1").parse().ok().filter(|limit| *limit > 0);
     let holders_max = holders_max.ok_or(Failure::text("Lock holder limit must be positive"))?;
-    let [prefix, _, ..] = flags.words.as_slice() else {
-        return Err(Failure::text("Key prefix and child command must be specified"));
+    let (prefix, words) = match flags.words.as_slice() {
+        [prefix, dashes, words @ ..] if dashes == "--" && !words.is_empty() => (prefix, words),
+        [prefix, words @ ..] if words.first().is_some_and(|word| word != "--") => (prefix, words),
+        _ => return Err(Failure::text("Key prefix and child command must be specified")),
     };
-    let words = &flags.words[1..];
     let wait_max = flags.duration("timeout")?.or(flags.duration("try")?);
     let session_name = format!("Consul lock for '{}' at '{prefix}'", words.join(" "));
     let segments = prefix.split('/').filter(|segment| !matches!(*segment, "" | "."));
