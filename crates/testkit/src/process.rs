@@ -143,7 +143,9 @@ impl Process {
     }
 
     /// Ends the process at once, as `kill -9` does.
-    pub fn kill(self) {}
+    pub fn kill(mut self) {
+        let _ = self.child.kill();
+    }
 
     /// A figure of `/proc/PID/status` in KiB, such as `VmRSS`.
     ///

@@ -72,10 +72,10 @@ pub fn ui() -> Result<()> {
 }
 
 /// Builds the program and runs the benchmarks: a smoke run with the profile of the tests, which is
-/// built already, and real measurements with that of packages.
+/// built already, and real measurements with the profile `dist`.
 pub fn bench(args: &[String]) -> Result<()> {
     let is_smoke = args.iter().any(|arg| arg == "--smoke");
-    let bench = if is_smoke { workspace::program("tribune-bench")? } else { packaged()? };
+    let bench = if is_smoke { workspace::program("tribune-bench")? } else { optimised()? };
     let mut run = Command::new(&bench);
     run.arg("run").args(args);
     if !args.iter().any(|arg| arg.starts_with("--program")) {
@@ -84,8 +84,8 @@ pub fn bench(args: &[String]) -> Result<()> {
     workspace::step("bench", &mut run)
 }
 
-/// Builds the program and the benchmarks with the profile of packages.
-fn packaged() -> Result<PathBuf> {
+/// Builds the program and the benchmarks with the profile `dist`.
+fn optimised() -> Result<PathBuf> {
     let mut build = workspace::cargo();
     build.args(["build", "--quiet", "--profile", "dist", "--package", "tribune-bench"]);
     workspace::step("build", build.args(["--package", "tribune"]))?;

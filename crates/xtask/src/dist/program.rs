@@ -14,13 +14,13 @@ const GLIBC_MIN: (u32, u32) = (2, 34);
 
 /// The runs of the benchmarks that fill the counters. The compiler makes code that they do not reach
 /// small instead of fast. Cases with long loops are small, or their counts would hide the others.
-const TRAINING: [[&str; 3]; 2] = [
-    [
+const TRAINING: [&[&str]; 2] = [
+    &[
         "--rounds=1",
         "--seconds=3",
         "--only=kv-put,kv-get,kv-list,health,register,dns,acl,tls,watch,balancer-alone",
     ],
-    ["--smoke", "--seconds=1", "--only=start,memory,feed-readers,checks,backup,views,mixed"],
+    &["--smoke", "--only=start,memory,feed-readers,checks,backup,views,mixed"],
 ];
 
 pub fn build(architecture: Architecture) -> Result<PathBuf> {
