@@ -86,8 +86,9 @@ fn report(removed: Option<&PathBuf>, is_server: bool) {
         Some(path) if is_server => tracing::error!(
             %path,
             "a part of the data directory was removed, replaced or truncated: this server refuses \
-             writes, because they would be lost at its next start. Put it back. If it is gone, \
-             save the data with `tribune snapshot save -stale FILE` before you restart this server"
+             writes, because they would be lost at its next start. If it was moved, move it back. \
+             Otherwise save the data with `tribune snapshot save -stale FILE` before you restart \
+             this server"
         ),
         Some(path) => tracing::error!(
             %path,

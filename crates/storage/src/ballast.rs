@@ -14,7 +14,8 @@ pub const BALLAST_BYTES: u64 = 4 << 20;
 /// How much must be free besides the ballast before the log reserves it again.
 pub const HEADROOM_BYTES: u64 = 4 << 20;
 
-const NAME: &str = "ballast";
+/// The name of the file.
+pub const NAME: &str = "ballast";
 const TEMPORARY_NAME: &str = "tmp-ballast";
 /// The first bytes of a file that [`Disk::reserve`] has made. Older ones consist of zeroes, which
 /// take no space on some file systems.

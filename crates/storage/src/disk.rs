@@ -45,7 +45,7 @@ pub trait Disk: Send {
     /// Sets the length of a file. New bytes are zeroes.
     fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError>;
 
-    /// False if somebody else removed or replaced the file or its directory. Writes to it still
+    /// False if somebody else removed, replaced or truncated the file. Writes to it still
     /// succeed, but the next start would not find them.
     fn is_in_place(&self, _name: &str) -> bool {
         true

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
-use tribune_storage::{Disk, DiskError};
+use tribune_storage::{Disk, DiskError, ballast};
 
 pub use self::lock::{DirLock, LockError};
 use crate::entropy::random_bytes;
@@ -42,11 +42,23 @@ struct Shared {
     open: Mutex<BTreeMap<String, OpenFile>>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct OpenFile {
     file: Arc<File>,
-    /// If the file is shorter, somebody else has cut it.
+    /// If the file is shorter, somebody else has truncated it.
     len_min: u64,
+}
+
+impl OpenFile {
+    fn is_at(&mut self, path: &Path) -> bool {
+        let statuses = statuses(path, &self.file);
+        if statuses[1].as_ref().is_ok_and(|opened| opened.len < self.len_min) {
+            // For good: a copy that somebody puts back would lack the last writes.
+            self.len_min = u64::MAX;
+            return false;
+        }
+        is_same(statuses)
+    }
 }
 
 impl FileDisk {
@@ -76,22 +88,21 @@ impl FileDisk {
         &self.shared.root
     }
 
-    /// What somebody else removed, replaced or cut since it was opened: the directory, or one of
-    /// its open files. The files must not be written by other handles.
+    /// What somebody else removed, replaced or truncated since it was opened: the directory, or one
+    /// of its open files that has data. The files must not be written by other handles.
     pub fn removed(&self) -> Option<PathBuf> {
         if !self.is_directory_in_place() {
             return Some(self.shared.root.clone());
         }
         // Nothing is renamed or removed meanwhile.
-        let files = self.files();
-        let removed =
-            files.iter().find(|(name, it)| !is_at(&it.file, &self.path(name), it.len_min));
-        removed.map(|(name, _)| self.path(name))
+        let mut files = self.files();
+        let mut with_data = files.iter_mut().filter(|(name, _)| *name != ballast::NAME);
+        with_data.find_map(|(name, open)| Some(self.path(name)).filter(|path| !open.is_at(path)))
     }
 
     /// False if somebody else removed or replaced the directory.
     pub fn is_directory_in_place(&self) -> bool {
-        is_at(&self.shared.directory, &self.shared.root, 0)
+        is_same(statuses(&self.shared.root, &self.shared.directory))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -103,27 +114,32 @@ impl FileDisk {
         self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn open_file(&self, name: &str) -> Result<OpenFile, DiskError> {
+    /// Opens a file if necessary, and calls a function with the lock.
+    fn with_file<T>(
+        &self,
+        name: &str,
+        call: impl FnOnce(&mut OpenFile) -> T,
+    ) -> Result<T, DiskError> {
         let mut files = self.files();
-        if let Some(open) = files.get(name) {
-            return Ok(open.clone());
+        if let Some(open) = files.get_mut(name) {
+            return Ok(call(open));
         }
         flat(name)?;
         let failed = |error| translate("open", name, &error);
         let file = OpenOptions::new().read(true).write(true).open(self.path(name));
         let file = Arc::new(file.map_err(failed)?);
         let open = OpenFile { len_min: file.metadata().map_err(failed)?.len(), file };
-        files.insert(name.to_owned(), open.clone());
-        Ok(open)
+        Ok(call(files.entry(name.to_owned()).or_insert(open)))
     }
 
     fn file(&self, name: &str) -> Result<Arc<File>, DiskError> {
-        Ok(self.open_file(name)?.file)
+        self.with_file(name, |open| Arc::clone(&open.file))
     }
 
-    fn set_len_min(&self, name: &str, len_min: u64) {
+    /// Notes that this handle has written a file up to `end`.
+    fn has_written(&self, name: &str, end: u64) {
         if let Some(open) = self.files().get_mut(name) {
-            open.len_min = len_min;
+            open.len_min = open.len_min.max(end);
         }
     }
 
@@ -153,7 +169,7 @@ impl FileDisk {
             let _ = fs::remove_file(&path);
             translate("create", name, &error)
         })?;
-        self.set_len_min(name, len);
+        self.has_written(name, len);
         Ok(())
     }
 
@@ -235,7 +251,11 @@ impl Disk for FileDisk {
 
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let written = self.file(name)?.write_all_at(bytes, offset);
-        written.map_err(|error| translate("write", name, &error))
+        written.map_err(|error| translate("write", name, &error))?;
+        if !bytes.is_empty() {
+            self.has_written(name, offset + bytes.len() as u64);
+        }
+        Ok(())
     }
 
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
@@ -273,25 +293,21 @@ impl Disk for FileDisk {
     }
 
     fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
-        let open = self.open_file(name)?;
-        self.set_len_min(name, open.len_min.min(len));
-        let truncated = open.file.set_len(len);
+        self.with_file(name, |open| open.len_min = open.len_min.min(len))?;
+        let truncated = self.file(name)?.set_len(len);
         truncated.map_err(|error| translate("truncate", name, &error))
     }
 
     fn is_in_place(&self, name: &str) -> bool {
-        match self.open_file(name) {
-            Ok(open) => is_at(&open.file, &self.path(name), open.len_min),
-            Err(error) => !matches!(error, DiskError::NotFound { .. }),
-        }
+        let is_at = self.with_file(name, |open| open.is_at(&self.path(name)));
+        is_at.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
     }
 }
 
-/// True if a path leads to this file, and it has at least this length. After another error than a
-/// missing file, nobody knows.
-fn is_at(file: &File, path: &Path, len_min: u64) -> bool {
-    match statuses(path, file) {
-        [Ok(there), Ok(opened)] => there.id == opened.id && opened.len >= len_min,
+/// True if a path leads to a file. After another error than a missing one, nobody knows.
+fn is_same(statuses: [io::Result<Status>; 2]) -> bool {
+    match statuses {
+        [Ok(there), Ok(opened)] => there.id == opened.id,
         [Err(error), _] => {
             !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
         }

@@ -187,17 +187,20 @@ fn a_removed_log_file_is_no_full_disk_and_may_come_back() {
     fs::write(&file, b"").unwrap();
     assert_eq!(wal.append(&batch), Err(AppendError::Removed), "the file was emptied");
     fs::write(&file, whole).unwrap();
-    wal.append(&batch).unwrap();
+    assert_eq!(wal.append(&batch), Err(AppendError::Removed), "a copy may be older");
 }
 
 #[test]
-fn a_file_that_somebody_else_has_cut_is_named() {
+fn a_file_that_somebody_else_has_truncated_is_named() {
     let scratch = Scratch::new();
     FileDisk::open(&scratch.0).unwrap().create("old", 100).unwrap();
     let mut disk = FileDisk::open(&scratch.0).unwrap();
     disk.truncate("old", 50).unwrap();
-    assert_eq!(disk.removed(), None, "the handle may cut it");
-    fs::write(disk.path("old"), [0; 49]).unwrap();
+    disk.reserve(ballast::NAME, 100).unwrap();
+    fs::write(disk.path(ballast::NAME), b"").unwrap();
+    assert_eq!(disk.removed(), None, "the handle may truncate, and the ballast has no data");
+    disk.write("old", 50, &[1; 10]).unwrap();
+    fs::write(disk.path("old"), [0; 59]).unwrap();
     assert_eq!(disk.removed(), Some(disk.path("old")));
 }
 

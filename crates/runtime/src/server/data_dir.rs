@@ -122,8 +122,8 @@ pub enum DataDirError {
     },
     /// Somebody removed it while the agent ran.
     #[error(
-        "{path:?} was removed from the data directory while the agent ran: put it back before the \
-         next start, which lacks its data otherwise"
+        "{path:?} was removed or truncated while the agent ran: put it back before the next \
+         start, which lacks its data otherwise"
     )]
     Removed {
         /// The directory, or the part that is missing.
