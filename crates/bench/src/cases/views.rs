@@ -25,8 +25,6 @@ use crate::report::Report;
 use crate::wire::Connection;
 
 const CHANGES: u32 = 30;
-/// Longer than a server needs to answer 1,000 agents.
-const SEND_TIME: Duration = Duration::from_millis(100);
 const SERVICES_OF_AGENT: usize = 10;
 const CHANGE_EVERY: Duration = Duration::from_millis(5);
 const START_EVERY: Duration = Duration::from_millis(3);
@@ -90,56 +88,37 @@ impl Servers {
 const REGISTER: &str = "/v1/catalog/register";
 
 /// A program at each of 1,000 agents waits for the changes of one service with 100 instances.
-///
-/// On one machine, the server also pays to wake the agents' thread for each packet. So each second
-/// change is measured with agents that read only when the server has sent all.
 pub async fn one_change(options: &Options, report: &mut Report) -> Result<()> {
+    let mut costs = Vec::new();
     // The agent's own reads get no view, so each one is a blocking query at the server.
-    let queries = costs_of_change(options, Source::Agent).await?;
-    let views = costs_of_change(options, Source::Http).await?;
-    for (at, when) in ["agents read at once", "agents read later"].into_iter().enumerate() {
-        for (name, [cpu, bytes]) in [("blocking queries", queries[at]), ("views", views[at])] {
-            report.note(format!("one change, {when}, {name}: server CPU"), "ms", cpu);
-            report.note(format!("one change, {when}, {name}: packets"), "kB", bytes / 1e3);
+    for (name, source) in [("blocking queries", Source::Agent), ("views", Source::Http)] {
+        let servers = Servers::start(options, 1, (1, 100)).await?;
+        let (fleet, (sender, mut answers)) =
+            (servers.fleet(options.size(1000)), mpsc::channel(1000));
+        let watch = |agent: &ClientAgent| watch(agent.clone(), source, sender.clone());
+        let _watchers = JoinSet::from_iter(fleet.agents.iter().map(watch));
+        let (mut changer, mut before) = (Connection::open(servers.http()).await?, [0.0; 2]);
+        for round in 0..=CHANGES + 2 {
+            for _ in &fleet.agents {
+                answers.recv().await.context("no answer")?;
+            }
+            sleep(if round < 3 { SETTLE } else { SETTLE / 10 }).await;
+            if round == 2 {
+                before = servers.used()?;
+            }
+            if round < CHANGES + 2 {
+                let status = if round % 2 == 0 { "warning" } else { "passing" };
+                changer.ask("PUT", REGISTER, &instance(0, 0, status)).await?.good()?;
+            }
         }
-        let [cpu, bytes] = [0, 1].map(|cost| queries[at][cost] / views[at][cost]);
-        report.note(format!("one change, {when}: less CPU with views"), "x", cpu);
-        report.note(format!("one change, {when}: fewer bytes with views"), "x", bytes);
+        let [cpu, bytes] = servers.used_since(before)?.map(|all| all / f64::from(CHANGES));
+        report.note(format!("one change, {name}: server CPU"), "ms", cpu);
+        report.note(format!("one change, {name}: packets"), "kB", bytes / 1e3);
+        costs.push([cpu, bytes]);
     }
+    report.note("one change: less CPU with views", "x", costs[0][0] / costs[1][0]);
+    report.note("one change: fewer bytes with views", "x", costs[0][1] / costs[1][1]);
     Ok(())
-}
-
-/// The mean of [`Servers::used`] with agents that read at once, and with agents that read later.
-async fn costs_of_change(options: &Options, source: Source) -> Result<[[f64; 2]; 2]> {
-    let servers = Servers::start(options, 1, (1, 100)).await?;
-    let (fleet, (sender, mut answers)) = (servers.fleet(options.size(1000)), mpsc::channel(1000));
-    let watch = |agent: &ClientAgent| watch(agent.clone(), source, sender.clone());
-    let _watchers = JoinSet::from_iter(fleet.agents.iter().map(watch));
-    let mut all_have_it = async |pause| -> Result<()> {
-        for _ in &fleet.agents {
-            answers.recv().await.context("no answer")?;
-        }
-        sleep(pause).await;
-        Ok(())
-    };
-    all_have_it(SETTLE).await?;
-    let (mut changer, mut costs) = (Connection::open(servers.http()).await?, [[0.0; 2]; 2]);
-    for round in 0..=CHANGES {
-        for (status, reads_later) in [("warning", false), ("passing", true)] {
-            let before = servers.used()?;
-            changer.ask("PUT", REGISTER, &instance(0, 0, status)).await?.good()?;
-            if reads_later {
-                // The agents run on this thread.
-                std::thread::sleep(SEND_TIME);
-            }
-            all_have_it(if round == 0 { SETTLE } else { SETTLE / 10 }).await?;
-            let used = servers.used_since(before)?;
-            for (sum, used) in costs[usize::from(reads_later)].iter_mut().zip(used) {
-                *sum += if round == 0 { 0.0 } else { used / f64::from(CHANGES) };
-            }
-        }
-    }
-    Ok(costs)
 }
 
 async fn watch(agent: ClientAgent, source: Source, answers: mpsc::Sender<()>) {
