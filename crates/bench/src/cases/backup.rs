@@ -63,6 +63,8 @@ impl Source {
         };
         let mut note =
             |what, unit, figure| report.note(format!("{keys} keys: {what}"), unit, figure);
+        // The disk has work from the files that the last measurement removed.
+        ensure!(command("sync").status()?.success(), "sync failed");
         await_idle(source).await?;
 
         let state = mib(source, "VmRSS")?;
