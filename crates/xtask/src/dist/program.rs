@@ -12,8 +12,8 @@ use crate::workspace;
 /// The first glibc that resolves names without loading a module.
 const GLIBC_MIN: (u32, u32) = (2, 34);
 
-/// The runs of the benchmarks that fill the counters. The compiler makes code that they do not reach
-/// small instead of fast. Cases with long loops are small, or their counts would hide the others.
+/// The runs of the benchmarks that fill the counters. Code that they do not reach is made small
+/// instead of fast. Cases with long loops are small, or their counts would hide the others.
 const TRAINING: [&[&str]; 2] = [
     &[
         "--rounds=1",
