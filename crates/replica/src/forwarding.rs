@@ -28,7 +28,7 @@ const RESEND_AFTER_IF_STUCK: Duration = Duration::from_millis(200);
 /// The outcome of a write waits for this time until this server has applied the write.
 const OUTCOME_WAIT: Duration = Duration::from_millis(500);
 
-/// A new leader ignores requests until it has committed an entry. A server that does not learn of
+/// A new leader answers no request until it has committed an entry. A server that does not learn of
 /// that, because it is far behind, sends its requests after this time.
 pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 

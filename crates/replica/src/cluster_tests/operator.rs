@@ -7,7 +7,7 @@ use tribune_state::{Command, Outcome, Refusal, Source};
 
 use super::autopilot::{add_server, cluster, members, pause};
 use super::cluster::{Answer, Cluster, OPERATOR};
-use super::server::Server;
+use super::server::{SYNC_MS, Server};
 use crate::request_types::ClusterError;
 use crate::{Input, Proposal, RequestId, Signal, SignalOutcome};
 
@@ -85,6 +85,22 @@ fn leadership_moves_when_any_server_is_asked() {
         }
         assert_eq!(cluster.leaders.len() as u64, servers + 1, "one election for each transfer");
         cluster.heal_and_check();
+    }
+}
+
+/// The others commit the first entry of the new leader before its own disk has it.
+#[test]
+fn a_new_leader_with_a_slower_disk_answers_the_requests_that_came_early() {
+    let mut cluster = cluster(3);
+    for _ in 0..20 {
+        let before = cluster.leader();
+        let to = 1 + before % 3;
+        cluster.server(to).sync_ms = 100;
+        let began = cluster.now;
+        assert_eq!(transfer(&mut cluster, before, Some(to)), SignalOutcome::Done);
+        assert!(cluster.now - began < Duration::from_secs(1), "{:?}", cluster.now - began);
+        cluster.server(to).sync_ms = SYNC_MS;
+        cluster.run(Duration::from_secs(1));
     }
 }
 

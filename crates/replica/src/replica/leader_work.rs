@@ -80,6 +80,10 @@ pub(super) fn carry_out(
 
 /// Carries out a request that another server got from its client.
 pub(super) fn serve(replica: &mut Replica, from: u64, request: LeaderRequest) {
+    let consensus = &replica.log.consensus;
+    if consensus.is_elected() && consensus.term() == request.term && !replica.leads() {
+        return replica.requests.early.keep(replica.clock.now(), from, request);
+    }
     let LeaderRequest { process, number, answered, term, remaining_ms, work } = request;
     if !replica.leads() || term != replica.role.term || remaining_ms == 0 {
         return;

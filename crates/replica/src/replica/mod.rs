@@ -8,6 +8,7 @@
 
 mod autopilot;
 mod cluster;
+mod early_requests;
 mod leader_work;
 mod leadership;
 mod log;
@@ -81,13 +82,14 @@ impl Replica {
         let log = ReplicatedLog::restore(&config, restored, hard_state, entries, &mut entropy)?;
         let clock = Clock::new(now, config.raft_multiplier);
         let (process, reads) = (entropy.next_u64(), Reads::new(entropy.next_u64()));
+        let early = early_requests::EarlyRequests::default();
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
         let wall_ms = config.wall_ms.max(log.apply.stamp_ms());
         let writes = Writes::new(Admission::new(entropy, wall_ms, config.acl.clone()));
         Ok(Replica {
             log,
             membership: Membership::new(hello),
-            requests: OpenRequests { forwarding: Forwarding::new(process), reads },
+            requests: OpenRequests { forwarding: Forwarding::new(process), reads, early },
             leadership: Leadership::new(Leader::new(writes), Lease::new(clock.election_timeout())),
             clock,
             role: Role::default(),

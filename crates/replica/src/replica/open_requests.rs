@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::early_requests::EarlyRequests;
 use super::log::ReplicatedLog;
 use super::outbox::Outbox;
 use crate::consensus::reads::Reads;
@@ -16,6 +17,8 @@ pub(super) struct OpenRequests {
     /// Writes and signals.
     pub forwarding: Forwarding,
     pub reads: Reads,
+    /// Those of other servers, while this one is about to lead.
+    pub early: EarlyRequests,
 }
 
 impl OpenRequests {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::early_requests::EarlyRequests;
 use super::log::ReplicatedLog;
 use super::{Replica, leader_work, members};
 use crate::disk_health::DiskHealth;
@@ -75,7 +76,13 @@ pub(super) fn update_leadership(replica: &mut Replica, effects: &mut Vec<Effect>
         for OwnRequest { request, work, origin } in replica.requests.forwarding.take_all() {
             leader_work::carry_out(replica, request, work, Some(origin), effects);
         }
+        for (from, request) in replica.requests.early.take(replica.clock.now()) {
+            leader_work::serve(replica, from, request);
+        }
         return true;
+    }
+    if !is_elected {
+        replica.requests.early = EarlyRequests::default();
     }
     false
 }
