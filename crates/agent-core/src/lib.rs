@@ -30,6 +30,7 @@ mod service;
 pub mod settings;
 mod size;
 mod state;
+pub mod sync;
 #[cfg(test)]
 mod tests;
 pub mod views;

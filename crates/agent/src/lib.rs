@@ -28,6 +28,7 @@ mod run;
 mod sd_notify;
 mod self_registration;
 mod signals;
+mod sync;
 pub mod telemetry;
 mod threads;
 mod tls;

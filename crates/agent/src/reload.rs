@@ -17,6 +17,7 @@ use crate::file_watch::FileWatch;
 use crate::listeners::{ApiHandle, ENDING_TIME_OPTIONAL, Listeners};
 use crate::load_balancers::LoadBalancers;
 use crate::local_services::{self, ReloadableProber};
+use crate::sync::Syncs;
 use crate::watches::{self, Watches};
 use crate::{Failure, sd_notify};
 
@@ -31,6 +32,7 @@ pub struct Reloader {
     pub local: Local,
     pub prober: Arc<ReloadableProber>,
     pub watches: Watches,
+    pub syncs: Syncs,
     pub load_balancers: LoadBalancers,
     pub files: FileWatch,
 }
@@ -102,6 +104,7 @@ impl Reloader {
         self.dns.send_replace(config.clone());
         self.handle.replace(api.with_config(config));
         self.watches.replace(watchings).await;
+        self.syncs.replace(&loaded.config.syncs).await;
         self.loaded = loaded;
         self.files.follow(&self.args, &self.loaded.config);
         Ok(())

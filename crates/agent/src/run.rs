@@ -34,6 +34,7 @@ use crate::readiness::Starting;
 use crate::reload::{Reloader, cluster_limits};
 use crate::self_registration::{CONSUL_VERSION, TRIBUNE_VERSION};
 use crate::signals::{PidFile, Signals};
+use crate::sync::{self, Syncs};
 use crate::telemetry::{self, Collector, Telemetry};
 use crate::threads::Threads;
 use crate::wan_pool::WanPool;
@@ -259,6 +260,9 @@ impl Agent {
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));
         let handle = Arc::new(ApiHandle::new(api));
         spawn_until(shutdown, tasks, crate::http::relay::serve(handle.clone()));
+        let mut syncs = Syncs::new(handle.clone());
+        syncs.replace(&config.syncs).await;
+        spawn_until(shutdown, tasks, sync::reports::run(handle.clone()));
         let listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
         spawn_until(shutdown, tasks, tls::expiry::warn(own_tls.clone(), pool.clone()));
         telemetry::register_gauges(&registry, config.clone(), cluster.clone(), pool, own_tls);
@@ -286,6 +290,7 @@ impl Agent {
             local,
             prober,
             watches,
+            syncs,
             load_balancers,
             files,
         })

@@ -4,6 +4,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use tribune_api::catalog::{Node, NodeService};
 use tribune_api::health::HealthCheck;
+use tribune_api::time::GoTime;
+use tribune_state::history::{Before, HistoryRow, Rule};
 use tribune_state::session::{Behavior, SessionRow};
 use tribune_state::system::AutopilotRow;
 
@@ -44,10 +46,35 @@ pub fn to_json(row: &Row) -> Value {
         }
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
+        Row::History(row) => history(row),
         Row::Autopilot(row) => autopilot(row),
         Row::FeatureGates(row) => {
             row.gates.iter().map(|(name, gate)| (name.as_str(), gate.is_enabled)).collect()
         }
+    }
+}
+
+fn history(row: &HistoryRow) -> Value {
+    match row {
+        HistoryRow::Rule(Rule { prefix, limits, floor }) => json!({
+            "Prefix": prefix.to_string(),
+            "History": limits.changes,
+            "AgeMs": limits.age_ms,
+            "Bytes": limits.bytes,
+            "Since": floor,
+        }),
+        HistoryRow::Gap(prefix, floor) => json!({ "Prefix": prefix.to_string(), "Since": floor }),
+        HistoryRow::Change(key, change) => json!({
+            "Key": key.to_string(),
+            "Index": change.index,
+            "Time": GoTime::from_unix_ms(change.wall_ms),
+            "Author": change.by.author.to_string(),
+            "Reason": change.by.reason,
+            "Before": match &change.before {
+                Before::Row(row) => BASE64_STANDARD.encode(row.value()).into(),
+                Before::Absent | Before::Purged => Value::Null,
+            },
+        }),
     }
 }
 

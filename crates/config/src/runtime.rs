@@ -11,6 +11,7 @@ use tribune_api::decode::{Unknown, from_value};
 use tribune_balancer::LoadBalancer;
 use tribune_client::tls::TlsFiles;
 use tribune_state::Secret;
+use tribune_sync::SyncSettings;
 
 use super::environment::Environment;
 use super::error::Findings;
@@ -61,6 +62,7 @@ pub struct RuntimeConfig {
     pub declared: Secret<Declarations>,
     pub watches: Secret<Vec<Json>>,
     pub load_balancers: Vec<LoadBalancer>,
+    pub syncs: Vec<SyncSettings>,
     /// The settings that all this follows from, to show them.
     pub settings: Settings,
 }
@@ -110,6 +112,7 @@ impl RuntimeConfig {
             }),
             watches: Secret::new(settings.get("watches")),
             load_balancers: rules::load_balancers(settings, findings),
+            syncs: rules::sync::read(settings, findings),
             settings: settings.clone(),
         };
         rules::complete(&mut config, settings, host, findings);

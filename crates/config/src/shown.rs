@@ -149,7 +149,7 @@ mod tests {
         let headers = json!([{ "name": "Authorization", "Value": "s3cret" }]);
         let hidden = json!([{ "name": "Authorization", "Value": "hidden" }]);
         assert_eq!(shown("ui_config.metrics_proxy.add_headers", headers), hidden);
-        for key in ["services", "watches", "config_entries.bootstrap"] {
+        for key in ["services", "sync", "watches", "config_entries.bootstrap"] {
             assert_eq!(shown(key, values[2].clone()), json!([{ "Token": "hidden" }]));
         }
     }

@@ -47,6 +47,7 @@ pub use self::effect::{
 pub use self::input::{INPUTS_PER_STEP_MAX, Input, Proposal};
 pub use self::leader::pool::{PoolMember, PoolMembers, PoolStatus};
 pub use self::leader::proposals::{ENTRY_BYTES_MAX, UNSYNCED_BYTES_MAX};
+pub use self::leader::pushes::{Pushes, REPORT_INTERVAL};
 pub use self::membership::Hello;
 pub use self::message::{
     ANSWER_BYTES_MAX, LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, MessageError,

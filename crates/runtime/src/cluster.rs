@@ -11,8 +11,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-pub use tribune_replica::requests::{ClusterError, Consistency, LimitMode, Read, Wait, Write};
-pub use tribune_replica::{ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome, relay};
+pub use tribune_replica::requests::{
+    ClusterError, Consistency, LimitMode, Read, Wait, Write, WriteNote,
+};
+pub use tribune_replica::{
+    ElectionCause, HandOver, MemberStatus, REPORT_INTERVAL, Signal, SignalOutcome, relay,
+};
 use tribune_state::acl::{AclSettings, may_ask};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{acl, backup, catalog, connect, coordinate, kv, session, system, txn};
+use crate::{acl, backup, catalog, connect, coordinate, history, kv, push, session, system, txn};
 
 /// One write. Variants are appended, never reordered: their numbers are in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +25,10 @@ pub enum Command {
     Backup(backup::BackupCommand),
     /// Tokens, policies and the like.
     Acl(acl::AclCommand),
+    /// An undo, or a change of the history of keys.
+    History(history::HistoryCommand),
+    /// A part of a push, or a step of one.
+    Push(push::PushCommand),
 }
 
 #[cfg(test)]

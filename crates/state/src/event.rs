@@ -79,4 +79,6 @@ pub enum Event {
     },
     /// Half of the feed's journal is new: its readers must move on.
     JournalTurned,
+    /// A push in steps has begun a step, or has ended.
+    Rollout,
 }

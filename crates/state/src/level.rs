@@ -39,8 +39,11 @@ pub const LEVEL_ROOTS: Level = Level(6);
 /// At this level, leaders pass requests on to agents, and say why they were elected.
 pub const LEVEL_RELAY: Level = Level(7);
 
+/// This level has the history of keys, pushes, and the reports of what nodes have applied.
+pub const LEVEL_HISTORY: Level = Level(8);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_RELAY;
+pub const LEVEL_MAX: Level = LEVEL_HISTORY;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
@@ -88,6 +91,7 @@ pub fn level_of(command: &Command) -> Level {
         Command::Acl(_)
         | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
+        Command::History(_) | Command::Push(_) => LEVEL_HISTORY,
         Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
         Command::Kv(_)
         | Command::Session(_)
@@ -122,7 +126,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 8 is above 7, the highest that this program knows"
+            "the level cannot rise: level 9 is above 8, the highest that this program knows"
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::SessionId;
+use crate::ids::{Index, SessionId};
 use crate::level::UnknownLevel;
 use crate::txn::TxnOutcome;
 
@@ -22,6 +22,8 @@ pub enum Outcome {
     Refused(Refusal),
     /// A token, policy or the like was written.
     Acl(Box<crate::acl::AclRow>),
+    /// A push or an undo has changed so many keys at this index.
+    Written { index: Index, keys: u64 },
 }
 
 /// Why a command was refused. Variants are appended, never reordered.
@@ -111,6 +113,12 @@ pub enum Refusal {
     /// The first management token was made at this index.
     #[error("Permission denied: ACL bootstrap no longer allowed (reset index: {0})")]
     Bootstrapped(u64),
+    /// A push or an undo is not possible.
+    #[error("{0}")]
+    Invalid(String),
+    /// Another write is in the way of a push or an undo.
+    #[error("{0}")]
+    Conflict(String),
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What every entry has besides its command. Only the log keeps it, not the rows.
+/// What every entry has besides its command. Of the tables, only the history keeps it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The leader's wall time in milliseconds since 1970; it never decreases in the log.
@@ -39,4 +39,6 @@ pub enum Source {
     Http,
     /// An agent's anti-entropy.
     Agent,
+    /// The HTTP API, with the address of its client. Only stamps have this.
+    Client(std::net::IpAddr),
 }

@@ -13,6 +13,7 @@ use crate::command::Command;
 use crate::entry::Entry;
 use crate::event::Event;
 use crate::feed::{Journal, KeyChanges};
+use crate::history::Authorship;
 use crate::ids::{Index, LogIndex};
 use crate::level::{self, UnknownLevel};
 use crate::outcome::Outcome;
@@ -21,7 +22,9 @@ use crate::system::Recovery;
 use crate::txn::Answers;
 use crate::view::View;
 use crate::write_results::WriteResults;
-use crate::{acl, backup, catalog, connect, coordinate, format1, kv, session, system, txn};
+use crate::{
+    acl, backup, catalog, connect, coordinate, format1, history, kv, push, session, system, txn,
+};
 
 /// Every table of the cluster. A clone shares all of it.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +42,8 @@ pub struct Tables {
     pub(crate) write_results: WriteResults,
     pub(crate) backup: backup::BackupTables,
     pub(crate) acl: acl::AclTables,
+    pub(crate) history: history::HistoryTables,
+    pub(crate) pushes: push::PushTables,
 }
 
 impl Tables {
@@ -228,10 +233,14 @@ impl Store {
         system.stamp_ms = system.stamp_ms.max(entry.stamp.wall_ms);
         let index = Index(entry.at.0 + self.tables.system.index_base);
         let mut writer = Writer::new(&mut self.tables, index);
+        let mut by = Authorship::from(&entry.stamp);
+        let mut run =
+            |writer: &mut Writer<'_>| run_command(writer, &entry.command, answers, &mut by);
         let outcome = match &entry.stamp.origin {
-            Some(origin) => run_once(&mut writer, entry, origin, answers),
-            None => run_command(&mut writer, &entry.command, answers),
+            Some(origin) => run_once(&mut writer, entry.at, origin, run),
+            None => run(&mut writer),
         };
+        record_history(&mut writer, by);
         let Writer { events, keys, .. } = writer;
         self.fold(&(index, &outcome, &events));
         (AppliedEntry { outcome, index, events }, keys)
@@ -296,18 +305,40 @@ impl Store {
 }
 
 /// Applies an entry, unless another copy of its write came before.
-fn run_once(writer: &mut Writer<'_>, entry: &Entry, origin: &Origin, answers: Answers) -> Outcome {
-    writer.tables.write_results.begin(entry.at, origin);
+fn run_once(
+    writer: &mut Writer<'_>,
+    at: LogIndex,
+    origin: &Origin,
+    run: impl FnOnce(&mut Writer<'_>) -> Outcome,
+) -> Outcome {
+    writer.tables.write_results.begin(at, origin);
     if let Some(outcome) = writer.tables.write_results.get(origin) {
         return outcome;
     }
-    let outcome = run_command(writer, &entry.command, answers);
-    writer.tables.write_results.add(entry.at, origin, &outcome);
+    let outcome = run(writer);
+    writer.tables.write_results.add(at, origin, &outcome);
     outcome
 }
 
-fn run_command(writer: &mut Writer<'_>, command: &Command, answers: Answers) -> Outcome {
+/// The history begins with the entry that raises the level for it.
+fn record_history(Writer { tables, index, keys, .. }: &mut Writer<'_>, by: Authorship) {
+    if tables.history.has_begun() {
+        tables.history.record((*index, tables.system.stamp_ms), by, keys);
+        push::drop_abandoned(tables);
+    } else if tables.system.level >= level::LEVEL_HISTORY {
+        tables.history = tables.history.emptied(tables.kv.index);
+    }
+}
+
+fn run_command(
+    writer: &mut Writer<'_>,
+    command: &Command,
+    answers: Answers,
+    by: &mut Authorship,
+) -> Outcome {
     match command {
+        Command::History(command) => history::apply(writer, command),
+        Command::Push(command) => push::apply(writer, command, by),
         Command::Kv(command) => kv::apply(writer, command),
         Command::Session(command) => session::apply(writer, command),
         Command::Catalog(command) => catalog::apply(writer, command),

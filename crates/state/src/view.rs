@@ -13,7 +13,9 @@ use crate::query::{Answer, Body, Query, ReadIndexes};
 use crate::stamp::Origin;
 use crate::store::Tables;
 use crate::watch::Topic;
-use crate::{backup, catalog, connect, coordinate, kv, listing, session, summary, system, txn};
+use crate::{
+    backup, catalog, connect, coordinate, history, kv, listing, push, session, summary, system, txn,
+};
 
 /// The state after one entry. A clone is cheap.
 #[derive(Clone, Debug)]
@@ -105,6 +107,13 @@ impl View {
                 Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
                 None => (self.index(), Body::Catalog(catalog::CatalogBody::TooCostly)),
             },
+            Query::History(query) => {
+                (self.index(), Body::History(history::answer(tables, self.index(), query, filter)))
+            }
+            Query::Push(query) => {
+                let (index, rows) = push::answer(tables, query, filter);
+                (index, Body::Push(rows))
+            }
             Query::SignOnMethods => {
                 (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
             }
@@ -131,7 +140,8 @@ impl View {
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
-            Query::List(_) => Vec::new(),
+            Query::List(_) | Query::History(_) => Vec::new(),
+            Query::Push(_) => vec![Topic::Rollouts],
             Query::Feed(query) => feed::topics(self, query),
             Query::ListIndex(source) => source.topics(),
             Query::Acl(_) | Query::SignOnMethods => vec![Topic::Acl],
@@ -204,6 +214,11 @@ impl View {
     /// The key/value tables.
     pub fn kv(&self) -> &kv::KvTables {
         &self.tables.kv
+    }
+
+    /// Pushes in steps, and the prefixes that nodes apply.
+    pub fn pushes(&self) -> &push::PushTables {
+        &self.tables.pushes
     }
 
     /// The session tables.

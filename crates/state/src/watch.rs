@@ -44,6 +44,8 @@ pub enum Topic {
     Acl,
     /// The turns of the feed's journal.
     Journal,
+    /// The pushes in steps.
+    Rollouts,
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -79,6 +81,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::ConnectRoots => wake(Topic::ConnectRoots),
         Event::Acl { .. } => wake(Topic::Acl),
         Event::JournalTurned => wake(Topic::Journal),
+        Event::Rollout => wake(Topic::Rollouts),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
         Event::Reset | Event::Restored => {}

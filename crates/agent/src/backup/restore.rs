@@ -12,11 +12,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tribune_api::operator::backup::RestoreReport;
 use tribune_runtime::Cluster;
-use tribune_runtime::cluster::{ClusterError, Write};
+use tribune_runtime::cluster::{ClusterError, Read as ReadOptions, Write};
 use tribune_runtime::entropy::random_u64;
 use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
-use tribune_state::{Caller, Command, Index, Outcome, Refusal, Source};
+use tribune_state::level::LEVEL_HISTORY;
+use tribune_state::{Caller, Command, Index, Outcome, Refusal, Source, query};
 
 /// The bytes of one entry. Other writes pass between two of them.
 const PART_BYTES: usize = 256 << 10;
@@ -27,6 +28,7 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a new cluster may take to learn the versions of its servers.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const EARLIER_VERSION: &str = "a server has an earlier version, which cannot restore: upgrade it";
 
 /// The rows of an archive that has passed its checks.
 pub struct CheckedArchive {
@@ -34,6 +36,8 @@ pub struct CheckedArchive {
     scope: RestoreScope,
     /// True if it has rows that only servers with access control can read.
     has_acl: bool,
+    /// The same for the history of keys.
+    has_history: bool,
     rows: Box<dyn Read + Send>,
 }
 
@@ -58,7 +62,7 @@ impl CheckedArchive {
         };
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
-        let (mut has_acl, mut unusable) = (false, 0);
+        let (mut has_acl, mut has_history, mut unusable) = (false, false, 0);
         let contents = tribune_archive::read(input, &mut |mut row| {
             match (&scope, &row) {
                 (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
@@ -68,6 +72,7 @@ impl CheckedArchive {
                 _ => return Ok(()),
             }
             has_acl |= row.is_secret();
+            has_history |= matches!(row, Row::History(_));
             if let Row::Acl(row) = &mut row {
                 if row.kind() == AclKind::Method
                     && let Err(why) = crate::login::Method::of(row)
@@ -105,7 +110,7 @@ impl CheckedArchive {
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
             *index = Index(report.index);
         }
-        Ok(Self { report, scope, has_acl, rows })
+        Ok(Self { report, scope, has_acl, has_history, rows })
     }
 
     /// Writes the rows to the log, and puts them in place.
@@ -120,6 +125,9 @@ impl CheckedArchive {
             // The leader refuses this unless all servers can read such rows.
             write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
         }
+        if self.has_history {
+            await_history(cluster, caller).await?;
+        }
         match send_parts(cluster, options, id, self.rows).await {
             Ok(bytes) => {
                 let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
@@ -133,6 +141,22 @@ impl CheckedArchive {
             }
         }
         Ok(self.report)
+    }
+}
+
+/// Waits until all servers can read the rows of the history.
+async fn await_history(cluster: &dyn Cluster, caller: &Caller) -> Result<(), RestoreError> {
+    let began = Instant::now();
+    loop {
+        let (why, time_max) = match cluster.read(query::system(), ReadOptions::of(caller)).await {
+            Ok(info) if info.servers.iter().all(|it| it.level >= LEVEL_HISTORY) => return Ok(()),
+            Ok(_) => (EARLIER_VERSION.to_owned(), LEVEL_TIME_MAX),
+            Err(why) => (why.to_string(), RETRY_TIME_MAX),
+        };
+        if began.elapsed() >= time_max {
+            return Err(RestoreError::Unchanged(why));
+        }
+        sleep(RETRY_PAUSE).await;
     }
 }
 
@@ -176,8 +200,7 @@ async fn write(
                 why.to_string()
             }
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
-                let why = "a server has an earlier version, which cannot restore: upgrade it";
-                return Err(RestoreError::Unchanged(why.to_owned()));
+                return Err(RestoreError::Unchanged(EARLIER_VERSION.to_owned()));
             }
             Ok(Outcome::Refused(why @ Refusal::ResultUnknown)) => why.to_string(),
             Ok(Outcome::Refused(why)) => return Err(RestoreError::Unchanged(why.to_string())),

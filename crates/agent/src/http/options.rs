@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use hyper::header::{CACHE_CONTROL, HeaderMap};
 use tribune_api::duration::GoDuration;
+use tribune_api::history::REASON_BYTES_MAX;
 use tribune_api::messages;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::LimitsConfig;
-use tribune_runtime::cluster::{Consistency, Read, Wait, Write};
+use tribune_runtime::cluster::{Consistency, Read, Wait, Write, WriteNote};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::{Index, Source};
 
@@ -70,7 +71,23 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
         source: Source::Http,
         caller: call.caller.clone(),
         client: Some(call.transfer.client),
+        note: None,
     })
+}
+
+/// The options of a write that the history of keys records. A client on the agent's own machine
+/// has the agent's address there.
+///
+/// # Errors
+/// As [`write()`], and for a long `reason`.
+pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
+    let (client, reason) = (call.transfer.client.to_canonical(), call.params.get("reason"));
+    if reason.len() > REASON_BYTES_MAX {
+        return Err(HttpError::bad(format!("the reason has more than {REASON_BYTES_MAX} bytes")));
+    }
+    let address = Some(if client.is_loopback() { config.network.advertise } else { client });
+    let note = Some(Box::new(WriteNote { address, reason: reason.to_owned() }));
+    Ok(Write { note, ..write(call, config)? })
 }
 
 /// The datacenter of the parameters, if it is another one.

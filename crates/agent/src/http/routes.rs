@@ -74,7 +74,7 @@ impl Route {
         self.cost == Cost::Long
             || given(&"filter")
             || call.params.all("tag").nth(1).is_some()
-            || ["recurse", "keys"].iter().any(|name| call.params.has(name))
+            || ["recurse", "keys"].iter().chain(&kv::OWN_READS).any(|name| call.params.has(name))
             || self.pattern == EVENT_PATTERN && ["node", "service", "tag"].iter().any(given)
     }
 
@@ -131,6 +131,23 @@ routes! {
         GET: Named(&[Key], Read) => kv::read,
         PUT: Named(&[Key], Write) => kv::put,
         DELETE: Named(&[Key], Write) => kv::delete
+    ],
+    "/v1/kv-undo/" Quick [PUT: Named(&[Key], Write) => kv::history::undo],
+    "/v1/kv-purge/" Quick [PUT: Named(&[Key], Write) => kv::history::purge],
+    "/v1/kv-limits/" Quick [
+        GET: Needs(Operator, Read) => kv::history::limits,
+        PUT DELETE: Needs(Operator, Write) => kv::history::limit
+    ],
+    "/v1/kv-push/" Long [
+        GET: Rows(Key) => kv::push::rollouts,
+        PUT: Named(&[Key], Write) => kv::push::push,
+        DELETE: Named(&[Key], Write) => kv::push::stop
+    ],
+    "/v1/dry-run/kv/" Long [PUT DELETE: Named(&[Key], Write) => kv::dry_run::run],
+    "/v1/agent/kv/" Quick [GET: Named(&[Key], Read) => kv::node::keys],
+    "/v1/agent/sync" Quick [
+        GET: Rows(Key) => kv::node::statuses,
+        PUT: Named(&[Key], Read) => kv::node::report
     ],
     "/v1/txn" Quick [PUT: Named(&[Key, Node, Service], Read) => txn::run],
     "/v1/session/create" Quick [PUT: Named(&[Session], Write) => session::create],

@@ -63,7 +63,7 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
-        Row::FeatureGates(_) | Row::CaRoot(_) => return Ok(()),
+        Row::FeatureGates(_) | Row::CaRoot(_) | Row::History(_) => return Ok(()),
     };
     out.push(code);
     put(out, &record)

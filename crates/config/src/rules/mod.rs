@@ -9,6 +9,7 @@ pub(crate) mod certificates;
 mod cluster;
 pub mod feature_gates;
 pub(crate) mod hardened;
+pub(crate) mod sync;
 pub mod telemetry;
 
 use std::collections::BTreeSet;

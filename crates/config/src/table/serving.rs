@@ -72,6 +72,7 @@ settings! { ChecksConfig "Services and checks of this agent."
     "check" Checks "" used reload : "one check to register";
     "checks" Checks "" used reload : "checks to register";
     "watches" Objects "" used reload : "what to watch, and what to run or call when it changes";
+    "sync" Objects "" used reload : "keeps a folder or a file up to date from keys and services";
     "load_balancer" Objects "" used reload : "balances the requests for a service";
     sync_interval "ae_interval" Duration "1m" : "time between full comparisons with the servers";
 }

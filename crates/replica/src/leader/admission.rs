@@ -16,7 +16,7 @@ use tribune_state::kv::KvCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
-use tribune_state::{Command, Key, Outcome, Stamp, View, level};
+use tribune_state::{Command, Key, Outcome, Source, Stamp, View, level};
 
 use crate::apply::Apply;
 use crate::consensus::members::Members;
@@ -84,7 +84,7 @@ impl Admission {
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
             Err(why) => return AdmissionResult::Denied(why),
         };
-        let PendingWrite { mut command, options: Write { source, .. }, origin, .. } = write;
+        let PendingWrite { mut command, options: Write { source, note, .. }, origin, .. } = write;
         let level = leader.leader_state.next_level(leader.apply.view());
         if let Err(why) = level::may_write(level, &command) {
             return AdmissionResult::Answer(Outcome::Refused(why));
@@ -101,8 +101,10 @@ impl Admission {
             return AdmissionResult::Answer(Outcome::Flag(false));
         }
         self.add_ids(leader, &mut command);
-        let stamp =
-            Stamp { wall_ms: self.wall_ms_newest, author, source, origin, ..Stamp::default() };
+        let note = note.filter(|_| level >= level::LEVEL_HISTORY).unwrap_or_default();
+        let source = note.address.filter(|_| author.is_none()).map_or(source, Source::Client);
+        let (wall_ms, reason) = (self.wall_ms_newest, note.reason);
+        let stamp = Stamp { wall_ms, author, source, reason, origin };
         AdmissionResult::Entry(stamp, Box::new(command))
     }
 

@@ -5,6 +5,8 @@
 use tribune_state::Command;
 use tribune_state::acl::AclCommand;
 use tribune_state::backup::BackupCommand;
+use tribune_state::history::HistoryCommand;
+use tribune_state::push::PushCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
 use tribune_storage::{LogEvent, Obstacle};
@@ -70,6 +72,8 @@ fn frees_space(command: &Command) -> bool {
         Command::Txn(txn) => txn.ops.iter().all(op_frees_space),
         Command::Acl(command) => matches!(command, AclCommand::Delete(..)),
         Command::Backup(command) => matches!(command, BackupCommand::Cancel { .. }),
+        Command::History(command) => matches!(command, HistoryCommand::Purge(_)),
+        Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod disk_space;
 pub(crate) mod leave;
 pub(crate) mod pool;
 pub(crate) mod proposals;
+pub(crate) mod pushes;
 pub(crate) mod registration;
 mod relay;
 mod restore;
@@ -123,6 +124,7 @@ impl Leader {
             commands.push(Command::System(SystemCommand::ReapOldest { through, most }));
         }
         commands.extend(self.state.restore.tick(now, view));
+        commands.extend(self.state.pushes.tick(now, view));
         commands.extend(self.registration.node().and_then(|node| self.pool.tick(now, view, node)));
         self.propose_own(context, commands);
     }
@@ -187,6 +189,7 @@ pub(crate) struct LeaderState {
     pub registered_through: u64,
     pub acl: acl::AclTasks,
     pub relays: relay::Relays,
+    pub pushes: pushes::Pushes,
     restore: RestoreWatch,
 }
 

@@ -299,12 +299,9 @@ impl Writes {
             let entry =
                 write.data.and_then(|(data, caller)| Some((decode_entry(&data).ok()?, caller)));
             Some(match write.origin.zip(entry) {
-                Some((origin, ((stamp, command), caller))) => LostWrite::Repeatable(
-                    request,
-                    origin,
-                    command,
-                    Write { caller, ..stamp.source.into() },
-                ),
+                Some((origin, ((stamp, command), caller))) => {
+                    LostWrite::Repeatable(request, origin, command, Write::of_stamp(stamp, caller))
+                }
                 None => LostWrite::Failed(request, ClusterError::LeadershipLost),
             })
         });

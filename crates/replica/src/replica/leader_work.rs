@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_state::Command::{Acl, Backup};
+use tribune_state::Command::{Acl, Backup, History, Push};
 use tribune_state::backup::BackupCommand::{Cancel, Part};
 use tribune_state::stamp::Origin;
 use tribune_state::{Outcome, level};
@@ -21,10 +21,14 @@ use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOu
 pub(super) fn request(
     replica: &mut Replica,
     request: RequestId,
-    work: LeaderWork,
+    mut work: LeaderWork,
     origin: Option<Origin>,
     effects: &mut Vec<Effect>,
 ) {
+    let level = replica.log.view().system().level;
+    if let LeaderWork::Write(_, options) = &mut work {
+        options.note.take_if(|_| level < level::LEVEL_HISTORY);
+    }
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
         // The only server of a cluster never loses its leadership.
@@ -36,8 +40,11 @@ pub(super) fn request(
     }
     // A leader of an earlier version cannot read these, so it would not even refuse them.
     if let LeaderWork::Write(command, _) = &work
-        && matches!(command, Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_))
-        && let Err(why) = level::may_write(replica.log.apply.view().system().level, command)
+        && matches!(
+            command,
+            Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_) | History(_) | Push(_)
+        )
+        && let Err(why) = level::may_write(level, command)
     {
         return effects
             .push(client_effect(ClientAnswer::Write(request, Ok(Outcome::Refused(why)))));
@@ -135,6 +142,16 @@ fn carry_out_signal(replica: &mut Replica, signal: &Signal) -> Option<SignalOutc
         }
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
+        Signal::Report(report) => {
+            match state.pushes.keep(replica.clock.now(), replica.log.view(), report) {
+                true => SignalOutcome::Done,
+                false => SignalOutcome::NotFound,
+            }
+        }
+        Signal::Reports { prefix, after } => {
+            let (reports, next) = state.pushes.page(replica.clock.now(), prefix, after);
+            SignalOutcome::Reports(reports, next)
+        }
         Signal::Election => {
             let (now, succession) = (replica.clock.now(), &replica.leadership.succession);
             SignalOutcome::Election(succession.election(now, replica.config.id, replica.log.view()))

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tribune_state::{Caller, Command, Index, Source};
+use tribune_state::{Caller, Command, Index, Source, Stamp};
 
 pub use self::error::ClusterError;
 pub use self::priority::Priority;
@@ -42,9 +42,29 @@ pub struct Write {
     pub caller: Caller,
     /// The address of the client, for the limits of the server that gets it. It is not sent.
     pub client: Option<IpAddr>,
+    /// For the history of keys. Servers of earlier versions cannot read a write with this.
+    pub note: Option<Box<WriteNote>>,
+}
+
+/// Where a write of keys comes from, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteNote {
+    pub address: Option<IpAddr>,
+    pub reason: String,
 }
 
 impl Write {
+    /// The write of an entry, to be proposed again.
+    pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
+        let (source, address) = match stamp.source {
+            Source::Client(address) => (Source::Http, Some(address)),
+            source => (source, None),
+        };
+        let has_note = address.is_some() || !stamp.reason.is_empty();
+        let note = has_note.then(|| Box::new(WriteNote { address, reason: stamp.reason }));
+        Write { caller, note, ..source.into() }
+    }
+
     /// A write of a server itself.
     pub fn of_server() -> Write {
         Write { caller: Caller::Server, ..Write::default() }
@@ -64,10 +84,14 @@ enum SentWrite {
     Http,
     Agent,
     WithCaller(Source, Caller),
+    WithNote(Caller, Box<WriteNote>),
 }
 
 impl From<Write> for SentWrite {
     fn from(write: Write) -> SentWrite {
+        if let Some(note) = write.note {
+            return SentWrite::WithNote(write.caller, note);
+        }
         match (write.source, write.caller) {
             (Source::Server, Caller::Anonymous) => SentWrite::Server,
             (Source::Http, Caller::Anonymous) => SentWrite::Http,
@@ -84,6 +108,9 @@ impl From<SentWrite> for Write {
             SentWrite::Http => Source::Http.into(),
             SentWrite::Agent => Source::Agent.into(),
             SentWrite::WithCaller(source, caller) => Write { caller, ..source.into() },
+            SentWrite::WithNote(caller, note) => {
+                Write { caller, note: Some(note), ..Source::Http.into() }
+            }
         }
     }
 }

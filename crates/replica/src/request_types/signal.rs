@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use tribune_state::acl::{Need, Resource, UsageReport};
 use tribune_state::coordinate::CoordinateRow;
+use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::system::ServerRow;
-use tribune_state::{NodeName, SessionId};
+use tribune_state::{Key, NodeName, SessionId};
 
 use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 
@@ -35,6 +36,10 @@ pub enum Signal {
     Relay(Box<Relay>),
     /// Report how the leader came to lead.
     Election,
+    /// Keep what a node has applied. `NotFound` asks for the report again soon.
+    Report(Box<NodeReport>),
+    /// Return the reports about a prefix of the nodes after this one.
+    Reports { prefix: Key, after: NodeName },
 }
 
 impl Signal {
@@ -44,6 +49,8 @@ impl Signal {
             Signal::SessionRenew(_) => Resource::Session.write(node_of_session),
             Signal::Coordinate(row) => Resource::Node.write(&row.node),
             Signal::ReportUsage(report) => Resource::Node.write(&report.node),
+            Signal::Report(report) => Resource::Node.write(&report.node),
+            Signal::Reports { prefix, .. } => Resource::Key.read(prefix),
             Signal::Relay(relay) => relay.need(),
             Signal::Members { .. } | Signal::Election => Resource::Operator.read(""),
             Signal::TransferLeadership { .. } => Resource::Operator.write(""),
@@ -68,6 +75,8 @@ pub enum SignalOutcome {
     /// The requests for an agent, oldest first.
     Fetched(Vec<RelayedRequest>),
     Election(Election),
+    /// With the node after which there are more.
+    Reports(Vec<HeldReport>, Option<NodeName>),
 }
 
 /// How the leader came to lead.

@@ -27,7 +27,7 @@ pub use self::read::{ReadRequest, ReadStep, current_view, wait_time};
 use self::waiters::Waiters;
 use crate::effect::{RemoteQuery, Role, StateUpdate};
 use crate::message::{ANSWER_BYTES_MAX, MessageBody, QueryRequest, QueryResponse, ServerMessage};
-pub use crate::request_types::{ClusterError, Consistency, Priority, Read, Wait, Write};
+pub use crate::request_types::{ClusterError, Consistency, Priority, Read, Wait, Write, WriteNote};
 
 /// The data of a server that requests use. `runtime` implements it with locks for many threads, the
 /// simulator for one.

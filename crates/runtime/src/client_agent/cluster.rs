@@ -180,10 +180,16 @@ impl Cluster for ClientAgent {
         write: Write,
     ) -> Pending<'_, Result<Outcome, ClusterError>> {
         Box::pin(async move {
-            let send = |caller| {
-                write_command(&self.shared, command.clone(), Write { caller, ..write.clone() })
-            };
-            let outcome = with_token(&write.caller, send).await;
+            let send = |write| write_command(&self.shared, command.clone(), write);
+            let mut outcome = Err(ClusterError::UnknownRequest);
+            if write.note.is_some() {
+                outcome = send(write.clone()).await;
+            }
+            // A server of an earlier version cannot read a note.
+            if outcome == Err(ClusterError::UnknownRequest) {
+                let without_note = |caller| send(Write { caller, note: None, ..write.clone() });
+                outcome = with_token(&write.caller, without_note).await;
+            }
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have logged out.
                 self.shared.rights.forget(&write.caller);

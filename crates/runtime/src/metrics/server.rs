@@ -109,7 +109,7 @@ impl RequestMetrics {
     /// The sample for the duration of such a write; None for internal writes.
     pub fn write(&self, command: &Command) -> Option<&Sample> {
         Some(match command {
-            Command::Kv(_) => &self.kvs,
+            Command::Kv(_) | Command::History(_) | Command::Push(_) => &self.kvs,
             Command::Session(_) => &self.session,
             Command::Txn(_) => &self.txn,
             Command::Catalog(CatalogCommand::Deregister(_)) => &self.deregister,

@@ -3,9 +3,10 @@
 
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::RowFilter;
+use tribune_state::push::HeldReport;
 use tribune_state::session::SessionQuery;
 use tribune_state::txn::TxnOutcome;
-use tribune_state::{Caller, NodeName, Outcome, Rights, Source, level, query};
+use tribune_state::{Caller, Key, NodeName, Outcome, Rights, Source, level, query};
 
 use super::Server;
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Signal};
@@ -44,6 +45,7 @@ pub(super) async fn check_signal(
     let level_min = match signal {
         Signal::ReportUsage(_) | Signal::Usage(_) => Some(level::LEVEL_ACL),
         Signal::Relay(_) | Signal::Election => Some(level::LEVEL_RELAY),
+        Signal::Report(_) | Signal::Reports { .. } => Some(level::LEVEL_HISTORY),
         _ => None,
     };
     if level_min.is_some_and(|min| server.shared.view().system().level < min) {
@@ -62,6 +64,17 @@ pub(super) async fn check_signal(
     }
     let Some(node) = node else { return Ok(false) };
     Ok(rights.require(signal.need(&node)).map(|()| true)?)
+}
+
+/// Leaves out the reports of nodes that a caller may not read.
+pub(super) async fn filter_reports(
+    server: &Server,
+    caller: Caller,
+    reports: &mut Vec<HeldReport>,
+) -> Result<(), ClusterError> {
+    let rights = rights(server, caller, Consistency::Stale).await?;
+    reports.retain_mut(|held| held.keep(&Key::default(), &RowFilter::new(&rights)));
+    Ok(())
 }
 
 /// Leaves out the results of a transaction that its caller may not read.

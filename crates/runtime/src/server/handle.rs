@@ -233,13 +233,16 @@ impl Server {
         signal: Signal,
         caller: Caller,
     ) -> Result<SignalOutcome, ClusterError> {
-        if !access::check_signal(self, &signal, caller).await? {
+        if !access::check_signal(self, &signal, caller.clone()).await? {
             return Ok(SignalOutcome::NotFound);
         }
         let began = self.shared.now();
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
-        let outcome = self.send(priority, |responder| ReplicaJob::Signal(signal, responder)).await;
+        let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
+        if let Ok(SignalOutcome::Reports(reports, _)) = &mut outcome {
+            access::filter_reports(self, caller, reports).await?;
+        }
         if is_renewal {
             self.metrics.session_renew.record_time(self.shared.now().saturating_sub(began));
         }

@@ -11,14 +11,16 @@ use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
 use super::write::refuse_bootstrap;
-use super::{AclCommand, AclKind, Denial, Rights};
+use super::{Access, AclCommand, AclKind, Denial, Rights};
 use crate::backup::BackupCommand;
 use crate::catalog::{
     CatalogCommand, CatalogTables, CheckRow, Deregister, NodeRow, Register, SERF_HEALTH,
     ServiceRow, check_id_of, refuse_strange_checks, service_id_of,
 };
+use crate::history::HistoryCommand;
 use crate::ids::{NodeName, ServiceId};
 use crate::kv::KvCommand;
+use crate::push::PushCommand;
 use crate::session::SessionCommand;
 use crate::system::SystemCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
@@ -55,7 +57,17 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
             | SystemCommand::FeatureGates(_)
             | SystemCommand::Leave { .. },
         ) => rights.require(Operator.write(""))?,
+        Command::History(HistoryCommand::Undo { target, .. } | HistoryCommand::Purge(target)) => {
+            rights.require(target.need(Access::Write))?
+        }
+        Command::History(HistoryCommand::Limit(..)) => rights.require(Operator.write(""))?,
+        Command::Push(
+            PushCommand::Part { prefix, .. }
+            | PushCommand::Finish { prefix, .. }
+            | PushCommand::Stop { prefix, .. },
+        ) => rights.require(Key.write(prefix).and_below())?,
         Command::System(_)
+        | Command::Push(PushCommand::Pass { .. } | PushCommand::Follow(_))
         | Command::Connect(_)
         | Command::Coordinate(_)
         | Command::Backup(BackupCommand::Schedule(_))
@@ -134,7 +146,7 @@ pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec
     errors
 }
 
-fn kv(rights: &Rights, command: &KvCommand) -> Result<(), Denial> {
+pub(super) fn kv(rights: &Rights, command: &KvCommand) -> Result<(), Denial> {
     let need = Key.write(command.key());
     let is_tree = matches!(command, KvCommand::DeleteTree(_));
     rights.require(if is_tree { need.and_below() } else { need })

@@ -10,8 +10,10 @@ use super::{Access, AclQuery, AclSettings, Denial, Need, Resource, Rights};
 use crate::Query;
 use crate::catalog::{Catalog, CheckRow, ServiceRow};
 use crate::coordinate::CoordinateQuery;
+use crate::history::{HistoryQuery, Target};
 use crate::kv::KvQuery;
 use crate::listing::List;
+use crate::push::PushQuery;
 use crate::session::SessionQuery;
 use crate::txn::{TxnOutcome, TxnResult};
 
@@ -36,6 +38,13 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         Query::Feed(query) => {
             return query.topics.iter().try_for_each(|it| may_ask(settings, rights, &it.query()));
         }
+        Query::History(query) => return may_ask_history(settings, rights, query),
+        Query::Push(query) => match &**query {
+            PushQuery::Steps(prefix, _) | PushQuery::Rollouts(prefix) => {
+                &[keys_below(settings, rights, prefix)?]
+            }
+            PushQuery::Followers(prefix) => &[keys_below(settings, rights, prefix)?, all(Node)],
+        },
         Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[all(Session)],
@@ -82,6 +91,23 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
     Ok(())
 }
 
+fn may_ask_history(
+    settings: &AclSettings,
+    rights: &Rights,
+    query: &HistoryQuery,
+) -> Result<(), Denial> {
+    match query {
+        HistoryQuery::Versions { target, .. }
+        | HistoryQuery::At(target, _)
+        | HistoryQuery::Diff { target, .. } => match target.is_prefix {
+            true => keys_below(settings, rights, &target.key).map(|need| rights.count(need)),
+            false => rights.require(Key.read(&target.key)),
+        },
+        HistoryQuery::Rules => rights.require(Operator.read("")),
+        HistoryQuery::DryRun(command) => super::admit::kv(rights, command),
+    }
+}
+
 /// The right for the rows of a list of keys, if the list itself is allowed.
 fn keys_below<'a>(
     settings: &AclSettings,
@@ -120,6 +146,13 @@ impl<'a> RowFilter<'a> {
     /// True if no row of this kind can be hidden.
     pub fn shows_all(&self, resource: Resource) -> bool {
         self.rights.allows(resource.read("").and_below())
+    }
+
+    /// True if no key of a target is hidden.
+    pub fn shows_all_of(&self, target: &Target) -> bool {
+        let is_shown = self.rights.allows(target.need(Access::Read));
+        self.has_hidden.set(self.has_hidden.get() || !is_shown);
+        is_shown
     }
 
     pub fn shows_instance(&self, row: &ServiceRow) -> bool {

@@ -3,21 +3,20 @@
 
 use std::mem::replace;
 
-use bytes::Bytes;
-
 use crate::acl::{AclKind, AclTables};
 use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVICE, TableIndexes};
 use crate::event::Event;
 use crate::ids::{Index, Key};
-use crate::kv::{self, KvCommand, KvRow, KvSet, KvTables};
-use crate::session;
+use crate::kv::{self, KvRow, KvTables};
 use crate::store::{Tables, Writer};
 use crate::table::seconds_of;
+use crate::{push, session};
 
 /// Replaces the tables of users. Later indexes are above `highest`, and above all earlier ones.
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged.acl);
+    push::stop_all(writer);
     let Writer { tables, index, events, .. } = writer;
     let index = *index;
     tables.backup.history.restored = index;
@@ -32,6 +31,11 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
 
     let earlier = replace(&mut tables.catalog, staged.catalog);
     (tables.kv, tables.sessions) = (staged.kv, staged.sessions);
+    if staged.history.has_begun() {
+        tables.history = staged.history;
+    } else if tables.history.has_begun() {
+        tables.history = tables.history.emptied(index);
+    }
     if !staged.connect.roots.is_empty() {
         (tables.connect.roots, tables.connect.index) = (staged.connect.roots, index);
     }
@@ -98,7 +102,7 @@ pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
     for row in earlier.under(prefix).filter(|row| row.session().is_none()) {
         let key = row.key_owned();
         if staged.get(&key).is_none() {
-            kv::apply(writer, &KvCommand::Delete(key));
+            kv::replace(writer, &key, None);
         }
     }
     for row in staged.under(prefix) {
@@ -107,8 +111,7 @@ pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
             now.session().is_some() || (now.value(), now.flags) == (row.value(), flags)
         };
         if !earlier.get(&key).is_some_and(|now| stays(now)) {
-            let value = Bytes::copy_from_slice(row.value());
-            kv::apply(writer, &KvCommand::Set(KvSet { key, value, flags }));
+            kv::replace(writer, &key, Some(row));
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::codec::{append, encoded_bytes};
 use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
+use crate::history::HistoryRow;
 use crate::ids::Index;
 use crate::kv::{KvRow, KvTables};
 use crate::session::SessionRow;
@@ -40,6 +41,7 @@ pub enum Row {
     /// The index of the first management token.
     AclBootstrap(Index),
     CaRoot(Arc<CaRoot>),
+    History(Box<HistoryRow>),
 }
 
 impl Row {
@@ -54,6 +56,7 @@ impl Row {
             Row::Key(_) => "keys",
             Row::Autopilot(_) | Row::FeatureGates(_) | Row::AclBootstrap(_) => "settings",
             Row::CaRoot(_) => "CA roots",
+            Row::History(_) => "rows of the history of keys",
             Row::Acl(row) => match row.kind() {
                 AclKind::Policy => "ACL policies",
                 AclKind::Role => "ACL roles",
@@ -81,7 +84,7 @@ impl Row {
             Row::Service(_) => 1,
             Row::Check(_) | Row::Coordinate(_) | Row::Session(_) => 2,
             Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) => 3,
-            Row::Acl(_) | Row::AclBootstrap(_) | Row::CaRoot(_) => 3,
+            Row::Acl(_) | Row::AclBootstrap(_) | Row::CaRoot(_) | Row::History(_) => 3,
         }
     }
 
@@ -110,6 +113,7 @@ impl Row {
             Row::Acl(row) => row.create_index.max(row.modify_index),
             Row::CaRoot(row) => row.create_index.max(row.modify_index),
             Row::AclBootstrap(index) => *index,
+            Row::History(row) => row.index(),
             Row::Coordinate(_) => Index(0),
         }
     }
@@ -218,6 +222,7 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
             Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0).map(Row::AclBootstrap),
         )
         .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
+        .chain(tables.history.rows().map(Box::new).map(Row::History))
 }
 
 /// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,

@@ -139,6 +139,11 @@ impl StagedRestore {
                 return Err(format!("two of its rows have the name or secret of {:?}", row.id));
             }
             Row::Acl(row) => self.tables.acl.put(row),
+            Row::History(row) => {
+                if !self.tables.history.load(*row) {
+                    return Err("the history of its keys is out of order".to_owned());
+                }
+            }
             Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
             Row::CaRoot(root) => self.tables.connect.roots.push(root),
             Row::Autopilot(row) => self.tables.autopilot = Some(row),

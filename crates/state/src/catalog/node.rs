@@ -85,6 +85,7 @@ pub(crate) fn remove_node(writer: &mut Writer<'_>, node: &NodeName) {
     }
     let catalog = &mut writer.tables.catalog;
     catalog.unload_node(node);
+    writer.tables.pushes.forget_node(node);
     catalog.indexes.all.nodes = writer.index;
     catalog.indexes.remove_node(node, writer.index);
     writer.events.push(Event::Node { node: row.node.clone(), removed: true });

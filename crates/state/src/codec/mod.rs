@@ -19,8 +19,10 @@ use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::command::Command;
 use crate::connect::CaRoot;
 use crate::coordinate::CoordinateRow;
+use crate::history::HistoryRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
 use crate::kv::{KvRow, Tombstone};
+use crate::push::PushRecord;
 use crate::query::{Answer, Query};
 use crate::session::SessionRow;
 use crate::stamp::Stamp;
@@ -218,6 +220,8 @@ pub(crate) enum Record {
     StagedRow(Row),
     AclIndexes(AclIndexes),
     Acl(Arc<AclRow>),
+    History(HistoryRow),
+    Push(PushRecord),
 }
 
 /// Appends the bytes of a record.
@@ -273,6 +277,8 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
         .chain(tables.backup.records())
         .chain(tables.acl.records())
+        .chain(tables.history.rows().map(Record::History))
+        .chain(tables.pushes.records().map(Record::Push))
 }
 
 pub(crate) fn load(tables: &mut Tables, record: Record) {
@@ -314,6 +320,8 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::FeatureGates(row) => tables.feature_gates = Some(row),
         Record::AclIndexes(indexes) => tables.acl.indexes = indexes,
         Record::Acl(row) => tables.acl.put(row),
+        Record::History(row) => drop(tables.history.load(row)),
+        Record::Push(record) => tables.pushes.load(record),
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),
         Record::StagedRow(row) => tables.backup.load_row(row),

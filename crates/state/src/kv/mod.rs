@@ -13,4 +13,4 @@ pub(crate) use self::read::{answer, names};
 pub(crate) use self::rows::Tombstone;
 pub use self::rows::{KvRow, KvTables, Lock};
 pub use self::write::{KvCommand, KvSet};
-pub(crate) use self::write::{apply, release_all};
+pub(crate) use self::write::{apply, release_all, replace};

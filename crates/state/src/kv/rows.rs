@@ -249,12 +249,15 @@ impl KvTables {
         self.tombstones.iter()
     }
 
+    /// The tombstones from a key on.
+    pub(crate) fn tombstones_from(&self, key: &Key) -> impl Iterator<Item = (&Key, &Tombstone)> {
+        self.tombstones.range::<_, Key>(key.clone()..)
+    }
+
     /// The tombstones of keys that begin with a prefix.
     pub(crate) fn tombstones_under(&self, prefix: &Key) -> impl Iterator<Item = Tombstone> {
-        let start = prefix.clone();
-        self.tombstones
-            .range::<_, Key>(prefix.clone()..)
-            .take_while(move |(key, _)| key.as_bytes().starts_with(start.as_bytes()))
+        self.tombstones_from(prefix)
+            .take_while(|(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
             .map(|(_, tombstone)| *tombstone)
     }
 

@@ -17,7 +17,7 @@ use crate::store::Writer;
 use crate::table::seconds_of;
 
 /// The value and flags of a write.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KvSet {
     /// Which key.
     pub key: Key,
@@ -28,7 +28,7 @@ pub struct KvSet {
 }
 
 /// One write of keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum KvCommand {
     /// Writes a key, also if a session holds its lock.
     Set(KvSet),
@@ -116,6 +116,13 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
         }
     };
     Outcome::Flag(is_done)
+}
+
+/// Gives a key the value and the flags of a row, or deletes it, as a client would.
+pub(crate) fn replace(writer: &mut Writer<'_>, key: &Key, row: Option<&KvRow>) {
+    let Some(row) = row else { return delete(writer, key, None) };
+    let value = Bytes::copy_from_slice(row.value());
+    write(writer, &KvSet { key: key.clone(), value, flags: row.flags }, None);
 }
 
 fn unknown_session(session: &str) -> Outcome {

@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 pub use self::typed::*;
 use crate::ids::{Index, LogIndex};
 use crate::summary::Summary;
-use crate::{acl, backup, catalog, connect, coordinate, feed, kv, listing, session, system, txn};
+use crate::{
+    acl, backup, catalog, connect, coordinate, feed, history, kv, listing, push, session, system,
+    txn,
+};
 
 /// One read. `Ord`, since identical waiting queries form one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -48,6 +51,10 @@ pub enum Query {
     SignOnMethods,
     /// The changes of some rows.
     Feed(Box<feed::FeedQuery>),
+    /// The past of keys, or a dry run.
+    History(Box<history::HistoryQuery>),
+    /// Pushes in steps, or the nodes that apply keys.
+    Push(Box<push::PushQuery>),
 }
 
 impl Query {
@@ -67,6 +74,7 @@ impl Query {
                 | Query::Summary
                 | Query::BackupSchedule
                 | Query::List(_)
+                | Query::History(_)
         )
     }
 
@@ -81,7 +89,8 @@ impl Query {
                 matches!(query.what, Nodes | Services | State(_) | NodeInfos | Dump | Census)
             }
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
-            Query::List(_) => true,
+            Query::List(_) | Query::History(_) => true,
+            Query::Push(query) => matches!(**query, push::PushQuery::Followers(_)),
             Query::Feed(query) => {
                 query.after.is_none() && query.topics.iter().any(|it| it.query().reads_many())
             }
@@ -166,6 +175,10 @@ pub enum Body {
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
     /// The changes of some rows.
     Feed(Box<feed::Batch>),
+    /// The past of keys, or a dry run.
+    History(history::HistoryBody),
+    /// Pushes in steps, or the nodes that apply keys.
+    Push(push::PushBody),
 }
 
 #[cfg(test)]

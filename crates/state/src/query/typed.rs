@@ -18,9 +18,11 @@ use crate::catalog::{
 };
 use crate::connect::PublicCaRoot;
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
+use crate::history::{HistoryBody, HistoryQuery, KeyDiff, Rule, Target, Version};
 use crate::ids::{Index, Key, NodeName, ServiceName};
-use crate::kv::{KvBody, KvQuery, KvRow};
+use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use crate::listing::{ListQuery, ListSource, Listed};
+use crate::push::{Follower, NodeSteps, PushBody, PushQuery, Rollout};
 use crate::session::{SessionQuery, SessionRow};
 use crate::summary::Summary;
 use crate::system::{AutopilotRow, FeatureGates, SystemInfo};
@@ -81,6 +83,29 @@ queries! { Query: Body::Kv(body) => body;
         => KvBody::Keys: Vec<Key>;
 }
 
+queries! { Query: Body::History(body) => body;
+    kv_versions(target: Target, before: Index, limit: usize, has_values: bool)
+        = HistoryQuery::Versions { target, before, limit, has_values }.into()
+        => HistoryBody::Versions: Vec<Version>;
+    kv_at(target: Target, index: Index) = HistoryQuery::At(target, index).into()
+        => HistoryBody::Rows: Result<Vec<Arc<KvRow>>, String>;
+    kv_diff(target: Target, from: Option<Index>, to: Option<Index>)
+        = HistoryQuery::Diff { target, from, to }.into()
+        => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
+    kv_dry_run(command: KvCommand) = HistoryQuery::DryRun(command).into()
+        => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
+    history_rules() = HistoryQuery::Rules.into() => HistoryBody::Rules: Vec<(Rule, u64)>;
+}
+
+queries! { Query: Body::Push(body) => body;
+    rollouts(prefix: Key) = PushQuery::Rollouts(prefix).into()
+        => PushBody::Rollouts: Vec<Arc<Rollout>>;
+    node_steps(prefix: Key, node: NodeName) = PushQuery::Steps(prefix, node).into()
+        => PushBody::Steps: NodeSteps;
+    followers(prefix: Key) = PushQuery::Followers(prefix).into()
+        => PushBody::Followers: Vec<Follower>;
+}
+
 queries! { Catalog: Body::Catalog(body) => body;
     nodes() = Catalog::Nodes => CatalogBody::Nodes: Vec<Arc<NodeRow>>;
     node(name: NodeName) = Catalog::Node(name) => CatalogBody::Node: NodeServices;
@@ -100,6 +125,18 @@ queries! { Catalog: Body::Catalog(body) => body;
     service_checks(of: ServiceName) = Catalog::ServiceChecks(of)
         => CatalogBody::Checks: Vec<Arc<CheckRow>>;
     checks_in(state: String) = Catalog::State(state) => CatalogBody::Checks: Vec<Arc<CheckRow>>;
+}
+
+impl From<HistoryQuery> for Query {
+    fn from(query: HistoryQuery) -> Query {
+        Query::History(Box::new(query))
+    }
+}
+
+impl From<PushQuery> for Query {
+    fn from(query: PushQuery) -> Query {
+        Query::Push(Box::new(query))
+    }
 }
 
 impl From<Catalog> for Query {

@@ -29,6 +29,7 @@ mod security;
 mod services;
 mod session;
 mod snapshot;
+mod sync;
 mod table;
 mod unsupported;
 mod validate;
@@ -151,9 +152,9 @@ fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
 
 fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Result<(), Failure> {
     let wants_help = |word: &String| matches!(word.as_str(), "-h" | "-help" | "--help");
-    // The words after the flags of `lock` belong to another program.
-    let of_program =
-        (command.name == lock::COMMAND.name).then(|| flags::parse(&command.all_flags(), rest).ok());
+    // The words after the flags of these commands belong to another program.
+    let runs_program = [lock::COMMAND.name, sync::run::COMMAND.name].contains(&command.name);
+    let of_program = runs_program.then(|| flags::parse(&command.all_flags(), rest).ok());
     let own_words = rest.len() - of_program.flatten().map_or(0, |parsed| parsed.words.len());
     if rest.iter().take(own_words).take_while(|word| *word != "--").any(wants_help) {
         console.print(&help::command(console.program(), command));

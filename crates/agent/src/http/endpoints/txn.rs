@@ -32,7 +32,7 @@ const OPS_MAX: usize = 128;
 
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let write = options::write(&call, &api.config)?;
+    let write = options::write_of_keys(&call, &api.config)?;
     let layout = api.layout(&call.params);
     let bytes_max = api.config.limits.txn_bytes_max.max(api.config.limits.kv_value_bytes_max);
     let body = call.body.read(bytes_max, messages::txn_too_large).await?;

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::io::{self, IsTerminal as _, Read, Write};
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 use tokio::runtime::{Builder, Runtime};
@@ -20,6 +20,8 @@ use super::http;
 /// The largest input from standard input or a file: more than any value or export that a server
 /// accepts, and less than would exhaust the memory.
 const INPUT_BYTES_MAX: u64 = 1 << 30;
+/// The longest answer to a question.
+const ANSWER_BYTES_MAX: u64 = 1 << 10;
 
 /// The value of an environment variable.
 type Variables = dyn Fn(&str) -> Option<String>;
@@ -130,6 +132,25 @@ impl Console {
         if self.out_is_terminal {
             self.write(format!("\r{text}\x1b[K").as_bytes());
         }
+    }
+
+    /// Lines for a person who waits, in place of those before. Long ones are cut by the terminal.
+    pub(crate) fn live(&mut self, text: &str) {
+        if self.out_is_terminal {
+            let (text, up) = (visible::text(text), "\x1b[A".repeat(text.matches('\n').count()));
+            self.write(format!("\r\x1b[J\x1b[?7l{text}\x1b[?7h{up}\r").as_bytes());
+        }
+    }
+
+    /// Asks a question. True if the next line of the input is `y` or `yes`.
+    pub(crate) fn confirm(&mut self, question: &str) -> bool {
+        self.eprint(&format!("{question} [y/N] "));
+        let mut answer = String::new();
+        let _ = BufReader::new((&mut self.input).take(ANSWER_BYTES_MAX)).read_line(&mut answer);
+        if !answer.ends_with('\n') {
+            self.eprint("\n");
+        }
+        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
     }
 
     pub(crate) fn read_input(&mut self) -> io::Result<Vec<u8>> {

@@ -1,5 +1,6 @@
 //! `kv delete`: one key or a tree.
 
+use super::requests::{REASON, with_reason};
 use super::{key_bytes, missing_key, one_word, without_slash};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
@@ -17,6 +18,7 @@ Deletes a key. It is no error if the key does not exist.
     flags: &[
         Flag::bool("cas", "Delete only if the key's index is still -modify-index."),
         Flag::uint("modify-index", "The index -cas expects."),
+        REASON,
         Flag::bool("recurse", "Delete every key with the prefix."),
     ],
     api: Api::Servers,
@@ -47,11 +49,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (kv, failed) = (client.kv(), format!("Error! Failed deleting key {key}"));
     let exact = key_bytes(console, word);
     if let Some(index) = index {
-        if !console.wait(kv.delete_cas(exact, index), &failed)? {
+        if !console.wait(with_reason(kv.delete_cas(exact, index), flags), &failed)? {
             return Err(Failure::text(format!("Error! Did not delete key {key}: CAS failed")));
         }
     } else {
-        console.wait(if recurse { kv.delete_tree(exact) } else { kv.delete(exact) }, &failed)?;
+        let delete = if recurse { kv.delete_tree(exact) } else { kv.delete(exact) };
+        console.wait(with_reason(delete, flags), &failed)?;
     }
     let what = if recurse { "keys with prefix" } else { "key" };
     console.line(&format!("Success! Deleted {what}: {key}"));

@@ -1,10 +1,19 @@
 //! `kv`: keys and values.
 
+pub(crate) mod applied;
 pub(crate) mod delete;
+mod difference;
 pub(crate) mod export;
+mod folder;
+mod formats;
 pub(crate) mod get;
+pub(crate) mod history;
 pub(crate) mod import;
+pub(crate) mod limits;
+pub(crate) mod push;
 pub(crate) mod put;
+mod requests;
+pub(crate) mod steps;
 
 use super::base::{Command, Console, Failure};
 
@@ -13,6 +22,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Reads and writes keys",
     help: "
 Reads, writes, deletes, exports and imports keys of the key/value store.
+Pushes folders of files to the nodes, shows the history, and undoes changes.
 
     $ {program} kv put web/port 8080
     $ {program} kv get web/port

@@ -3,6 +3,7 @@
 use tribune_client::api::json::decode_base64;
 use tribune_client::kv::Value;
 
+use super::requests::{REASON, with_reason};
 use super::{FAILED, leading_slash, missing_key};
 use crate::cli::base::input::load;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
@@ -26,6 +27,7 @@ standard input (-). Without data the value is empty.
         Flag::bool("cas", "Write only if the key's index is still -modify-index."),
         Flag::uint("flags", "A number to store with the value, for applications."),
         Flag::uint("modify-index", "The index -cas expects; 0 means that the key is absent."),
+        REASON,
         Flag::bool("release", "Give up the key's lock, held by -session."),
         Flag::text("session", "The session for -acquire and -release."),
     ],
@@ -68,18 +70,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 _ => "CAS failed",
             };
             let refusal = format!("Did not write to {key}: {why}");
-            (console.wait(kv.cas(exact, value, index), FAILED)?, "Data written to", refusal)
+            (
+                console.wait(with_reason(kv.cas(exact, value, index), flags), FAILED)?,
+                "Data written to",
+                refusal,
+            )
         }
         Some("acquire") => {
-            let is_acquired = console.wait(kv.acquire(exact, value, session), FAILED)?;
+            let is_acquired =
+                console.wait(with_reason(kv.acquire(exact, value, session), flags), FAILED)?;
             (is_acquired, "Lock acquired on", "Did not acquire lock".to_owned())
         }
         Some(_) => {
-            let is_released = console.wait(kv.release(exact, value, session), FAILED)?;
+            let is_released =
+                console.wait(with_reason(kv.release(exact, value, session), flags), FAILED)?;
             (is_released, "Lock released on", "Did not release lock".to_owned())
         }
         None => {
-            console.wait(kv.put(exact, value), FAILED)?;
+            console.wait(with_reason(kv.put(exact, value), flags), FAILED)?;
             (true, "Data written to", String::new())
         }
     };

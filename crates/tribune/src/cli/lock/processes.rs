@@ -5,7 +5,7 @@ use std::fs;
 
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
-pub(super) enum Processes {
+pub(crate) enum Processes {
     Group(Pid),
     /// All below this process, which must adopt the orphans among them.
     Descendants,

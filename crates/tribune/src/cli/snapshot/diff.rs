@@ -68,7 +68,9 @@ fn name(row: &Row) -> Option<(&'static str, Vec<u8>)> {
         Row::Acl(row) if row.name.is_empty() => (row.kind().noun(), row.id.as_str().into()),
         Row::Acl(row) => (row.kind().noun(), row.name.as_str().into()),
         Row::CaRoot(_) => ("setting", "CA root".into()),
-        Row::AclBootstrap(_) | Row::FeatureGates(_) | Row::Coordinate(_) => return None,
+        Row::AclBootstrap(_) | Row::FeatureGates(_) | Row::Coordinate(_) | Row::History(_) => {
+            return None;
+        }
     })
 }
 

@@ -322,6 +322,7 @@ mod tests {
         "ui_config.read_only",
         "flap.",
         "load_balancer",
+        "sync",
         "watches",
         "performance.raft_multiplier",
         "gossip_label",

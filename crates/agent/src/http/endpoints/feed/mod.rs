@@ -16,12 +16,13 @@ use tribune_runtime::cluster::Read;
 use tribune_runtime::feed::{self, BOOKMARK_INTERVAL, FeedReader};
 use tribune_runtime::shared::Rows;
 use tribune_state::Caller;
-use tribune_state::feed::{Batch, FeedQuery, Position, Row};
+use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Position, Row};
 
 use self::request::{FeedRequest, Filters, Start, Values};
 use crate::http::options::Options;
 use crate::http::wire::memory::{Reservation, Transfer};
 use crate::http::{Api, Call, HttpError, Reply};
+use crate::sync::reports::{ListenerKey, Listening};
 
 const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// Tells nginx to pass each event on at once.
@@ -42,9 +43,15 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         Start::After(position) => Some(position),
     };
+    let listen = |topic: &FeedTopic| {
+        let (FeedTopic::Key(key) | FeedTopic::Prefix(key)) = topic else { return None };
+        let (address, recurse) = (call.transfer.client, matches!(topic, FeedTopic::Prefix(_)));
+        api.operation.reports.listen(ListenerKey { key: key.clone(), address, recurse, feed: true })
+    };
     let query = FeedQuery { topics, after, is_for_view: false };
     let first = feed::read(&*api.cluster, query.clone(), read).await?;
     let mut feed = Box::new(Feed {
+        _listening: query.topics.iter().filter_map(listen).collect(),
         api,
         transfer: call.transfer,
         values,
@@ -74,6 +81,7 @@ struct Feed {
     reader: Reader,
     sending: Option<Sending>,
     bookmark_at: Instant,
+    _listening: Vec<Listening>,
 }
 
 /// A group runs on the threads of its first reader. So that joins when its connection asks, and

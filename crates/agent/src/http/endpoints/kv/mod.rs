@@ -1,6 +1,13 @@
 //! `/v1/kv/`: keys in, rows out. It does not know what a lock or a tombstone is.
 //! Invariant: a key is bytes; only its JSON form replaces what is not UTF-8.
 
+mod applied;
+pub mod dry_run;
+pub mod history;
+pub mod node;
+mod own;
+pub mod push;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -19,12 +26,20 @@ use crate::http::wire::body::RequestBody;
 use crate::http::wire::mux::clean;
 use crate::http::wire::reply::TYPE_TEXT;
 use crate::http::{Api, Call, HttpError, Reply};
+use crate::sync::reports::ListenerKey;
 
 /// `GET`: one key, its raw value, all keys with a prefix, or only their names.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
+    if OWN_READS.iter().any(|name| call.params.has(name)) {
+        return Box::pin(own_read(&api, &call, &options)).await;
+    }
     let key = Key::from(clean(&call.rest).as_ref());
     let (keys, recurse) = (call.params.has("keys"), call.params.has("recurse"));
+    let _listening = options.read.wait.and_then(|_| {
+        let (key, address, recurse) = (key.clone(), call.transfer.client, keys || recurse);
+        api.operation.reports.listen(ListenerKey { key, address, recurse, feed: false })
+    });
     if keys {
         return names(&api, &call, &options, key).await;
     }
@@ -50,6 +65,19 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Ok::<_, HttpError>((to_json(&RowsJson(&rows), layout), reservation))
     })?;
     Ok(meta.put(reply))
+}
+
+/// The parameters of reads that Consul does not have.
+pub const OWN_READS: [&str; 4] = ["history", "at", "diff", "applied"];
+
+async fn own_read(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
+    refuse_conflicts(call, &OWN_READS)?;
+    match OWN_READS.into_iter().find(|name| call.params.has(name)) {
+        Some("history") => history::versions(api, call, options).await,
+        Some("at") => history::at(api, call, options).await,
+        Some("diff") => history::diff(api, call, options).await,
+        _ => applied::show(api, call, options).await,
+    }
 }
 
 /// Lists up to this length are encoded once for all concurrent requests.
@@ -93,7 +121,8 @@ pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, Http
         let Put { key, flags, condition, complaint, write, layout, body } = parsed?;
         let bytes_max = api.config.limits.kv_value_bytes_max;
         let value = body.read(bytes_max, messages::kv_value_too_large).await?;
-        let proposed = api.cluster.propose(condition.command(KvSet { key, value, flags }), write);
+        let command = Command::Kv(condition.command(KvSet { key, value, flags }));
+        let proposed = api.cluster.propose(command, write);
         let reply = flag(proposed.await?, layout)?;
         let Some(why) = complaint else { return Ok(reply) };
         let warning = format!(
@@ -123,7 +152,7 @@ enum Condition {
 
 impl Put {
     fn parse(api: &Api, call: Call) -> Result<Put, HttpError> {
-        let write = options::write(&call, &api.config)?;
+        let write = options::write_of_keys(&call, &api.config)?;
         let complaint = key_complaint(&call.rest);
         if let Some(why) = complaint.filter(|_| !api.config.http.disable_kv_key_validation) {
             return Err(HttpError::internal(why));
@@ -145,32 +174,37 @@ impl Put {
 }
 
 impl Condition {
-    fn command(self, set: KvSet) -> Command {
-        Command::Kv(match self {
+    fn command(self, set: KvSet) -> KvCommand {
+        match self {
             Condition::None => KvCommand::Set(set),
             Condition::Index(index) => KvCommand::Cas(set, Index(index)),
             Condition::Acquire(session) => KvCommand::Lock(set, session),
             Condition::Release(session) => KvCommand::Unlock(set, session),
-        })
+        }
     }
 }
 
 /// `DELETE`: removes a key, optionally with a condition, or all keys with a prefix.
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let write = options::write(&call, &api.config)?;
-    refuse_conflicts(&call, &["recurse", "cas"])?;
+    let (command, write) = parse_delete(&api, &call)?;
+    let outcome = api.cluster.propose(Command::Kv(command), write).await?;
+    flag(outcome, api.layout(&call.params))
+}
+
+fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError> {
+    let write = options::write_of_keys(call, &api.config)?;
+    refuse_conflicts(call, &["recurse", "cas"])?;
     let recurse = call.params.has("recurse");
     let key = Key::from(clean(&call.rest).as_ref());
     if key.is_empty() && !recurse {
         return Err(HttpError::bad(messages::MISSING_KEY));
     }
-    let command = match number(&call, "cas")? {
+    let command = match number(call, "cas")? {
         _ if recurse => KvCommand::DeleteTree(key),
         Some(index) => KvCommand::DeleteCas(key, Index(index)),
         None => KvCommand::Delete(key),
     };
-    let outcome = api.cluster.propose(Command::Kv(command), write).await?;
-    flag(outcome, api.layout(&call.params))
+    Ok((command, write))
 }
 
 /// The outcome of a conditional write as Consul prints it.
@@ -260,7 +294,6 @@ impl Serialize for BytesJson<'_> {
 mod tests {
     use hyper::Method;
     use tribune_api::json::to_json;
-    use tribune_api::kv::KvPair;
     use tribune_state::kv::Lock;
     use tribune_state::{SessionId, Tenancy};
 
@@ -310,15 +343,7 @@ mod tests {
         let mut locked = row("café".as_bytes(), b"1");
         locked.set_lock(Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 });
         for row in [row(b"a<\xff", b""), locked] {
-            let pair = KvPair {
-                lock_index: row.lock().lock_index,
-                key: row.key_owned().to_string(),
-                flags: row.flags,
-                value: tribune_api::json::Base64(Bytes::copy_from_slice(row.value())),
-                session: row.session().map(|id| id.to_string()).unwrap_or_default(),
-                create_index: row.create_index.0,
-                modify_index: row.modify_index.0,
-            };
+            let pair = own::pair(&row);
             let printed = to_json(&RowJson(&row), Layout::Pretty);
             assert_eq!(printed, to_json(&pair, Layout::Pretty));
         }

@@ -1,0 +1,152 @@
+//! The order in which a node applies keys to files: write beside them, check, rename, reload. It
+//! touches no file and runs no program; its driver does each step and says how it went.
+//!
+//! Invariants: the status names a version only after its rename, and after a failure before the
+//! rename the old files stay.
+
+use std::time::Duration;
+
+use tribune_api::push::{KeysVersion, SyncStatus};
+
+/// A failed update is tried again after the first time, which doubles up to the second.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// A report has so much of an error: the end of a program's output says what is wrong.
+pub const ERROR_BYTES_MAX: usize = 1024;
+
+/// What the driver is to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Write the new files beside the old ones, and make them durable.
+    Stage,
+    /// Run the check command on them.
+    Check,
+    /// Put them in place.
+    Rename,
+    /// Tell the program.
+    Reload,
+}
+
+/// The state of one folder or file.
+#[derive(Clone, Debug)]
+pub struct Updater {
+    status: SyncStatus,
+    /// The version under way, with the hash of its files.
+    update: (KeysVersion, String),
+    /// True from a rename until the program has been told.
+    owes_reload: bool,
+    failures: u32,
+}
+
+impl Updater {
+    /// `owes_reload` is true if an earlier process may have ended between a rename and the reload.
+    pub fn new(name: String, prefix: String, owes_reload: bool) -> Updater {
+        let status = SyncStatus { name, prefix, ..SyncStatus::default() };
+        Updater { status, update: Default::default(), owes_reload, failures: 0 }
+    }
+
+    pub fn status(&self) -> &SyncStatus {
+        &self.status
+    }
+
+    pub fn owes_reload(&self) -> bool {
+        self.owes_reload
+    }
+
+    /// The time after which to begin again without a change; none unless the last update failed.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let doublings = self.failures.checked_sub(1)?.min(u8::BITS);
+        Some((RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX))
+    }
+
+    /// Begins an update to files with this hash. Returns the first step.
+    pub fn begin(&mut self, version: KeysVersion, hash: String) -> Step {
+        self.update = (version, hash);
+        Step::Stage
+    }
+
+    /// Returns the next step; none at the end. `result` of [`Step::Stage`] is false if the files
+    /// are right already.
+    pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
+        if done == Step::Rename {
+            // Even a failed one may have replaced some files.
+            (self.status.applied, self.owes_reload) = (None, true);
+            self.status.hash.clear();
+        }
+        match (done, result) {
+            (_, Err(why)) => self.fail(Some(self.update.0.clone()), &why),
+            (Step::Stage, Ok(true)) => return Some(Step::Check),
+            (Step::Check, _) => return Some(Step::Rename),
+            (Step::Stage | Step::Rename, _) if self.owes_reload => return Some(Step::Reload),
+            (Step::Stage | Step::Rename | Step::Reload, _) => {
+                let (version, hash) = self.update.clone();
+                (self.status.applied, self.status.hash) = (Some(version), hash);
+                (self.status.failed, self.owes_reload, self.failures) = (None, false, 0);
+                self.status.error.clear();
+            }
+        }
+        None
+    }
+
+    /// Records an error about a version; see [`SyncStatus::failed`].
+    pub fn fail(&mut self, version: Option<KeysVersion>, why: &str) {
+        self.failures = self.failures.saturating_add(1);
+        (self.status.failed, self.status.error) = (version, shortened(why));
+    }
+}
+
+/// The beginning and the end of a long error.
+pub fn shortened(error: &str) -> String {
+    let error = error.trim();
+    if error.len() <= ERROR_BYTES_MAX {
+        return error.to_owned();
+    }
+    let (head, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX / 4));
+    let (_, tail) = error.split_at(error.ceil_char_boundary(error.len() - ERROR_BYTES_MAX / 2));
+    format!("{head} ... {tail}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The steps of an update in which one step fails.
+    fn update(updater: &mut Updater, index: u64, differs: bool, fails: Option<Step>) -> Vec<Step> {
+        let first = updater.begin(KeysVersion { index, pushes: Vec::new() }, index.to_string());
+        let next = |step: &Step| {
+            updater.next(*step, if fails == Some(*step) { Err("no".into()) } else { Ok(differs) })
+        };
+        std::iter::successors(Some(first), next).collect()
+    }
+
+    fn applied(updater: &Updater) -> Option<u64> {
+        updater.status().applied.as_ref().map(|version| version.index)
+    }
+
+    #[test]
+    fn a_refused_version_leaves_the_old_one_and_is_tried_again() {
+        let mut updater = Updater::new("f".into(), "p/".into(), false);
+        assert_eq!(update(&mut updater, 1, false, None), [Step::Stage]);
+        assert_eq!(update(&mut updater, 2, true, Some(Step::Check)), [Step::Stage, Step::Check]);
+        assert_eq!((applied(&updater), updater.retry_after()), (Some(1), Some(RETRY_AFTER)));
+        assert_eq!(update(&mut updater, 3, true, None).len(), 4);
+        assert_eq!((applied(&updater), updater.retry_after()), (Some(3), None));
+        assert_eq!(updater.status().error, "");
+    }
+
+    #[test]
+    fn a_failed_reload_is_repeated_although_the_files_are_right() {
+        let mut updater = Updater::new("f".into(), "p/".into(), false);
+        update(&mut updater, 1, true, Some(Step::Reload));
+        assert_eq!(applied(&updater), None);
+        assert_eq!(update(&mut updater, 1, false, None), [Step::Stage, Step::Reload]);
+        assert_eq!(applied(&updater), Some(1));
+    }
+
+    #[test]
+    fn a_long_error_keeps_both_ends() {
+        let error = shortened(&format!("begin{}end", "é".repeat(ERROR_BYTES_MAX)));
+        assert!(error.starts_with("begin") && error.ends_with("end"));
+        assert!(error.len() <= ERROR_BYTES_MAX);
+    }
+}

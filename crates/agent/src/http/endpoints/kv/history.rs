@@ -1,0 +1,150 @@
+//! The past of keys, undo, and the limits of the history. Writes have paths of their own: an agent
+//! of an earlier version would ignore a parameter, and write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use tribune_api::duration::GoDuration;
+use tribune_api::history::{HistoryLimits, KeyDiff, KeyVersion};
+use tribune_api::json::Base64;
+use tribune_api::time::GoTime;
+use tribune_state::history::{self, Before, HistoryCommand, Limits, Target, VERSIONS_MAX, Version};
+use tribune_state::{Command, Index, Key, query};
+
+use super::own::{self, answer, duration, number, pair, target};
+use crate::http::options::{self, Options};
+use crate::http::wire::mux::clean;
+use crate::http::{Api, Call, HttpError, Reply};
+
+const VERSIONS_DEFAULT: u64 = 100;
+/// The most bytes that a limit may allow.
+const LIMIT_BYTES_MAX: u64 = 1 << 40;
+
+/// `?history`: the versions, newest first.
+pub(super) async fn versions(
+    api: &Api,
+    call: &Call,
+    options: &Options,
+) -> Result<Reply, HttpError> {
+    let limit = number(call, "limit")?.unwrap_or(VERSIONS_DEFAULT);
+    let limit = usize::try_from(limit).ok().filter(|limit| (1..=VERSIONS_MAX).contains(limit));
+    let limit = limit.ok_or_else(|| HttpError::bad(format!("limit is 1 to {VERSIONS_MAX}")))?;
+    let before = Index(number(call, "before")?.unwrap_or(u64::MAX));
+    let has_values = call.params.get("values") != "false";
+    let found =
+        api.read(query::kv_versions(target(call), before, limit, has_values), options).await?;
+    let reply = answer(api, call, found.iter().map(version).collect::<Vec<_>>(), &*found).await?;
+    Ok(api.meta(found.shared(), options).put(reply))
+}
+
+fn version(Version { key, index, made, value }: &Version) -> KeyVersion {
+    let row = if let Before::Row(row) = value { pair(row) } else { Default::default() };
+    KeyVersion {
+        key: key.to_string(),
+        index: index.0,
+        time: made.as_ref().map(|(wall_ms, _)| GoTime::from_unix_ms(*wall_ms)),
+        author: made.iter().map(|(_, by)| by.author.to_string()).collect(),
+        reason: made.iter().map(|(_, by)| by.reason.as_str()).collect(),
+        deleted: *value == Before::Absent,
+        missing: *value == Before::Purged,
+        flags: row.flags,
+        value: Base64(row.value.0),
+    }
+}
+
+/// `?at=INDEX`: as a read at that index.
+pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
+    let index = number(call, "at")?.ok_or(HttpError::bad("at needs an index"))?;
+    let found = api.read(query::kv_at(target(call), Index(index)), options).await?;
+    let rows = found.as_ref().map_err(|why| HttpError::bad(why.clone()))?;
+    let reply = match rows.as_slice() {
+        [] => Reply::status(StatusCode::NOT_FOUND),
+        [row] if call.params.has("raw") && !target(call).is_prefix => super::raw(row),
+        rows => answer(api, call, Vec::from_iter(rows.iter().map(|it| pair(it))), &rows).await?,
+    };
+    Ok(api.meta(found.shared(), options).put(reply))
+}
+
+/// `?diff=INDEX`: what has changed since then, or until `to`. Without an index: the last change.
+pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
+    let has_index = !call.params.get("diff").is_empty();
+    let from = if has_index { number(call, "diff")?.map(Index) } else { None };
+    let to = number(call, "to")?.map(Index);
+    let found = api.read(query::kv_diff(target(call), from, to), options).await?;
+    let rows = found.as_ref().map_err(|why| HttpError::bad(why.clone()))?;
+    let reply = answer(api, call, rows.iter().map(key_diff).collect::<Vec<_>>(), rows).await?;
+    Ok(api.meta(found.shared(), options).put(reply))
+}
+
+pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDiff) -> KeyDiff {
+    let (before, after) = (before.as_deref().map(pair), after.as_deref().map(pair));
+    KeyDiff { key: key.to_string(), before, after }
+}
+
+/// Writes a key or a prefix as it was at `index`, or before its last change.
+pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    own::check(&api, &call, &["index", "cas", "recurse", "reason"])?;
+    let (index, cas) = (number(&call, "index")?.map(Index), number(&call, "cas")?.map(Index));
+    let mut write = options::write_of_keys(&call, &api.config)?;
+    if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
+        note.reason = index.map_or("undo".to_owned(), |index| format!("undo to index {}", index.0));
+    }
+    let command = HistoryCommand::Undo { target: named_target(&call)?, index, cas };
+    Ok(Reply::json(
+        &own::propose(&api, Command::History(command), &write).await?,
+        api.layout(&call.params),
+    ))
+}
+
+/// Forgets the old values of a key or a prefix.
+pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    own::check(&api, &call, &["recurse"])?;
+    let command = Command::History(HistoryCommand::Purge(named_target(&call)?));
+    let write = options::write(&call, &api.config)?;
+    Ok(Reply::json(&own::propose(&api, command, &write).await?, api.layout(&call.params)))
+}
+
+/// A write of all keys must say `recurse`: an empty variable in a script must not mean that.
+fn named_target(call: &Call) -> Result<Target, HttpError> {
+    match call.rest.is_empty() && !call.params.has("recurse") {
+        true => Err(HttpError::bad(tribune_api::messages::MISSING_KEY)),
+        false => Ok(target(call)),
+    }
+}
+
+/// The limits of all prefixes that overlap that of the path.
+pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (options, prefix) = (Options::parse(&call, &api.config)?, clean(&call.rest));
+    let rules = api.read(query::history_rules(), &options).await?;
+    let overlaps = |key: &Key| key.0.starts_with(&prefix) || prefix.starts_with(&key.0);
+    let shown =
+        rules.iter().filter(|(rule, _)| overlaps(&rule.prefix)).map(|(rule, used_bytes)| {
+            let Limits { changes: history, age_ms, bytes } = rule.limits;
+            let age = GoDuration::from(Duration::from_millis(age_ms)).to_string();
+            let prefix = rule.prefix.to_string();
+            HistoryLimits { prefix, history, age, bytes, used_bytes: *used_bytes }
+        });
+    Ok(Reply::json(&shown.collect::<Vec<_>>(), api.layout(&call.params)))
+}
+
+/// `PUT` sets the limits of a prefix; those that it does not name stay. `DELETE` removes them.
+pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    own::check(&api, &call, &["history", "age", "bytes"])?;
+    let (prefix, mut limits) = (Key::from(clean(&call.rest).as_ref()), None);
+    if call.method == Method::PUT {
+        let rules = api.read(query::history_rules(), &Options::parse(&call, &api.config)?).await?;
+        let rule = rules.iter().rfind(|(rule, _)| prefix.0.starts_with(&rule.prefix.0));
+        let old = rule.map(|(rule, _)| rule.limits).unwrap_or_default();
+        let changes = number(&call, "history")?.map(|count| count.try_into().unwrap_or(u32::MAX));
+        let (age_ms, bytes) = (duration(&call, "age")?, number(&call, "bytes")?);
+        if age_ms == Some(0) || bytes.is_some_and(|bytes| !(1..=LIMIT_BYTES_MAX).contains(&bytes)) {
+            return Err(HttpError::bad("age and bytes must be positive: history=0 keeps nothing"));
+        }
+        let (changes, bytes) = (changes.unwrap_or(old.changes), bytes.unwrap_or(old.bytes));
+        limits = Some(Limits { changes, age_ms: age_ms.unwrap_or(old.age_ms), bytes });
+    }
+    let command = Command::History(HistoryCommand::Limit(prefix, limits));
+    own::propose(&api, command, &options::write(&call, &api.config)?).await?;
+    Ok(Reply::flag(true, api.layout(&call.params)))
+}

@@ -1,0 +1,62 @@
+//! Runs the `sync` blocks of the configuration. Each reads this agent's own API with its token.
+
+pub mod reports;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tribune_sync::{Block, SyncSettings};
+
+use crate::listeners::ApiHandle;
+use crate::watches;
+
+/// The running blocks. Dropping this ends them.
+pub struct Syncs {
+    handle: Arc<ApiHandle>,
+    running: Vec<(SyncSettings, AbortOnDropHandle<()>)>,
+    /// Cancelled when the agent stops.
+    ending: CancellationToken,
+}
+
+impl Syncs {
+    pub fn new(handle: Arc<ApiHandle>) -> Syncs {
+        let ending = handle.api().operation.ending.clone();
+        Syncs { handle, running: Vec::new(), ending }
+    }
+
+    /// Runs these blocks from now on. Each begins anew, and so reads its template again.
+    pub async fn replace(&mut self, blocks: &[SyncSettings]) {
+        let reports = self.handle.api().operation.reports.clone();
+        for (settings, task) in std::mem::take(&mut self.running) {
+            task.abort();
+            let _ = task.await;
+            let stays = |new: &SyncSettings| {
+                (new.destination(), &new.prefix) == (settings.destination(), &settings.prefix)
+            };
+            if !blocks.iter().any(stays) {
+                reports.remove_block(&settings.destination().to_string_lossy());
+            }
+        }
+        for settings in blocks {
+            let (handle, token) = (self.handle.clone(), settings.token.expose().clone());
+            let fetch = move |target| {
+                let (handle, caller) = (handle.clone(), token.as_str().into());
+                async move { watches::fetch(&handle, caller, target).await }.boxed()
+            };
+            let mut block = Block::new(settings.clone(), Arc::new(fetch));
+            // A template without keys has nothing to prove.
+            let reports = settings.prefix.as_ref().map(|_| reports.clone());
+            reports.iter().for_each(|reports| reports.add_block(block.status()));
+            let run = self.ending.clone().run_until_cancelled_owned(async move {
+                loop {
+                    block.update().await;
+                    reports.iter().for_each(|reports| reports.set_block(block.status()));
+                }
+            });
+            let task = tokio::spawn(run.map(drop::<Option<()>>));
+            self.running.push((settings.clone(), AbortOnDropHandle::new(task)));
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The JSON types of the history of keys, of undo, and of dry runs.
+
+use serde::{Deserialize, Serialize};
+
+use crate::json::Base64;
+use crate::kv::KvPair;
+use crate::push::Listener;
+use crate::time::GoTime;
+
+/// The longest reason of a write.
+pub const REASON_BYTES_MAX: usize = 512;
+
+/// One version of a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct KeyVersion {
+    pub key: String,
+    pub index: u64,
+    /// None for a version of which only the value is known.
+    pub time: Option<GoTime>,
+    /// The accessor of a token, an address, or `server`.
+    pub author: String,
+    pub reason: String,
+    pub deleted: bool,
+    /// True if the value was purged, or has left the history.
+    pub missing: bool,
+    pub flags: u64,
+    pub value: Base64,
+}
+
+/// A key before and after a change. None stands for an absent key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct KeyDiff {
+    pub key: String,
+    pub before: Option<KvPair>,
+    pub after: Option<KvPair>,
+}
+
+/// The limits of the history below a prefix. Those of the empty prefix hold for all keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HistoryLimits {
+    pub prefix: String,
+    /// The most changes of each key; 0 keeps none.
+    pub history: u32,
+    pub age: String,
+    pub bytes: u64,
+    pub used_bytes: u64,
+}
+
+/// What a write would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DryRun {
+    /// Why it would not happen; empty if it would.
+    pub refused: String,
+    pub changes: Vec<KeyDiff>,
+    /// The nodes that would apply it to files or programs.
+    pub nodes: Vec<String>,
+    /// The other readers that it would wake.
+    pub listeners: Vec<Listener>,
+}

@@ -1,0 +1,28 @@
+//! The rules of `sync` blocks.
+
+use serde_json::Value as Json;
+use tribune_sync::SyncSettings;
+
+use crate::error::Findings;
+use crate::settings::Settings;
+
+/// All blocks share one report.
+const BLOCKS_MAX: usize = 64;
+
+pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSettings> {
+    let mut blocks: Vec<SyncSettings> = Vec::new();
+    for (at, block) in settings.get::<Vec<Json>>("sync").iter().enumerate() {
+        match SyncSettings::parse(block) {
+            Ok(new) if blocks.iter().any(|other| other.destination() == new.destination()) => {
+                let path = new.destination().display();
+                findings.rule(format!("sync[{at}]: another block writes {path} already"));
+            }
+            Ok(new) => blocks.push(new),
+            Err(why) => findings.rule(format!("sync[{at}]: {why}")),
+        }
+    }
+    if blocks.len() > BLOCKS_MAX {
+        findings.rule(format!("an agent has at most {BLOCKS_MAX} sync blocks"));
+    }
+    blocks
+}

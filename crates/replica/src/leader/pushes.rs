@@ -1,0 +1,186 @@
+//! Holds the reports of what nodes have applied, and leads each rollout through its steps.
+//!
+//! Agents repeat their reports, and the state has the step of each rollout. So a new leader needs
+//! nothing of the old one: it only begins the times of a step again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_state::acl::RowFilter;
+use tribune_state::codec::encoded_bytes;
+use tribune_state::push::{
+    Goal, HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, progress,
+};
+use tribune_state::{Command, Index, Key, NodeName, Rights, View};
+
+/// How often an agent repeats its report. The leader forgets one after three of these.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest report: more than an agent lets its blocks and listeners take.
+const REPORT_BYTES_MAX: usize = 512 << 10;
+/// The memory for all reports. A node whose report has no room is named as silent.
+const REPORTS_BYTES_MAX: usize = 64 << 20;
+/// One answer, and one entry with the prefixes of nodes, end after so many bytes.
+const PAGE_BYTES: usize = 256 << 10;
+/// A command that has had no effect is proposed again after this time.
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
+
+/// The data of a leader about pushes.
+#[derive(Debug, Default)]
+pub struct Pushes {
+    /// By the name of the node in lower case.
+    reports: BTreeMap<NodeName, Held>,
+    bytes: usize,
+    /// The nodes whose reports have other prefixes than the state.
+    changed: BTreeSet<NodeName>,
+    /// By the id of a rollout and the number of its step.
+    steps: BTreeMap<(Index, usize), StepTimes>,
+}
+
+#[derive(Debug)]
+struct Held {
+    report: Arc<NodeReport>,
+    bytes: usize,
+    came_at: Duration,
+    changed_at: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct StepTimes {
+    began_at: Duration,
+    /// When all nodes had first reported.
+    reported_at: Option<Duration>,
+    decided_at: Option<Duration>,
+}
+
+impl Pushes {
+    /// Keeps a report. False if the state does not have its prefixes yet.
+    pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
+        let (node, bytes) = (report.node.folded(), size_of::<Held>() + encoded_bytes(report));
+        let earlier = self.reports.remove(&node);
+        self.bytes -= earlier.as_ref().map_or(0, |earlier| earlier.bytes);
+        if bytes > REPORT_BYTES_MAX || self.bytes + bytes > REPORTS_BYTES_MAX {
+            return false;
+        }
+        let same = earlier.filter(|earlier| earlier.report.syncs == report.syncs);
+        let changed_at = same.map_or(now, |earlier| earlier.changed_at);
+        let held = Held { report: Arc::new(report.clone()), bytes, came_at: now, changed_at };
+        self.bytes += bytes;
+        self.reports.insert(node.clone(), held);
+        let is_known = view.pushes().follows(&node).eq(&prefixes(report));
+        if !is_known && view.catalog().node(&node).is_some() {
+            self.changed.insert(node);
+        }
+        is_known
+    }
+
+    /// The reports about a prefix of the nodes after one, and where to go on if there are more.
+    pub fn page(
+        &self,
+        now: Duration,
+        prefix: &Key,
+        after: &NodeName,
+    ) -> (Vec<HeldReport>, Option<NodeName>) {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (node, held) in self.reports.range::<NodeName, _>((Excluded(after), Unbounded)) {
+            let mut shown = held.at(now);
+            if shown.keep(prefix, &RowFilter::new(&Rights::All)) {
+                bytes += encoded_bytes(&shown);
+                found.push(shown);
+            }
+            if bytes > PAGE_BYTES {
+                return (found, Some(node.clone()));
+            }
+        }
+        (found, None)
+    }
+
+    /// The commands that are due.
+    pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
+        let old = self.reports.extract_if(.., |_, held| now > held.came_at + 3 * REPORT_INTERVAL);
+        self.bytes -= old.map(|(_, held)| held.bytes).sum::<usize>();
+        let (mut commands, mut steps) = (Vec::from_iter(self.follow()), BTreeMap::new());
+        for rollout in view.pushes().running() {
+            let step = (rollout.id, rollout.begun.len());
+            let new = StepTimes { began_at: now, reported_at: None, decided_at: None };
+            let mut times = self.steps.get(&step).copied().unwrap_or(new);
+            if times.decided_at.is_none_or(|at| now >= at + REPEAT_AFTER)
+                && let Some(verdict) = self.judge(now, view, rollout, &mut times)
+            {
+                times.decided_at = Some(now);
+                let (id, prefix) = (rollout.id, rollout.prefix.clone());
+                commands.push(match verdict {
+                    Ok(()) => PushCommand::Pass { id, step: step.1 as u64 },
+                    Err(why) => PushCommand::Stop { prefix, id: Some(id), why },
+                });
+            }
+            steps.insert(step, times);
+        }
+        self.steps = steps;
+        commands.into_iter().map(Command::Push).collect()
+    }
+
+    /// One entry for all nodes that have begun or ended to apply a prefix.
+    fn follow(&mut self) -> Option<PushCommand> {
+        let (mut nodes, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some(node) = self.changed.pop_first()
+        {
+            let Some(held) = self.reports.get(&node) else { continue };
+            bytes += held.bytes;
+            nodes.push((node, prefixes(&held.report)));
+        }
+        (!nodes.is_empty()).then_some(PushCommand::Follow(nodes))
+    }
+
+    /// Whether the step of a rollout has passed; none while that is open.
+    fn judge(
+        &self,
+        now: Duration,
+        view: &View,
+        rollout: &Rollout,
+        times: &mut StepTimes,
+    ) -> Option<Result<(), String>> {
+        let written = rollout.written();
+        if let Some(why) = written.map_or_else(|| rollout.conflict(view.kv()), |_| None) {
+            return Some(Err(why));
+        }
+        let goal = written.map_or(Goal::Rollout(rollout.id), Goal::Index);
+        let followers = rollout.followers(view);
+        let all = followers.iter().map(|follower| {
+            let held = self.reports.get(&follower.node.folded()).map(|held| held.at(now));
+            progress(follower, held.as_ref(), goal)
+        });
+        let worst = all.max_by_key(|node| node.state).filter(|it| it.state > NodeState::Current);
+        let timeout = Duration::from_millis(rollout.plan.timeout_ms);
+        let hold = Duration::from_millis(rollout.plan.hold_ms);
+        let is_late = now >= times.reported_at.map_or(times.began_at, |at| at + hold) + timeout;
+        match worst {
+            Some(NodeProgress {
+                node, state: NodeState::Failed | NodeState::Down, error, ..
+            }) => {
+                return Some(Err(format!("{node}: {error}")));
+            }
+            Some(NodeProgress { node, error, .. }) if is_late => {
+                let why = if error.is_empty() { error } else { format!(": {error}") };
+                return Some(Err(format!("{node} has not applied it in {timeout:?}{why}")));
+            }
+            Some(_) => return None,
+            None => {}
+        }
+        let is_held = now >= *times.reported_at.get_or_insert(now) + hold;
+        is_held.then(|| rollout.new_critical(view, &followers).map_or(Ok(()), Err))
+    }
+}
+
+impl Held {
+    fn at(&self, now: Duration) -> HeldReport {
+        let age_ms = now.saturating_sub(self.changed_at).as_millis();
+        HeldReport { report: self.report.clone(), age_ms: age_ms.try_into().unwrap_or(u64::MAX) }
+    }
+}
+
+fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
+    report.syncs.iter().map(|sync| sync.prefix.as_str().into()).collect()
+}

@@ -1,0 +1,20 @@
+//! The history of keys: who changed a key, when and why, and what it was before.
+//!
+//! It is an undo log. Each change holds the row that it replaced, so a key that is written once
+//! costs no second copy of its value.
+//! Invariant: an answer about the past is exact, or it is refused.
+
+mod past;
+mod read;
+mod rows;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub(crate) use self::read::answer;
+pub use self::read::{HistoryBody, HistoryQuery, KeyDiff, VERSIONS_MAX, Version};
+pub use self::rows::{Author, Authorship, Before, Change, HistoryRow, Limits, Rule, Target};
+pub(crate) use self::tables::{HistoryTables, is_same};
+pub use self::write::HistoryCommand;
+pub(crate) use self::write::apply;

@@ -1,0 +1,108 @@
+//! Finds the keys as they were at an index. A key was what its next change has replaced, unless a
+//! change between has left the history.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::read::KeyDiff;
+use super::rows::{Before, Target};
+use super::tables::{HistoryTables, is_same};
+use crate::ids::{Index, Key};
+use crate::kv::KvRow;
+use crate::store::Tables;
+
+/// The rows of a target at an index. Of keys without history, it has those that are unchanged.
+pub(super) fn rows_at(
+    tables: &Tables,
+    target: &Target,
+    index: Index,
+) -> Result<Vec<Arc<KvRow>>, String> {
+    let changed = changed_after(tables, target, index)?;
+    let is_unchanged = |row: &&Arc<KvRow>| {
+        let has_history = tables.history.rule_of(row.key()).limits.changes > 0;
+        !changed.contains_key(row.key()) && (has_history || row.modify_index <= index)
+    };
+    let mut rows: Vec<_> = target.rows(&tables.kv).filter(is_unchanged).cloned().collect();
+    rows.extend(changed.into_values().flatten());
+    rows.sort_by(|one, other| one.key().cmp(other.key()));
+    Ok(rows)
+}
+
+/// The keys that differ between two indexes. Without `to`, that is now.
+pub(super) fn diff(
+    tables: &Tables,
+    target: &Target,
+    (from, to): (Index, Option<Index>),
+) -> Result<Vec<KeyDiff>, String> {
+    let earlier = changed_after(tables, target, from)?;
+    let later = to.map(|to| changed_after(tables, target, to)).transpose()?.unwrap_or_default();
+    let keys = earlier.keys().chain(later.keys().filter(|key| !earlier.contains_key(*key)));
+    let differences = keys.filter_map(|name| {
+        let key = Key::from(*name);
+        let [before, after] = [&earlier, &later]
+            .map(|side| side.get(name).cloned().unwrap_or_else(|| tables.kv.get(&key).cloned()));
+        (!is_same(before.as_ref(), after.as_ref())).then_some(KeyDiff { key, before, after })
+    });
+    let mut differences: Vec<KeyDiff> = differences.collect();
+    differences.sort_by(|one, other| one.key.cmp(&other.key));
+    Ok(differences)
+}
+
+/// The index before the last change of a target.
+pub(super) fn before_last(tables: &Tables, target: &Target) -> Result<Index, String> {
+    let last = tables.history.of(target).filter_map(|history| history.changes.last());
+    let last = last.map(|change| change.index).max();
+    let missing = || format!("the history has no change of {:?}", target.key.to_string());
+    last.map(|index| Index(index.0.saturating_sub(1))).ok_or_else(missing)
+}
+
+/// The keys that have changed after an index, each with its row at that index.
+fn changed_after<'a>(
+    Tables { history, kv, .. }: &'a Tables,
+    target: &'a Target,
+    index: Index,
+) -> Result<BTreeMap<&'a [u8], Option<Arc<KvRow>>>, String> {
+    let name = target.key.to_string();
+    if history.rule_of(&target.key.0).limits.changes == 0 {
+        return Err(format!("the history of {name:?} is off"));
+    }
+    let floor = floor_of(history, target);
+    let too_old = || format!("the history of {name:?} reaches back only to index {}", floor.0);
+    let mut changed = BTreeMap::new();
+    let mut is_proven = false;
+    for found in history.of(target) {
+        let key = String::from_utf8_lossy(&found.key);
+        let next = found.changes.iter().find(|change| change.index > index);
+        let Some(next) = next else {
+            is_proven = true;
+            continue;
+        };
+        let row = match &next.before {
+            Before::Row(row) if row.modify_index <= index => Some(row.clone()),
+            _ if next.previous > index => {
+                return Err(format!("the value of {key:?} at {} has left the history", index.0));
+            }
+            _ if next.previous.0 == 0 && index < floor => return Err(too_old()),
+            Before::Row(row) => Some(row.clone()),
+            Before::Absent => None,
+            Before::Purged => return Err(format!("the old values of {key:?} were purged")),
+        };
+        is_proven = true;
+        changed.insert(&*found.key, row);
+    }
+    is_proven |= kv.get(&target.key).is_some_and(|row| row.modify_index <= index);
+    // A key that was deleted since may have left the history altogether.
+    if index < floor && (target.is_prefix || !is_proven) {
+        return Err(too_old());
+    }
+    Ok(changed)
+}
+
+/// The index after which the history knows of every changed key of a target.
+fn floor_of(history: &HistoryTables, target: &Target) -> Index {
+    let rules = history.groups.iter().map(|group| &group.rule);
+    let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
+    let overlaps = |prefix: &Key| target.has(&prefix.0) || target.key.0.starts_with(&prefix.0);
+    let gaps = history.gaps.iter().filter(|(prefix, _)| overlaps(prefix)).map(|(_, floor)| *floor);
+    below.map(|rule| rule.floor).chain(gaps).fold(history.rule_of(&target.key.0).floor, Index::max)
+}

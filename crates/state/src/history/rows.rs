@@ -1,0 +1,178 @@
+//! The rows of the history, and its limits.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::acl::{Access, Need, Resource};
+use crate::ids::{Index, Key};
+use crate::kv::{KvRow, KvTables};
+use crate::stamp::{Source, Stamp};
+
+/// One key, or all keys that begin with it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Target {
+    pub key: Key,
+    pub is_prefix: bool,
+}
+
+impl Target {
+    pub fn prefix(key: impl Into<Key>) -> Target {
+        Target { key: key.into(), is_prefix: true }
+    }
+
+    pub fn key(key: impl Into<Key>) -> Target {
+        Target { key: key.into(), is_prefix: false }
+    }
+
+    pub fn has(&self, key: &[u8]) -> bool {
+        if self.is_prefix { key.starts_with(&self.key.0) } else { key == self.key.0 }
+    }
+
+    /// The right for all of its keys.
+    pub fn need(&self, access: Access) -> Need<'_> {
+        let need = Resource::Key.need(access, &self.key);
+        if self.is_prefix { need.and_below() } else { need }
+    }
+
+    pub(crate) fn rows<'a>(&self, kv: &'a KvTables) -> impl Iterator<Item = &'a Arc<KvRow>> {
+        kv.under(&self.key).take_while(|row| self.has(row.key()))
+    }
+
+    /// The index of its newest change. Reaped tombstones do not count.
+    pub(crate) fn newest(&self, kv: &KvTables) -> Index {
+        let deleted = kv.tombstones_from(&self.key).take_while(|(key, _)| self.has(&key.0));
+        let written = self.rows(kv).map(|row| row.modify_index);
+        written.chain(deleted.map(|(_, tombstone)| tombstone.index)).max().unwrap_or_default()
+    }
+}
+
+/// One change of the value or the flags of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    pub index: Index,
+    /// The index of the key's change before it, which may have left the history; 0 if unknown.
+    pub previous: Index,
+    pub wall_ms: u64,
+    pub by: Arc<Authorship>,
+    pub before: Before,
+    /// True if it came within a second of the previous one.
+    pub is_quick: bool,
+}
+
+/// The memory of a change, and of a row, besides their texts.
+const CHANGE_BYTES: u64 = 64;
+const ROW_BYTES: u64 = 96;
+
+impl Change {
+    pub(super) fn bytes(&self) -> u64 {
+        let row = match &self.before {
+            Before::Row(row) => ROW_BYTES + (row.key().len() + row.value().len()) as u64,
+            Before::Absent | Before::Purged => 0,
+        };
+        CHANGE_BYTES + self.by.reason.len() as u64 + row
+    }
+}
+
+/// What a change has replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Before {
+    Absent,
+    Row(Arc<KvRow>),
+    Purged,
+}
+
+impl From<Option<Arc<KvRow>>> for Before {
+    fn from(row: Option<Arc<KvRow>>) -> Before {
+        row.map_or(Before::Absent, Before::Row)
+    }
+}
+
+/// Who made a change, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authorship {
+    pub author: Author,
+    pub reason: String,
+}
+
+impl From<&Stamp> for Authorship {
+    fn from(stamp: &Stamp) -> Authorship {
+        let author = match (stamp.author, stamp.source) {
+            (Some(accessor), _) => Author::Token(accessor),
+            (None, Source::Client(address)) => Author::Address(address),
+            (None, Source::Server) => Author::Server,
+            (None, Source::Http | Source::Agent) => Author::Unknown,
+        };
+        Authorship { author, reason: stamp.reason.clone() }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Author {
+    #[default]
+    Unknown,
+    Server,
+    /// Its accessor.
+    Token(Uuid),
+    Address(IpAddr),
+}
+
+impl fmt::Display for Author {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Author::Unknown => Ok(()),
+            Author::Server => out.write_str("server"),
+            Author::Token(accessor) => accessor.fmt(out),
+            Author::Address(address) => address.fmt(out),
+        }
+    }
+}
+
+/// How much history is kept. The oldest changes go first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// For each key; 0 keeps none.
+    pub changes: u32,
+    pub age_ms: u64,
+    /// For all keys of the prefix.
+    pub bytes: u64,
+}
+
+/// The bytes suffice to undo three of the largest pushes.
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits { changes: 20, age_ms: 90 * 24 * 60 * 60 * 1000, bytes: 64 << 20 }
+    }
+}
+
+/// The limits for the keys of a prefix. The longest prefix of a key counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    pub prefix: Key,
+    pub limits: Limits,
+    /// Of each key that has changed after this index, the history has at least the last change.
+    pub floor: Index,
+}
+
+/// A part of the history in a snapshot or a backup. Rules come first, then the changes of each key
+/// from old to new. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryRow {
+    Rule(Rule),
+    /// The prefix and the floor of a rule that was removed.
+    Gap(Key, Index),
+    Change(Key, Change),
+}
+
+impl HistoryRow {
+    /// Its highest index.
+    pub(crate) fn index(&self) -> Index {
+        match self {
+            HistoryRow::Rule(Rule { floor, .. }) | HistoryRow::Gap(_, floor) => *floor,
+            HistoryRow::Change(_, change) => change.index.max(change.previous),
+        }
+    }
+}

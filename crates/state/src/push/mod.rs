@@ -1,0 +1,22 @@
+//! Pushes: many keys at one index, at once or in steps, and the nodes that apply keys.
+//!
+//! The values of a push in steps, a rollout, wait beside the keys. Only the nodes of its steps so
+//! far get them. The last step writes the keys. The leader decides when a step has passed.
+//! Invariant: a push writes all of its keys or none.
+
+mod progress;
+mod read;
+mod rows;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
+
+pub use self::progress::{Follower, Goal, HeldReport, NodeReport, progress};
+pub(crate) use self::read::answer;
+pub use self::read::{NodeSteps, PushBody, PushQuery};
+pub(crate) use self::rows::PushRecord;
+pub use self::rows::{Edit, End, Plan, PushTables, Rollout};
+pub use self::write::PushCommand;
+pub(crate) use self::write::{apply, drop_abandoned, stop_all};

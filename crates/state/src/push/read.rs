@@ -1,0 +1,140 @@
+//! Queries of rollouts, and of the nodes that follow keys.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tribune_api::push::KeysVersion;
+
+use super::progress::Follower;
+use super::rows::{Edit, Rollout};
+use crate::acl::{Resource, RowFilter};
+use crate::history::Target;
+use crate::ids::{Index, Key, NodeName};
+use crate::kv::KvRow;
+use crate::store::Tables;
+
+/// Each is about a prefix. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum PushQuery {
+    /// The rollouts that overlap it, the newest first.
+    Rollouts(Key),
+    /// What rollouts mean for its keys on one node.
+    Steps(Key, NodeName),
+    /// The nodes that apply some of its keys.
+    Followers(Key),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PushBody {
+    Rollouts(Vec<Arc<Rollout>>),
+    Steps(NodeSteps),
+    Followers(Vec<Follower>),
+}
+
+/// What rollouts mean for the keys of a prefix on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSteps {
+    /// The rollouts that have selected the node and not written their keys, by id.
+    pending: Vec<(Index, Vec<Edit>)>,
+    /// A rollout has written keys at this index. Older ones would take the node back.
+    pub keys_index_min: Index,
+}
+
+impl NodeSteps {
+    /// The keys that the node is to use. `rows` and their index come from another read, which may be
+    /// older or newer. None if they are too old.
+    pub fn apply(
+        &self,
+        index: Index,
+        rows: &[Arc<KvRow>],
+    ) -> Option<(KeysVersion, Vec<Arc<KvRow>>)> {
+        if index < self.keys_index_min {
+            return None;
+        }
+        let mut keys: BTreeMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
+        let mut pushes = Vec::new();
+        for (id, edits) in &self.pending {
+            // Otherwise the rollout has ended or will fail, or the rows are older than it.
+            if edits.iter().all(|edit| edit.fits(keys.get(edit.row.key()).copied())) {
+                pushes.push(id.0);
+                for edit in edits {
+                    match edit.after() {
+                        Some(row) => keys.insert(row.key(), row),
+                        None => keys.remove(edit.row.key()),
+                    };
+                }
+            }
+        }
+        Some((KeysVersion { index: index.0, pushes }, keys.into_values().cloned().collect()))
+    }
+}
+
+pub(crate) fn answer(
+    tables: &Tables,
+    query: &PushQuery,
+    filter: &RowFilter<'_>,
+) -> (Index, PushBody) {
+    let (pushes, mut index) = (&tables.pushes, tables.pushes.floor);
+    let last_index = |rollout: &Rollout| {
+        rollout.end.as_ref().map(|end| end.index).or(rollout.begun.last().copied())
+    };
+    let body = match query {
+        PushQuery::Rollouts(prefix) => {
+            let all = pushes.rollouts.values().rev();
+            let found = all.filter(|rollout| longer(&rollout.prefix, prefix).is_some());
+            let mut found: Vec<_> = found.cloned().collect();
+            index = found.iter().filter_map(|it| last_index(it)).fold(index, Index::max);
+            found.retain(|rollout| filter.shows_all_of(&Target::prefix(rollout.prefix.clone())));
+            PushBody::Rollouts(found)
+        }
+        PushQuery::Steps(prefix, node) => {
+            let (mut steps, node) = (NodeSteps::default(), node.folded());
+            for rollout in pushes.rollouts.values().filter(|it| it.concerns(&prefix.0)) {
+                let Some(selected_at) = rollout.selected_at(&node) else { continue };
+                let left_at = rollout.written().or(rollout.end.as_ref().map(|end| end.index));
+                index = index.max(left_at.unwrap_or(selected_at));
+                steps.keys_index_min =
+                    steps.keys_index_min.max(rollout.written().unwrap_or_default());
+                if left_at.is_none() {
+                    let edits = rollout.edits_under(&prefix.0);
+                    let edits = edits.filter(|edit| filter.shows(Resource::Key, edit.row.key()));
+                    steps.pending.push((rollout.id, edits.cloned().collect()));
+                }
+            }
+            PushBody::Steps(steps)
+        }
+        PushQuery::Followers(prefix) => {
+            let mut found = followers(tables, prefix);
+            found.retain_mut(|follower| {
+                follower.prefixes.retain(|it, _| filter.shows_all_of(&Target::prefix(it.clone())));
+                !follower.prefixes.is_empty() && filter.shows(Resource::Node, &follower.node)
+            });
+            PushBody::Followers(found)
+        }
+    };
+    (index, body)
+}
+
+fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
+    let mut newest: BTreeMap<&Key, Index> = BTreeMap::new();
+    let mut found = Vec::new();
+    for (node, all) in &tables.pushes.follows {
+        let Some(row) = tables.catalog.node(node) else { continue };
+        let prefixes = all.iter().filter_map(|own| {
+            let shared = longer(own, prefix)?;
+            let find = || Target::prefix(shared.clone()).newest(&tables.kv);
+            Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
+        });
+        let prefixes: BTreeMap<Key, Index> = prefixes.collect();
+        if !prefixes.is_empty() {
+            found.push(Follower::new(&tables.catalog, &row.node, prefixes));
+        }
+    }
+    found
+}
+
+/// The longer of two prefixes, if it begins with the other.
+fn longer<'a>(one: &'a Key, other: &'a Key) -> Option<&'a Key> {
+    [(one, other), (other, one)].into_iter().find(|(a, b)| a.0.starts_with(&b.0)).map(|it| it.0)
+}

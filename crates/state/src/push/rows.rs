@@ -1,0 +1,239 @@
+//! The tables of pushes: parts that have arrived, rollouts, and the prefixes that nodes follow.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+
+use super::progress::Follower;
+use crate::catalog::CheckStatus;
+use crate::history::Authorship;
+use crate::ids::{CheckId, Index, Key, NodeName};
+use crate::kv::{KvRow, KvTables};
+use crate::table::Table;
+use crate::view::View;
+
+/// The new state of one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Edit {
+    /// Only its key, value and flags count.
+    pub row: Arc<KvRow>,
+    pub is_delete: bool,
+    /// The modify index that the key must have; 0 if it must be absent.
+    pub expected: Option<Index>,
+}
+
+impl Edit {
+    pub(super) fn after(&self) -> Option<&Arc<KvRow>> {
+        (!self.is_delete).then_some(&self.row)
+    }
+
+    /// False if the key has another index than expected.
+    pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
+        self.expected.is_none_or(|index| index == row.map_or(Index(0), |row| row.modify_index))
+    }
+}
+
+/// How a push goes in steps.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// The nodes that each step adds, in lower case. One more step writes the keys.
+    pub steps: Vec<BTreeSet<NodeName>>,
+    /// The time from the last report of a step to the look at the health checks.
+    pub hold_ms: u64,
+    /// The longest wait for the reports of a step.
+    pub timeout_ms: u64,
+}
+
+/// A push in steps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollout {
+    /// The index at which it began.
+    pub id: Index,
+    pub prefix: Key,
+    pub plan: Arc<Plan>,
+    pub wall_ms: u64,
+    pub by: Authorship,
+    pub keys: u64,
+    /// The index at which each step so far began.
+    pub begun: Vec<Index>,
+    pub end: Option<End>,
+    /// The checks that were critical before it began.
+    #[serde(skip)]
+    pub critical: Arc<BTreeSet<(NodeName, CheckId)>>,
+    /// By key. Once the keys are written, these undo that. After the end they have no values.
+    #[serde(skip)]
+    pub edits: Arc<Vec<Edit>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct End {
+    pub index: Index,
+    /// Empty if all steps have passed.
+    pub error: String,
+    pub is_undone: bool,
+}
+
+impl Rollout {
+    /// The index at which its last step has written the keys.
+    pub fn written(&self) -> Option<Index> {
+        self.begun.get(self.plan.steps.len()).copied()
+    }
+
+    /// The nodes of its steps so far.
+    pub fn selected(&self) -> impl Iterator<Item = &NodeName> {
+        self.plan.steps.iter().take(self.begun.len()).flatten()
+    }
+
+    /// The index of the step that has added a node, which is in lower case.
+    pub(super) fn selected_at(&self, node: &NodeName) -> Option<Index> {
+        let mut steps = self.plan.steps.iter().zip(&self.begun);
+        steps.find(|(nodes, _)| nodes.contains(node)).map(|(_, index)| *index)
+    }
+
+    pub(super) fn edits_under<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Edit> {
+        let first = self.edits.partition_point(|edit| edit.row.key() < prefix);
+        self.edits.iter().skip(first).take_while(|edit| edit.row.key().starts_with(prefix))
+    }
+
+    /// True if it changes a key with this prefix.
+    pub fn concerns(&self, prefix: &[u8]) -> bool {
+        self.edits_under(prefix).next().is_some()
+    }
+
+    /// Names one of its keys that somebody else has changed.
+    pub fn conflict(&self, kv: &KvTables) -> Option<String> {
+        conflict(&self.edits, kv)
+    }
+
+    /// The nodes whose reports its step waits for. In the last step these are all that apply its
+    /// keys and are not down.
+    pub fn followers(&self, view: &View) -> Vec<Follower> {
+        let index = self.written().unwrap_or(self.id);
+        let follower = |node: &NodeName, fallback: Option<&Key>| {
+            let own = view.pushes().follows(node).filter(|prefix| self.concerns(&prefix.0));
+            let mut own = own.peekable();
+            let fallback = fallback.filter(|_| own.peek().is_none());
+            let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect();
+            Follower::new(view.catalog(), node, prefixes)
+        };
+        if self.written().is_none() {
+            return self.selected().map(|node| follower(node, Some(&self.prefix))).collect();
+        }
+        let all = view.pushes().follows.keys().map(|node| follower(node, None));
+        all.filter(|it| !it.prefixes.is_empty() && !it.is_down).collect()
+    }
+
+    /// Names a check of these nodes that has turned critical since it began.
+    pub fn new_critical(&self, view: &View, followers: &[Follower]) -> Option<String> {
+        let nodes: BTreeSet<&NodeName> = followers.iter().map(|follower| &follower.node).collect();
+        let (node, check) = view.catalog().failing_checks().find(|(node, check)| {
+            let id = check.id.as_str();
+            check.status == CheckStatus::Critical
+                && nodes.contains(node)
+                && id != NODE_MAINTENANCE_CHECK
+                && !id.starts_with(SERVICE_MAINTENANCE_CHECK)
+                && !self.critical.contains(&((*node).clone(), check.id.clone()))
+        })?;
+        Some(format!("{node}: the check {:?} is critical", check.id))
+    }
+}
+
+pub(super) fn conflict(edits: &[Edit], kv: &KvTables) -> Option<String> {
+    let changed = edits.iter().find(|edit| !edit.fits(kv.get(&edit.row.key_owned())))?;
+    Some(format!("another write has changed {:?}", changed.row.key_owned().to_string()))
+}
+
+/// The parts of a push that is too large for one entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Staged {
+    pub prefix: Key,
+    /// The time of the last part.
+    pub wall_ms: u64,
+    pub bytes: u64,
+    #[serde(skip)]
+    pub edits: Arc<Vec<Edit>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct PushTables {
+    /// By their random ids.
+    pub(super) staged: Table<u64, Staged>,
+    /// Those that run, and the last that have ended.
+    pub(super) rollouts: Table<Index, Arc<Rollout>>,
+    /// The end of the last rollout that was dropped.
+    pub(super) floor: Index,
+    /// The prefixes that each node applies. Names are in lower case.
+    pub(super) follows: Table<NodeName, Arc<BTreeSet<Key>>>,
+}
+
+/// A part of the tables in a snapshot. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum PushRecord {
+    Floor(Index),
+    Follows(NodeName, Arc<BTreeSet<Key>>),
+    Staged(u64, Staged),
+    StagedEdit(u64, Edit),
+    Rollout(Arc<Rollout>),
+    RolloutEdit(Index, Edit),
+    Critical(Index, NodeName, CheckId),
+}
+
+impl PushTables {
+    pub fn running(&self) -> impl Iterator<Item = &Arc<Rollout>> {
+        self.rollouts.values().filter(|rollout| rollout.end.is_none())
+    }
+
+    /// The prefixes of a node, which is in lower case.
+    pub fn follows(&self, node: &NodeName) -> impl Iterator<Item = &Key> {
+        self.follows.get(node).into_iter().flat_map(|prefixes| prefixes.iter())
+    }
+
+    pub(crate) fn forget_node(&mut self, node: &NodeName) {
+        self.follows.remove(&node.folded());
+    }
+
+    /// None until there was a push: earlier versions do not know these records.
+    pub(crate) fn records(&self) -> impl Iterator<Item = PushRecord> {
+        use PushRecord as Record;
+        let floor = (self.floor.0 > 0).then_some(Record::Floor(self.floor));
+        let follows =
+            self.follows.iter().map(|(node, all)| Record::Follows(node.clone(), all.clone()));
+        let staged = self.staged.iter().flat_map(|(id, staged)| {
+            let edits = staged.edits.iter().map(|edit| Record::StagedEdit(*id, edit.clone()));
+            [Record::Staged(*id, staged.clone())].into_iter().chain(edits)
+        });
+        let rollouts = self.rollouts.iter().flat_map(|(id, rollout)| {
+            let edits = rollout.edits.iter().map(|edit| Record::RolloutEdit(*id, edit.clone()));
+            let critical = rollout.critical.iter().cloned();
+            let critical = critical.map(|(node, check)| Record::Critical(*id, node, check));
+            [Record::Rollout(rollout.clone())].into_iter().chain(edits).chain(critical)
+        });
+        floor.into_iter().chain(follows).chain(staged).chain(rollouts)
+    }
+
+    pub(crate) fn load(&mut self, record: PushRecord) {
+        match record {
+            PushRecord::Floor(floor) => self.floor = floor,
+            PushRecord::Follows(node, prefixes) => drop(self.follows.insert(node, prefixes)),
+            PushRecord::Staged(id, staged) => drop(self.staged.insert(id, staged)),
+            PushRecord::Rollout(rollout) => drop(self.rollouts.insert(rollout.id, rollout)),
+            PushRecord::StagedEdit(id, edit) => {
+                if let Some(staged) = self.staged.get_mut(&id) {
+                    Arc::make_mut(&mut staged.edits).push(edit);
+                }
+            }
+            PushRecord::RolloutEdit(id, edit) => {
+                if let Some(rollout) = self.rollouts.get_mut(&id) {
+                    Arc::make_mut(&mut Arc::make_mut(rollout).edits).push(edit);
+                }
+            }
+            PushRecord::Critical(id, node, check) => {
+                if let Some(rollout) = self.rollouts.get_mut(&id) {
+                    Arc::make_mut(&mut Arc::make_mut(rollout).critical).insert((node, check));
+                }
+            }
+        }
+    }
+}

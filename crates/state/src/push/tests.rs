@@ -1,0 +1,154 @@
+//! Pushes, their refusals, and their steps. The store restarts after each entry.
+
+use std::sync::Arc;
+
+use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+
+use super::*;
+use crate::acl::Access;
+use crate::history::tests::{Cluster, rights, text};
+use crate::kv::KvRow;
+use crate::{Command, Index, Outcome, Tenancy, query};
+
+/// An empty value deletes the key.
+fn edit(key: &str, value: &str) -> Edit {
+    let row = KvRow::new(Tenancy::default(), key.as_bytes(), value.as_bytes(), 0, Index(0));
+    Edit { row: row.into(), is_delete: value.is_empty(), expected: None }
+}
+
+fn part(offset: u64, key: &str) -> Command {
+    Command::Push(PushCommand::Part {
+        id: 1,
+        prefix: "a/".into(),
+        offset,
+        edits: vec![edit(key, "1")],
+    })
+}
+
+/// Each of `nodes` is one step.
+fn finish(prefix: &str, staged: u64, edits: &[Edit], nodes: &[&str]) -> Command {
+    let steps = nodes.iter().map(|node| [(*node).into()].into()).collect();
+    let plan = (!nodes.is_empty()).then(|| Arc::new(Plan { steps, ..Plan::default() }));
+    let (prefix, edits) = (prefix.into(), edits.to_vec());
+    Command::Push(PushCommand::Finish { id: 1, prefix, staged, edits, plan })
+}
+
+fn pass(step: u64) -> Command {
+    Command::Push(PushCommand::Pass { id: Index(3), step })
+}
+
+fn stop() -> Command {
+    Command::Push(PushCommand::Stop { prefix: "a/".into(), id: None, why: "by hand".into() })
+}
+
+#[track_caller]
+fn assert_refused(cluster: &mut Cluster, command: Command, text: &str) {
+    let (before, outcome) = (cluster.keys(), cluster.run(command));
+    let is_right = matches!(&outcome, Outcome::Refused(why) if why.to_string().contains(text));
+    assert!(is_right, "{outcome:?}");
+    assert_eq!(cluster.keys(), before);
+}
+
+/// A rollout with the id 3 and the steps n1 and n2.
+fn rollout() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.set("a/1", "old");
+    cluster.run(finish("a/", 0, &[edit("a/1", ""), edit("a/2", "new")], &["n1", "n2"]));
+    cluster
+}
+
+fn keys_on(cluster: &Cluster, node: &str) -> String {
+    let rows = cluster.read(query::kv_list("a/".into()));
+    let steps = cluster.read(query::node_steps("a/".into(), node.into()));
+    text(&steps.apply(cluster.store.view().index(), &rows).unwrap().1)
+}
+
+#[test]
+fn parts_may_be_repeated_and_are_written_at_one_index() {
+    let mut cluster = Cluster::new();
+    cluster.set("a/same", "1");
+    for (offset, key) in [(0, "a/2"), (0, "a/2"), (1, "a/same")] {
+        cluster.run(part(offset, key));
+    }
+    assert_eq!(cluster.keys(), "a/same=1");
+    let outcome = cluster.run(finish("a/", 2, &[edit("a/1", "1")], &[]));
+    assert_eq!(outcome, Outcome::Written { index: Index(6), keys: 2 });
+    assert_eq!(cluster.keys(), "a/1=1 a/2=1 a/same=1");
+}
+
+#[test]
+fn a_refused_push_writes_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.set("a/old", "1");
+    let many = (0..PUSH_KEYS_MAX).map(|number| edit(&format!("a/k{number}"), "1")).collect();
+    let cases = [
+        (vec![edit("b", "1")], "does not begin with the prefix"),
+        (vec![edit("a/1", "2")], "is in the push twice"),
+        (vec![Edit { expected: Some(Index(0)), ..edit("a/old", "2") }], "another write"),
+        (vec![edit("a/2", &"x".repeat(PUSH_BYTES_MAX))], "at most"),
+        (many, "at most"),
+    ];
+    for (mut edits, why) in cases {
+        edits.push(edit("a/1", "1"));
+        assert_refused(&mut cluster, finish("a/", 0, &edits, &[]), why);
+    }
+    assert_refused(&mut cluster, finish("", 0, &[edit("", "1")], &[]), "is no key");
+    assert_refused(&mut cluster, part(1, "a/1"), "is missing");
+    cluster.run(part(0, "a/1"));
+    assert_refused(&mut cluster, finish("", 1, &[], &[]), "is missing");
+    cluster.pause_ms = 60_000;
+    cluster.set("b", "1");
+    assert_refused(&mut cluster, finish("a/", 1, &[], &[]), "paused for too long");
+}
+
+#[test]
+fn each_step_adds_its_nodes_and_the_last_writes_the_keys() {
+    let (mut cluster, old, new) = (rollout(), "a/1=old", "a/2=new");
+    assert_refused(&mut cluster, finish("", 0, &[edit("b", "1")], &["n1"]), "already");
+    for (step, expected) in [(0, [new, old, old]), (1, [new, new, old]), (1, [new, new, old])] {
+        cluster.run(pass(step));
+        assert_eq!(["N1", "n2", "n3"].map(|node| keys_on(&cluster, node)), expected);
+        assert_eq!(cluster.keys(), old);
+    }
+    cluster.run(pass(2));
+    assert_eq!((cluster.keys(), keys_on(&cluster, "n3")), (new.into(), new.into()));
+    let steps = cluster.read(query::node_steps("a/".into(), "n1".into()));
+    assert!(steps.apply(Index(2), &[]).is_none(), "older keys would take the node back");
+    cluster.run(pass(3));
+    assert_refused(&mut cluster, stop(), "no push in steps runs");
+}
+
+#[test]
+fn a_stop_undoes_a_rollout_but_no_other_write() {
+    let cases = [
+        (0, false, "a/1=old", true),
+        (2, false, "a/1=old", true),
+        (0, true, "a/1=old a/2=other", true),
+        (2, true, "a/2=other", false),
+    ];
+    for (steps, has_other_write, keys, is_undone) in cases {
+        let mut cluster = rollout();
+        (1..=steps).for_each(|step| drop(cluster.run(pass(step))));
+        if has_other_write {
+            cluster.set("a/2", "other");
+        }
+        cluster.run(stop());
+        assert_eq!((cluster.keys(), keys_on(&cluster, "n1")), (keys.into(), keys.into()));
+        let end = cluster.read(query::rollouts("a/".into()))[0].end.clone().unwrap();
+        assert_eq!(end.is_undone, is_undone);
+    }
+}
+
+#[test]
+fn a_push_needs_all_keys_of_its_prefix_and_only_servers_pass_a_step() {
+    let mut cluster = rollout();
+    let commands = [part(0, "a/1"), finish("a/", 0, &[], &[]), stop()];
+    cluster.rights = rights(&[("a/", Access::Write)]);
+    assert!(commands.iter().all(|command| cluster.may_write(command.clone())));
+    assert!(!cluster.may_write(pass(1)));
+    assert!(!cluster.may_write(Command::Push(PushCommand::Follow(Vec::new()))));
+    cluster.rights = rights(&[("a/", Access::Write), ("a/2", Access::Deny)]);
+    assert!(!commands.iter().any(|command| cluster.may_write(command.clone())));
+    assert_eq!(keys_on(&cluster, "n1"), "");
+    assert!(cluster.read(query::rollouts("a/".into())).is_empty());
+}

@@ -1,0 +1,285 @@
+//! The writes of pushes and rollouts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+
+use super::rows::{Edit, End, Plan, Rollout, Staged, conflict};
+use crate::catalog::CheckStatus;
+use crate::codec::encoded_bytes;
+use crate::event::Event;
+use crate::history::{Authorship, is_same};
+use crate::ids::{Index, Key, NodeName};
+use crate::kv;
+use crate::outcome::{Outcome, Refusal};
+use crate::store::{Tables, Writer};
+
+/// The parts of a push are dropped this long after the last one.
+const PAUSE_MS_MAX: u64 = 60_000;
+/// The most pushes whose parts wait, and their bytes: four of the largest with long keys.
+const STAGED_MAX: usize = 64;
+const STAGED_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
+/// The most rollouts at a time, and the number of ended ones that are kept.
+const RUNNING_MAX: usize = 8;
+const ENDED_MAX: usize = 16;
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PushCommand {
+    /// The edits from `offset` on of the push with this random id. It may be repeated.
+    Part { id: u64, prefix: Key, offset: u64, edits: Vec<Edit> },
+    /// Writes the `staged` edits of the parts and these, or with a plan begins a rollout of them.
+    Finish { id: u64, prefix: Key, staged: u64, edits: Vec<Edit>, plan: Option<Arc<Plan>> },
+    /// This step of a rollout, counted from 1, has passed.
+    Pass { id: Index, step: u64 },
+    /// Undoes the rollout of a prefix; with an id, only that one.
+    Stop { prefix: Key, id: Option<Index>, why: String },
+    /// Sets the prefixes that nodes apply.
+    Follow(Vec<(NodeName, BTreeSet<Key>)>),
+}
+
+/// `by` is the author of the entry. It becomes that of a rollout whose keys the entry writes.
+pub(crate) fn apply(
+    writer: &mut Writer<'_>,
+    command: &PushCommand,
+    by: &mut Authorship,
+) -> Outcome {
+    let keys = match command {
+        PushCommand::Part { id, prefix, offset, edits } => {
+            stage(writer.tables, *id, prefix, *offset, edits)
+        }
+        PushCommand::Finish { id, prefix, staged, edits, plan } => {
+            let all = take_edits(writer.tables, *id, prefix, *staged, edits);
+            all.and_then(|edits| match plan {
+                Some(plan) if !edits.is_empty() => begin(writer, prefix, edits, plan, by),
+                _ => Ok(write(writer, &edits).len()),
+            })
+        }
+        PushCommand::Pass { id, step } => {
+            let mut running = writer.tables.pushes.running();
+            let found = running.find(|it| it.id == *id && it.begun.len() as u64 == *step);
+            let found = found.map(|rollout| Rollout::clone(rollout));
+            drop(running);
+            Ok(found.map_or(0, |rollout| pass(writer, rollout, by)))
+        }
+        PushCommand::Stop { prefix, id, why } => {
+            let is_it =
+                |it: &&Arc<Rollout>| it.prefix == *prefix && id.is_none_or(|id| id == it.id);
+            let found = writer.tables.pushes.running().find(is_it).map(|it| Rollout::clone(it));
+            let missing = || format!("no push in steps runs for {:?}", prefix.to_string());
+            by.reason = format!("undo of a push in steps: {why}");
+            found.map(|it| stop(writer, it, why)).ok_or_else(|| Refusal::Invalid(missing()))
+        }
+        PushCommand::Follow(nodes) => {
+            let follows = &mut writer.tables.pushes.follows;
+            for (node, prefixes) in nodes {
+                match prefixes.is_empty() {
+                    true => follows.remove(&node.folded()),
+                    false => follows.insert(node.folded(), Arc::new(prefixes.clone())),
+                };
+            }
+            Ok(0)
+        }
+    };
+    let written = |keys| Outcome::Written { index: writer.index, keys: keys as u64 };
+    keys.map_or_else(Outcome::Refused, written)
+}
+
+/// Drops the parts of pushes whose agent has gone. To be called for each entry.
+pub(crate) fn drop_abandoned(tables: &mut Tables) {
+    let (now_ms, staged) = (tables.system.stamp_ms, &mut tables.pushes.staged);
+    let is_old = |(_, it): &(&u64, &Staged)| now_ms.saturating_sub(it.wall_ms) > PAUSE_MS_MAX;
+    while !staged.is_empty()
+        && let Some(id) = staged.iter().find(is_old).map(|(id, _)| *id)
+    {
+        staged.remove(&id);
+    }
+}
+
+/// Ends all rollouts without a write: a backup has replaced their keys.
+pub(crate) fn stop_all(writer: &mut Writer<'_>) {
+    let running: Vec<_> = writer.tables.pushes.running().map(|it| Rollout::clone(it)).collect();
+    for rollout in running {
+        end(writer, rollout, "a backup was restored".to_owned(), true);
+    }
+}
+
+fn stage(
+    tables: &mut Tables,
+    id: u64,
+    prefix: &Key,
+    offset: u64,
+    edits: &[Edit],
+) -> Result<usize, Refusal> {
+    let all = &mut tables.pushes.staged;
+    let known = all.get(&id).filter(|staged| staged.prefix == *prefix);
+    let have = known.map_or(0, |staged| staged.edits.len() as u64);
+    if offset < have {
+        return Ok(0);
+    }
+    if offset > have || known.is_none() && all.contains_key(&id) {
+        return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
+    }
+    let mut staged = all.remove(&id).unwrap_or_default();
+    (staged.prefix, staged.wall_ms) = (prefix.clone(), tables.system.stamp_ms);
+    staged.bytes += encoded_bytes(&edits) as u64;
+    let bytes = staged.bytes + all.values().map(|other| other.bytes).sum::<u64>();
+    if all.len() >= STAGED_MAX || bytes > STAGED_BYTES_MAX {
+        return Err(Refusal::Conflict("too many large pushes are under way".to_owned()));
+    }
+    Arc::make_mut(&mut staged.edits).extend_from_slice(edits);
+    check_size(&staged.edits)?;
+    all.insert(id, staged);
+    Ok(0)
+}
+
+const INCOMPLETE: &str = "a part of the push is missing: it has paused for too long";
+
+fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
+    let bytes: usize = edits.iter().map(|edit| edit.row.value().len()).sum();
+    if edits.len() <= PUSH_KEYS_MAX && bytes <= PUSH_BYTES_MAX {
+        return Ok(());
+    }
+    let limits = format!("{PUSH_KEYS_MAX} keys and {PUSH_BYTES_MAX} bytes");
+    Err(Refusal::Invalid(format!("a push has at most {limits}")))
+}
+
+/// The edits of a push that change a key, in the order of the keys.
+fn take_edits(
+    tables: &mut Tables,
+    id: u64,
+    prefix: &Key,
+    count: u64,
+    last: &[Edit],
+) -> Result<Vec<Edit>, Refusal> {
+    let all = &mut tables.pushes.staged;
+    let is_own = all.get(&id).is_some_and(|staged| staged.prefix == *prefix);
+    let staged = if is_own { all.remove(&id) } else { None };
+    let mut edits = staged.map(|staged| Arc::unwrap_or_clone(staged.edits)).unwrap_or_default();
+    if edits.len() as u64 != count {
+        return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
+    }
+    edits.extend_from_slice(last);
+    check_size(&edits)?;
+    edits.sort_by(|one, other| one.row.key().cmp(other.row.key()));
+    let mut previous: &[u8] = &[];
+    for key in edits.iter().map(|edit| edit.row.key()) {
+        let why = match key {
+            _ if !key.starts_with(&prefix.0) => "does not begin with the prefix",
+            [] => "is no key",
+            _ if std::mem::replace(&mut previous, key) == key => "is in the push twice",
+            _ => continue,
+        };
+        return Err(Refusal::Invalid(format!("{:?} {why}", String::from_utf8_lossy(key))));
+    }
+    if let Some(why) = conflict(&edits, &tables.kv) {
+        return Err(Refusal::Conflict(why));
+    }
+    edits.retain_mut(|edit| {
+        let row = tables.kv.get(&edit.row.key_owned());
+        edit.expected = Some(row.map_or(Index(0), |row| row.modify_index));
+        !is_same(row, edit.after())
+    });
+    Ok(edits)
+}
+
+/// Returns the edits that undo it.
+fn write(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
+    let undo = |edit: &Edit| {
+        let key = edit.row.key_owned();
+        let before = writer.tables.kv.get(&key).cloned();
+        kv::replace(writer, &key, edit.after().map(Arc::as_ref));
+        let expected = Some(if edit.is_delete { Index(0) } else { writer.index });
+        Edit { is_delete: before.is_none(), row: before.unwrap_or(edit.row.clone()), expected }
+    };
+    edits.iter().map(undo).collect()
+}
+
+fn begin(
+    writer: &mut Writer<'_>,
+    prefix: &Key,
+    edits: Vec<Edit>,
+    plan: &Arc<Plan>,
+    by: &Authorship,
+) -> Result<usize, Refusal> {
+    let Tables { pushes, catalog, system, .. } = &*writer.tables;
+    let overlaps = |it: &&Arc<Rollout>| {
+        it.prefix.0.starts_with(&prefix.0) || prefix.0.starts_with(&it.prefix.0)
+    };
+    if let Some(other) = pushes.running().find(overlaps) {
+        let other = other.prefix.to_string();
+        return Err(Refusal::Conflict(format!("a push in steps runs for {other:?} already")));
+    }
+    if pushes.running().count() >= RUNNING_MAX {
+        return Err(Refusal::Conflict(format!("{RUNNING_MAX} pushes in steps run already")));
+    }
+    let critical = catalog.failing_checks().filter(|(node, check)| {
+        check.status == CheckStatus::Critical && pushes.follows.contains_key(*node)
+    });
+    let keys = edits.len();
+    let rollout = Rollout {
+        id: writer.index,
+        prefix: prefix.clone(),
+        plan: plan.clone(),
+        wall_ms: system.stamp_ms,
+        by: by.clone(),
+        keys: keys as u64,
+        begun: Vec::new(),
+        end: None,
+        critical: Arc::new(critical.map(|(node, it)| (node.clone(), it.id.clone())).collect()),
+        edits: Arc::new(edits),
+    };
+    pass(writer, rollout, &mut by.clone());
+    Ok(keys)
+}
+
+/// Begins the next step, or ends the rollout after its last one.
+fn pass(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
+    if rollout.written().is_some() {
+        end(writer, rollout, String::new(), false);
+        return 0;
+    }
+    if let Some(why) = rollout.conflict(&writer.tables.kv) {
+        return stop(writer, rollout, &why);
+    }
+    rollout.begun.push(writer.index);
+    if rollout.written().is_some() {
+        by.clone_from(&rollout.by);
+        rollout.edits = Arc::new(write(writer, &rollout.edits));
+    }
+    put(writer, rollout);
+    0
+}
+
+/// Returns the number of keys that it has written back.
+fn stop(writer: &mut Writer<'_>, rollout: Rollout, why: &str) -> usize {
+    let (error, is_undone, keys) = match (rollout.written(), rollout.conflict(&writer.tables.kv)) {
+        (None, _) => (why.to_owned(), true, 0),
+        (Some(_), None) => (why.to_owned(), true, write(writer, &rollout.edits).len()),
+        (Some(_), Some(conflict)) => (format!("{why}. It is not undone: {conflict}"), false, 0),
+    };
+    end(writer, rollout, error, is_undone);
+    keys
+}
+
+fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: bool) {
+    rollout.end = Some(End { index: writer.index, error, is_undone });
+    let bare = |edit: &Edit| Edit { row: Arc::new(edit.row.without_value()), ..*edit };
+    rollout.edits = Arc::new(rollout.edits.iter().map(bare).collect());
+    rollout.critical = Arc::default();
+    put(writer, rollout);
+    let pushes = &mut writer.tables.pushes;
+    let ended = pushes.rollouts.values().filter_map(|it| Some((it.end.as_ref()?.index, it.id)));
+    let ended: BTreeSet<(Index, Index)> = ended.collect();
+    if let Some((end, id)) = ended.first().filter(|_| ended.len() > ENDED_MAX) {
+        pushes.floor = *end;
+        pushes.rollouts.remove(id);
+    }
+}
+
+fn put(writer: &mut Writer<'_>, rollout: Rollout) {
+    writer.tables.pushes.rollouts.insert(rollout.id, Arc::new(rollout));
+    writer.events.push(Event::Rollout);
+}

@@ -1,0 +1,196 @@
+//! Follows the keys of prefixes and the instances of services, by blocking queries to one agent.
+//! It asks only while its user waits, so a slow user misses values between, but never the last.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{AbortHandle, BoxFuture};
+use futures_util::stream::{self, BoxStream, SelectAll};
+use futures_util::{FutureExt as _, StreamExt as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use tribune_api::push::{KeysVersion, NodeKeys};
+use tribune_client::Error;
+use tribune_client::plan::Fetched;
+
+/// Reads a path with its query from the agent.
+pub type Fetch = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>> + Send + Sync>;
+
+/// The pause after a failed read.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
+
+/// The newest data. A source that has not answered yet is missing.
+pub struct Inputs {
+    fetch: Fetch,
+    streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
+    followed: BTreeMap<Source, AbortHandle>,
+    errors: BTreeMap<Source, ReadError>,
+    /// By prefix.
+    pub keys: BTreeMap<String, Keys>,
+    /// The answers of the health API, by service.
+    pub(crate) services: BTreeMap<String, Value>,
+}
+
+/// The keys of a prefix.
+#[derive(Clone, Debug, Default)]
+pub struct Keys {
+    pub version: KeysVersion,
+    /// By their names after the prefix. Names that end with a slash are folders, and left out.
+    pub values: BTreeMap<String, Bytes>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadError {
+    pub text: String,
+    /// True if the agent has refused the read. Other errors pass.
+    pub is_refusal: bool,
+}
+
+impl ReadError {
+    /// For [`tribune_api::push::SyncStatus::failed`].
+    pub fn version(&self) -> Option<KeysVersion> {
+        self.is_refusal.then(KeysVersion::default)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Keys(String),
+    Service(String),
+}
+
+enum Data {
+    Keys(Keys),
+    Service(Value),
+}
+
+impl Inputs {
+    pub fn new(fetch: Fetch, prefixes: impl IntoIterator<Item = String>) -> Inputs {
+        let mut inputs = Inputs {
+            fetch,
+            streams: SelectAll::new(),
+            followed: BTreeMap::new(),
+            errors: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            services: BTreeMap::new(),
+        };
+        prefixes.into_iter().for_each(|prefix| inputs.follow(Source::Keys(prefix)));
+        inputs
+    }
+
+    /// Follows these services from now on, and no others.
+    pub(crate) fn follow_services(&mut self, names: &BTreeSet<String>) {
+        let stays = |source: &Source| !matches!(source, Source::Service(it) if !names.contains(it));
+        self.followed.extract_if(.., |source, _| !stays(source)).for_each(|(_, it)| it.abort());
+        self.errors.retain(|source, _| stays(source));
+        self.services.retain(|name, _| names.contains(name));
+        names.iter().for_each(|name| self.follow(Source::Service(name.clone())));
+    }
+
+    fn follow(&mut self, source: Source) {
+        if self.followed.contains_key(&source) {
+            return;
+        }
+        let reader = Reader { fetch: self.fetch.clone(), source: source.clone(), last: None };
+        let (changes, handle) = stream::abortable(stream::unfold(reader, |mut reader| async {
+            let change = reader.next().await;
+            Some(((reader.source.clone(), change), reader))
+        }));
+        self.followed.insert(source, handle);
+        self.streams.push(changes.boxed());
+    }
+
+    /// True if every source has answered.
+    pub fn is_complete(&self) -> bool {
+        self.keys.len() + self.services.len() == self.followed.len()
+    }
+
+    /// The error of a source whose last read has failed.
+    pub fn error(&self) -> Option<&ReadError> {
+        self.errors.values().max_by_key(|error| error.is_refusal)
+    }
+
+    /// Waits until a source has new data or an error. It may be cancelled.
+    pub async fn changed(&mut self) {
+        let Some(first) = self.streams.next().await else { return std::future::pending().await };
+        let others = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
+        let all = Vec::from_iter([first].into_iter().chain(others.take(self.followed.len())));
+        for (source, result) in all {
+            self.errors.remove(&source);
+            match (source, result) {
+                (source, Err(error)) => drop(self.errors.insert(source, error)),
+                (Source::Keys(prefix), Ok(Data::Keys(keys))) => {
+                    drop(self.keys.insert(prefix, keys))
+                }
+                (Source::Service(name), Ok(Data::Service(all))) => {
+                    self.services.insert(name, all);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+struct Reader {
+    fetch: Fetch,
+    source: Source,
+    /// The parameters that wait for a change of the last answer, or the last error.
+    last: Option<Result<String, ReadError>>,
+}
+
+impl Reader {
+    async fn next(&mut self) -> Result<Data, ReadError> {
+        loop {
+            if matches!(self.last, Some(Err(_))) {
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+            let (last, result) = match self.read().await {
+                Ok((last, data)) => (Ok(last), Ok(data)),
+                Err(error) => (Err(error.clone()), Err(error)),
+            };
+            if self.last.replace(last.clone()) != Some(last) {
+                return result;
+            }
+        }
+    }
+
+    async fn read(&self) -> Result<(String, Data), ReadError> {
+        let (what, path, name) = match &self.source {
+            Source::Keys(prefix) => ("the keys of", "/v1/agent/kv/", prefix),
+            Source::Service(name) => ("the service", "/v1/health/service/", name),
+        };
+        let failed = |why: &dyn std::fmt::Display, is_refusal| ReadError {
+            text: format!("cannot read {what} {name:?}: {why}"),
+            is_refusal,
+        };
+        let after = self.last.as_ref().and_then(|last| last.as_deref().ok()).unwrap_or_default();
+        let target = format!("{path}{}?stale&passing{after}", utf8_percent_encode(name, PATH));
+        let answer = (self.fetch)(target).await.map_err(|error| failed(&error, false))?;
+        let text = || String::from_utf8_lossy(&answer.body);
+        match answer.status {
+            200 => {}
+            404 => return Err(failed(&"the agent has an earlier version", true)),
+            status => return Err(failed(&text().trim(), matches!(status, 400 | 403))),
+        }
+        let Source::Keys(prefix) = &self.source else {
+            let all = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
+            let all: Vec<Value> = all;
+            // The file would lose its instances.
+            if all.is_empty() && answer.is_filtered {
+                return Err(failed(&"the token may not read its instances or their nodes", true));
+            }
+            return Ok((format!("&index={}", answer.index), Data::Service(all.into())));
+        };
+        let found = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
+        let NodeKeys { version, steps_index, keys } = found;
+        let values = keys
+            .into_iter()
+            .filter(|pair| !pair.key.ends_with('/'))
+            .filter_map(|pair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair.value.0)));
+        let after = format!("&index={}&steps={steps_index}", version.index);
+        Ok((after, Data::Keys(Keys { version, values: values.collect() })))
+    }
+}

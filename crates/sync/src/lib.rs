@@ -1,0 +1,21 @@
+//! Keeps files on a node equal to keys, or to a template over keys and services. An agent runs this
+//! for its `sync` blocks, and `tribune sync` for its flags. Both read through the agent's HTTP API.
+//! `agent-core` decides the order of the steps.
+//! Invariant: no key names a file outside its folder.
+
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
+mod block;
+mod commands;
+pub mod folder;
+pub mod inputs;
+mod owner;
+mod settings;
+mod template;
+
+pub use tribune_agent_core::sync::shortened;
+
+pub use self::block::{Block, hash};
+pub use self::commands::signal_named;
+pub use self::settings::{SyncSettings, folder_prefix};

@@ -1,0 +1,149 @@
+//! The settings of a `sync` block, which are also the flags of `tribune sync`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+use tribune_api::duration::GoDuration;
+use tribune_state::Secret;
+
+use crate::commands::signal_named;
+
+/// The longest name of a folder or file, and the longest prefix. Reports have both.
+const NAME_BYTES_MAX: usize = 1024;
+
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SyncSettings {
+    /// None for a template without keys.
+    pub prefix: Option<String>,
+    pub folder: Option<PathBuf>,
+    pub template: Option<PathBuf>,
+    pub file: Option<PathBuf>,
+    /// In octal digits.
+    pub mode: String,
+    /// `user`, `user:group` or `:group`.
+    pub owner: String,
+    /// `{}` in an argument stands for the new folder or file.
+    pub check: Vec<String>,
+    pub command: Vec<String>,
+    pub signal: String,
+    pub pid_file: Option<PathBuf>,
+    /// For each of the two commands.
+    pub timeout: GoDuration,
+    /// The least time between two updates.
+    pub interval: GoDuration,
+    pub token: Secret<String>,
+}
+
+impl Default for SyncSettings {
+    fn default() -> SyncSettings {
+        SyncSettings {
+            prefix: None,
+            folder: None,
+            template: None,
+            file: None,
+            mode: "0644".to_owned(),
+            owner: String::new(),
+            check: Vec::new(),
+            command: Vec::new(),
+            signal: String::new(),
+            pid_file: None,
+            timeout: GoDuration::from_secs(30),
+            interval: Duration::from_millis(200).into(),
+            token: Secret::new(String::new()),
+        }
+    }
+}
+
+impl SyncSettings {
+    /// # Errors
+    /// The first mistake.
+    pub fn parse(block: &Value) -> Result<SyncSettings, String> {
+        if block.get("mode").is_some_and(Value::is_number) {
+            return Err("mode needs quotes, such as \"0640\"".to_owned());
+        }
+        let mut settings = SyncSettings::deserialize(block).map_err(|error| error.to_string())?;
+        settings.prefix = settings.prefix.as_deref().map(folder_prefix);
+        settings.mode_bits()?;
+        if !settings.signal.is_empty() {
+            signal_named(&settings.signal)?;
+        }
+        settings.mistake().map_or(Ok(()), |why| Err(why.to_owned()))?;
+        Ok(settings)
+    }
+
+    fn mistake(&self) -> Option<&'static str> {
+        let lengths = [self.destination().as_os_str().len(), self.prefix_text().len()];
+        Some(match (&self.folder, &self.template, &self.file) {
+            (Some(_), None, None) if self.prefix.is_none() => "a folder needs a prefix",
+            (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
+                "give a prefix and a folder, or a template and a file"
+            }
+            (_, _, Some(file)) if file.file_name().and_then(|name| name.to_str()).is_none() => {
+                "file must name a file"
+            }
+            _ if self.destination().as_os_str().is_empty() => "folder is empty",
+            _ if lengths.iter().any(|bytes| *bytes > NAME_BYTES_MAX) => {
+                "the path or the prefix has more than 1024 bytes"
+            }
+            _ if self.signal.is_empty() != self.pid_file.is_none() => {
+                "signal and pid_file need each other"
+            }
+            _ if self.timeout.0 <= 0 || self.interval.0 < 0 => {
+                "timeout must be positive, and interval must not be negative"
+            }
+            _ => return None,
+        })
+    }
+
+    /// The folder or the file.
+    pub fn destination(&self) -> &Path {
+        self.folder.as_deref().or(self.file.as_deref()).unwrap_or(Path::new(""))
+    }
+
+    pub(crate) fn prefix_text(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn mode_bits(&self) -> Result<u32, String> {
+        let bits = u32::from_str_radix(&self.mode, 8).ok().filter(|bits| *bits <= 0o777);
+        bits.ok_or_else(|| format!("mode {:?} is not like \"0640\"", self.mode))
+    }
+}
+
+/// A prefix that ends with a slash, or the empty one. Without the slash, `app` has `apple` too.
+pub fn folder_prefix(prefix: &str) -> String {
+    match prefix.trim_matches('/') {
+        "" => String::new(),
+        folder => format!("{folder}/"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_mistake_is_named() {
+        for (block, expected) in [
+            (json!({ "folder": "a" }), "needs a prefix"),
+            (json!({ "prefix": "a", "template": "t" }), "a template and a file"),
+            (json!({ "prefix": "a", "folder": "" }), "folder is empty"),
+            (json!({ "template": "t", "file": ".." }), "must name a file"),
+            (json!({ "prefix": "a", "folder": "a", "mode": 644 }), "needs quotes"),
+            (json!({ "prefix": "a", "folder": "a", "mode": "4755" }), "is not like"),
+            (json!({ "prefix": "a", "folder": "a", "signal": "HUP" }), "need each other"),
+            (json!({ "prefix": "a", "folder": "a", "signal": "HOP" }), "\"HOP\""),
+            (json!({ "prefix": "a", "foldr": "a" }), "unknown field `foldr`"),
+        ] {
+            let error = SyncSettings::parse(&block).unwrap_err();
+            assert!(error.contains(expected), "{block}: {error}");
+        }
+        let settings = SyncSettings::parse(&json!({ "prefix": "/app", "folder": "a" })).unwrap();
+        assert_eq!(settings.prefix_text(), "app/");
+    }
+}

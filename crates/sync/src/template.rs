@@ -1,0 +1,178 @@
+//! Renders a template over keys and services. A name that is not defined is an error, and so is a
+//! template that runs or writes without end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::Serde;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
+use serde_json::{Value as Json, json};
+use tribune_client::io_text;
+
+const SOURCE_BYTES_MAX: u64 = 1 << 20;
+/// Twice the largest push.
+const OUTPUT_BYTES_MAX: usize = 32 << 20;
+/// About a second. A line for each of 50,000 instances takes a fifth of it.
+const INSTRUCTIONS_MAX: u64 = 10_000_000;
+/// Each service needs a connection to the agent, which accepts 200 from one address.
+const SERVICES_MAX: usize = 128;
+
+/// The data of a template.
+pub(crate) struct Data {
+    pub prefix: Option<String>,
+    pub keys: BTreeMap<String, Bytes>,
+    pub services: BTreeMap<String, Json>,
+}
+
+/// The output, and the services that the template has asked for. The output is of no use unless
+/// `data` has all of those.
+pub(crate) fn render(path: &Path, data: Data) -> (Result<Bytes, String>, BTreeSet<String>) {
+    let used = Arc::new(Mutex::new(BTreeSet::new()));
+    let output = read(path).and_then(|source| {
+        let (name, mut output) = (path.to_string_lossy(), Output(Vec::new()));
+        let keys = Value::from_pairs(data.keys.iter().map(|(name, value)| (&**name, text(value))));
+        let rendered = environment(data, used.clone()).and_then(|environment| {
+            let template = environment.template_from_named_str(&name, &source)?;
+            template.render_captured_to(context! { keys }, &mut output).map(drop)
+        });
+        match rendered {
+            Ok(()) => Ok(output.0.into()),
+            Err(error) => Err(match error.kind() {
+                ErrorKind::OutOfFuel => format!("{name} takes too long: does a loop not end?"),
+                ErrorKind::WriteFailure => format!("{name} writes more than 32 MiB"),
+                _ => error.to_string(),
+            }),
+        }
+    });
+    (output, std::mem::take(&mut used.lock().unwrap_or_else(PoisonError::into_inner)))
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let failed = |why: &str| format!("cannot read the template {}: {why}", path.display());
+    let mut bytes = Vec::new();
+    let read = std::fs::metadata(path).and_then(|found| match found.is_file() {
+        true => std::fs::File::open(path)?.take(SOURCE_BYTES_MAX + 1).read_to_end(&mut bytes),
+        false => Err(io::Error::other("it is no regular file")),
+    });
+    if read.map_err(|error| failed(&io_text(&error)))? as u64 > SOURCE_BYTES_MAX {
+        return Err(failed("it has more than 1 MiB"));
+    }
+    let source = String::from_utf8(bytes).map_err(|_| failed("save it as UTF-8"))?;
+    Ok(source.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+}
+
+fn environment(
+    Data { prefix, keys, services }: Data,
+    used: Arc<Mutex<BTreeSet<String>>>,
+) -> Result<Environment<'static>, Error> {
+    let invalid = |why: String| Error::new(ErrorKind::InvalidOperation, why);
+    let mut environment = Environment::new();
+    let mut syntax = SyntaxConfig::builder();
+    syntax.keep_trailing_newline(true).trim_blocks(true).lstrip_blocks(true);
+    environment.set_syntax(syntax.build()?);
+    environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    environment.set_fuel(Some(INSTRUCTIONS_MAX));
+    environment.add_function("key", move |name: String, default: Option<Value>| {
+        let Some(prefix) = &prefix else { return Err(invalid("key() needs a prefix".into())) };
+        let found = keys.get(&name).map(text).or(default);
+        found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" does not exist")))
+    });
+    let services: BTreeMap<String, Value> =
+        services.into_iter().map(|(name, all)| (name, instances(&all))).collect();
+    environment.add_function("service", move |name: String| {
+        let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
+        if used.len() >= SERVICES_MAX && !used.contains(&name) {
+            return Err(invalid(format!("a template has at most {SERVICES_MAX} services")));
+        }
+        let found = services.get(&name).cloned().unwrap_or_else(|| instances(&Json::Null));
+        used.insert(name);
+        Ok(found)
+    });
+    environment.add_filter("fromjson", move |text: String| {
+        let parsed = serde_json::from_str::<Json>(&text);
+        parsed.map(|json| Value::from(Serde(json))).map_err(|error| invalid(error.to_string()))
+    });
+    Ok(environment)
+}
+
+fn text(value: &Bytes) -> Value {
+    Value::from(&*String::from_utf8_lossy(value))
+}
+
+/// From the answer of the health API.
+fn instances(all: &Json) -> Value {
+    let instance = |entry: &Json| {
+        let field = |path| entry.pointer(path).filter(|it| !it.is_null() && *it != "").cloned();
+        Value::from(Serde(json!({
+            "id": field("/Service/ID"),
+            "node": field("/Node/Node"),
+            "address": field("/Service/Address").or_else(|| field("/Node/Address")),
+            "port": field("/Service/Port").unwrap_or(json!(0)),
+            "tags": field("/Service/Tags").unwrap_or(json!([])),
+            "meta": field("/Service/Meta").unwrap_or(json!({})),
+            "node_meta": field("/Node/Meta").unwrap_or(json!({})),
+        })))
+    };
+    all.as_array().into_iter().flatten().map(instance).collect()
+}
+
+struct Output(Vec<u8>);
+
+impl io::Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rendered(source: &str) -> (Result<Bytes, String>, BTreeSet<String>) {
+        let file = tempfile::Builder::new().suffix(".html").tempfile().unwrap();
+        std::fs::write(&file, source).unwrap();
+        let keys = [("db/host".to_owned(), "<a>".into()), ("j".to_owned(), r#"{"n":[7]}"#.into())];
+        let web = json!([{ "Node": { "Address": "10.0.0.1" }, "Service": { "Address": "", "Port": 80 } }]);
+        let (prefix, services) = (Some("app/".to_owned()), [("web".to_owned(), web)].into());
+        render(file.path(), Data { prefix, keys: keys.into(), services })
+    }
+
+    #[test]
+    fn a_template_has_keys_and_services_whatever_its_line_ends() {
+        let source = "{{ key('db/host') }} {{ key('no', 1) }} {{ (keys.j | fromjson).n[0] }}\n\
+            {% for s in service('web') + service('db') %}\n{{ s.address }}:{{ s.port }}\n{% endfor %}\n";
+        for source in [source.to_owned(), format!("\u{feff}{}", source.replace('\n', "\r\n"))] {
+            let (output, used) = rendered(&source);
+            assert_eq!(output.unwrap(), "<a> 1 7\n10.0.0.1:80\n");
+            assert_eq!(Vec::from_iter(used), ["db", "web"]);
+        }
+    }
+
+    #[test]
+    fn a_bad_template_says_what_is_wrong() {
+        let forever = "{% for a in range(99999) %}{% for b in range(99999) %}";
+        for (source, expected) in [
+            ("a\n{% if %}", ":2)"),
+            ("{{ key('no') }}", "\"app/no\" does not exist"),
+            ("{{ typo }}", "undefined"),
+            ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
+            (&format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
+            (&format!("{forever}{}{{% endfor %}}{{% endfor %}}", "x".repeat(999)), "32 MiB"),
+        ] {
+            let error = rendered(source).0.unwrap_err();
+            assert!(error.contains(expected), "{source}: {error}");
+        }
+    }
+}

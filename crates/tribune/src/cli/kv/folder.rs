@@ -1,0 +1,51 @@
+//! Reads the files of a folder for a push or a pull. Hidden files, such as `.git`, are left out.
+//! Links are refused: one in a repository could point at any file of the machine.
+
+use std::fs;
+use std::path::Path;
+
+use tribune_client::io_text;
+use tribune_sync::folder::Files;
+
+/// More than a push may have, since spread files lose their comments.
+const BYTES_MAX: u64 = 64 << 20;
+const FILES_MAX: usize = 100_000;
+
+/// True if a part of the name begins with a dot, and is a name of a file.
+pub(super) fn is_hidden(name: &str) -> bool {
+    name.split('/').any(|part| part.starts_with('.') && part != "." && part != "..")
+}
+
+pub(super) fn read(root: &Path) -> Result<Files, String> {
+    let (mut files, mut bytes, mut folders) = (Files::new(), 0, vec![String::new()]);
+    while let Some(folder) = folders.pop() {
+        let failed = |name: &str, why: &str| format!("{}: {why}", root.join(name).display());
+        let entries =
+            fs::read_dir(root.join(&folder)).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        for entry in entries.map_err(|error| failed(&folder, &io_text(&error)))? {
+            let name = format!("{folder}{}", entry.file_name().to_string_lossy());
+            if is_hidden(&name) {
+                continue;
+            }
+            let found = entry.metadata().map_err(|error| failed(&name, &io_text(&error)))?;
+            bytes += if found.is_file() { found.len() } else { 0 };
+            match found.file_type() {
+                _ if entry.file_name().to_str().is_none() => {
+                    return Err(failed(&name, "the name is not UTF-8"));
+                }
+                kind if kind.is_dir() => folders.push(name + "/"),
+                kind if kind.is_symlink() => return Err(failed(&name, "links are refused")),
+                kind if !kind.is_file() => return Err(failed(&name, "it is no regular file")),
+                _ if bytes > BYTES_MAX || files.len() >= FILES_MAX => {
+                    return Err(failed("", "it has more than 64 MiB or 100,000 files"));
+                }
+                _ => {
+                    let content =
+                        fs::read(entry.path()).map_err(|it| failed(&name, &io_text(&it)))?;
+                    files.insert(name, content.into());
+                }
+            }
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,226 @@
+//! The formats of configuration files: checks their syntax, and spreads a file into one key for each
+//! value. Items of a list have their numbers as names.
+
+mod properties;
+mod yaml;
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_config::value::Data;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    Yaml,
+    Toml,
+    Properties,
+    Hcl,
+}
+
+/// The values of a file, each with the names on the way to it.
+#[derive(Clone, Debug, Default)]
+struct Leaves {
+    all: Vec<(Vec<String>, String)>,
+    bytes: usize,
+}
+
+impl Leaves {
+    fn add(&mut self, path: Vec<String>, value: String) -> Result<(), String> {
+        self.bytes += value.len() + path.iter().map(String::len).sum::<usize>();
+        self.all.push((path, value));
+        match self.all.len() > PUSH_KEYS_MAX || self.bytes > 2 * PUSH_BYTES_MAX {
+            true => Err("it has more values than one push may have".to_owned()),
+            false => Ok(()),
+        }
+    }
+}
+
+fn below(path: &[String], name: impl ToString) -> Vec<String> {
+    path.iter().cloned().chain([name.to_string()]).collect()
+}
+
+impl Format {
+    /// The name without its extension, and the format of that.
+    pub fn of(name: &str) -> Option<(&str, Format)> {
+        let (stem, extension) = name.rsplit_once('.')?;
+        let format = match extension.to_ascii_lowercase().as_str() {
+            "json" => Format::Json,
+            "yaml" | "yml" => Format::Yaml,
+            "toml" => Format::Toml,
+            "properties" => Format::Properties,
+            "hcl" => Format::Hcl,
+            _ => return None,
+        };
+        Some((stem, format))
+    }
+
+    pub fn check(self, content: &[u8]) -> Result<(), String> {
+        let text = self.text(content)?;
+        match self {
+            Format::Json => parse_json::<serde_json::Value>(&text).map(drop),
+            Format::Yaml => yaml::check(&text),
+            Format::Toml => parse_toml(&text).map(drop),
+            Format::Properties => properties::parse(&text).map(drop),
+            Format::Hcl => parse_hcl(&text).map(drop),
+        }
+    }
+
+    /// The keys below `stem` with their values.
+    pub fn spread(self, stem: &str, content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
+        self.check(content)?;
+        let (text, mut leaves) = (self.text(content)?, Leaves::default());
+        match self {
+            Format::Json => spread_json(parse_json(&text)?, Vec::new(), &mut leaves)?,
+            Format::Yaml => leaves = yaml::spread(&text)?,
+            Format::Toml => spread_toml(&parse_toml(&text)?.into(), Vec::new(), &mut leaves)?,
+            Format::Hcl => spread_hcl(&parse_hcl(&text)?, Vec::new(), &mut leaves)?,
+            Format::Properties => {
+                for (name, value) in properties::parse(&text)? {
+                    leaves.add(name.split('.').map(str::to_owned).collect(), value)?;
+                }
+            }
+        }
+        let key = |(path, value): (Vec<String>, String)| {
+            let key = [vec![stem.to_owned()], path].concat().join("/");
+            match key.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
+                true => Err(format!("{key:?} has a name that is empty or begins with a dot")),
+                false => Ok((key, value.into_bytes())),
+            }
+        };
+        leaves.all.into_iter().map(key).collect()
+    }
+
+    /// Without a byte-order mark, and with the line ends of Unix.
+    fn text(self, content: &[u8]) -> Result<String, String> {
+        let text = match str::from_utf8(content) {
+            _ if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") => {
+                return Err("it is UTF-16: save it as UTF-8".to_owned());
+            }
+            Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
+            // Java reads such a file as Latin-1.
+            Err(_) if self == Format::Properties => {
+                content.iter().copied().map(char::from).collect()
+            }
+            Err(error) => return Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
+        };
+        Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+    }
+}
+
+fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, String> {
+    serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+/// Numbers keep their digits.
+fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
+    match raw.get() {
+        text if text.starts_with('{') => parse_json::<BTreeMap<String, &RawValue>>(text)?
+            .into_iter()
+            .try_for_each(|(name, raw)| spread_json(raw, below(&path, name), leaves)),
+        text if text.starts_with('[') => (0..)
+            .zip(parse_json::<Vec<&RawValue>>(text)?)
+            .try_for_each(|(at, raw)| spread_json(raw, below(&path, at), leaves)),
+        text if text.starts_with('"') => leaves.add(path, parse_json(text)?),
+        "null" => leaves.add(path, String::new()),
+        text => leaves.add(path, text.to_owned()),
+    }
+}
+
+fn parse_toml(text: &str) -> Result<toml::Table, String> {
+    text.parse().map_err(|error: toml::de::Error| {
+        let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
+        format!("{} at line {}", error.message(), before.matches('\n').count() + 1)
+    })
+}
+
+fn spread_toml(value: &toml::Value, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
+    use toml::Value::{Array, Boolean, Datetime, Float, Integer, String as Text, Table};
+    match value {
+        Table(all) => {
+            all.iter().try_for_each(|(name, it)| spread_toml(it, below(&path, name), leaves))
+        }
+        Array(all) => {
+            (0..).zip(all).try_for_each(|(at, it)| spread_toml(it, below(&path, at), leaves))
+        }
+        Text(text) => leaves.add(path, text.clone()),
+        Integer(number) => leaves.add(path, number.to_string()),
+        Float(number) => leaves.add(path, format!("{number:?}")),
+        Boolean(truth) => leaves.add(path, truth.to_string()),
+        Datetime(time) => leaves.add(path, time.to_string()),
+    }
+}
+
+fn parse_hcl(text: &str) -> Result<Data, String> {
+    let parsed = tribune_config::hcl::parse(text).map(|value| value.data);
+    parsed.map_err(|error| format!("{} at line {}", error.message, error.position.line))
+}
+
+fn spread_hcl(data: &Data, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
+    match data {
+        Data::Object(all) => {
+            all.iter().try_for_each(|it| spread_hcl(&it.value.data, below(&path, &it.key), leaves))
+        }
+        Data::List(all) => {
+            (0..).zip(all).try_for_each(|(at, it)| spread_hcl(&it.data, below(&path, at), leaves))
+        }
+        Data::Null => leaves.add(path, String::new()),
+        Data::Text(text) => leaves.add(path, text.clone()),
+        Data::Int(number) => leaves.add(path, number.to_string()),
+        Data::Float(number) => leaves.add(path, format!("{number:?}")),
+        Data::Bool(truth) => leaves.add(path, truth.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spread(name: &str, text: &str) -> Result<String, String> {
+        let (stem, format) = Format::of(name).unwrap();
+        let mut all = format.spread(stem, text.as_bytes())?;
+        all.sort();
+        Ok(all.iter().map(|(key, it)| format!("{key}={} ", String::from_utf8_lossy(it))).collect())
+    }
+
+    #[test]
+    fn all_formats_give_the_same_keys_whatever_their_line_ends() {
+        for (name, text) in [
+            ("a.json", "{\"db\": {\"hosts\": [\"x\", \"é\"],\n \"port\": 5432}, \"on\": true}\n"),
+            (
+                "a.YML",
+                "db:\n  <<: {port: 5432, hosts: [z, z, z]}\n  hosts:\n  - x\n  - é\non: true\n",
+            ),
+            ("a.toml", "on = true\n[db]\nhosts = ['x', 'é']\nport = 5432\n"),
+            ("a.hcl", "on = true\ndb {\n hosts = [\"x\", \"é\"]\n}\ndb { port = 5432 }\n"),
+            (
+                "a.properties",
+                "# c\non true\ndb.hosts.0=x\ndb.hosts.1 : \\u00e9\ndb.port=54\\\n  32\n",
+            ),
+        ] {
+            for text in [text.to_owned(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
+                let expected = "a/db/hosts/0=x a/db/hosts/1=é a/db/port=5432 a/on=true ";
+                assert_eq!(spread(name, &text).as_deref(), Ok(expected), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_line() {
+        let laughs = (1..20).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}, *a{0}]\n", n - 1));
+        for (name, text, expected) in [
+            ("a.json", "{\n\"a\": }", "line 2"),
+            ("a.yaml", "a: 1\nb: [\n", "line 3"),
+            ("a.yaml", "a: 1\n---\nb: 2\n", "several documents"),
+            ("a.yaml", &format!("a0: &a0 x\n{}", String::from_iter(laughs)), "more values"),
+            ("a.toml", "a = 1\nb = \n", "line 2"),
+            ("a.hcl", "a = 1\nb = ]\n", "line 2"),
+            ("a.properties", "a=1\nb=\\u12\n", "line 2"),
+            ("a.json", "{\"..\": 1}", "begins with a dot"),
+        ] {
+            let error = spread(name, text).unwrap_err();
+            assert!(error.contains(expected), "{name} {text}: {error}");
+        }
+    }
+}

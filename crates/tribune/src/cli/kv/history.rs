@@ -1,0 +1,161 @@
+//! `kv history`, `kv diff` and `kv undo`: the past of keys.
+
+use serde_json::Value;
+use tribune_api::history::{KeyDiff, KeyVersion};
+use tribune_api::push::Written;
+
+use super::applied::{self, TIMEOUT, WAIT};
+use super::difference::{self, SHORT};
+use super::requests::{
+    KV, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, params, target,
+};
+use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+pub(crate) const HISTORY: Command = Command {
+    name: "kv history",
+    synopsis: "Lists who changed keys, when and why",
+    arguments: "[options] KEY_OR_PREFIX",
+    help: "
+Lists the versions of a key, or of the keys below a prefix, the newest first.
+
+    $ {program} kv history app/port
+    $ {program} kv history app/
+",
+    flags: &[
+        Flag::count("before", "List only versions with a lower index."),
+        FORMAT_FLAG,
+        Flag::count("limit", "The most versions to list; 100 by default."),
+        RECURSE,
+    ],
+    api: Api::Servers,
+    run: Run::Flags(history),
+};
+
+pub(crate) const DIFF: Command = Command {
+    name: "kv diff",
+    synopsis: "Shows how keys have changed",
+    arguments: "[options] KEY_OR_PREFIX",
+    help: "
+Shows the last change of a key or a prefix, or all changes since an index.
+
+    $ {program} kv diff app/
+    $ {program} kv diff -index=120 -to=125 app/port
+",
+    flags: &[
+        FORMAT_FLAG,
+        Flag::count("index", "Compare with the keys as they were at this index."),
+        RECURSE,
+        Flag::count("to", "Compare up to this index, instead of now."),
+    ],
+    api: Api::Servers,
+    run: Run::Flags(diff),
+};
+
+pub(crate) const UNDO: Command = Command {
+    name: "kv undo",
+    synopsis: "Takes keys back to an earlier state",
+    arguments: "[options] KEY_OR_PREFIX",
+    help: "
+Undoes the last change of a key or a prefix, or all changes after an index.
+It shows the difference and asks. If somebody changes the keys meanwhile,
+nothing is written. An undo is a change like any other: you can undo it.
+
+    $ {program} kv undo app/
+    $ {program} kv undo -index=120 -wait app/
+",
+    flags: &[
+        Flag::count("index", "Go back to the keys as they were at this index."),
+        REASON,
+        RECURSE,
+        TIMEOUT,
+        WAIT,
+        YES,
+    ],
+    api: Api::Servers,
+    run: Run::Flags(undo),
+};
+
+/// A table has only the beginning of each value.
+const VALUE_CHARS_MAX: usize = 40;
+
+fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&HISTORY, flags)?;
+    let ((key, mut query), as_json) = (target(flags)?, wants_json(flags)?);
+    query.extend(params(flags, &["before", "limit"]).into_iter().chain([("history", "".into())]));
+    let requests = Requests::new(console, flags)?;
+    requests.require_history()?;
+    let versions: Vec<KeyVersion> = requests.get((KV, key), &query)?;
+    if versions.is_empty() && !as_json {
+        return Err(failure(format!("No history of: {key}. A prefix needs a final slash")));
+    }
+    output::show(console, as_json, &versions, |versions| {
+        let head = ["Index", "Time", "Key", "Author", "Reason", "Value"].map(str::to_owned).into();
+        table(&Vec::from_iter([head].into_iter().chain(versions.iter().map(row))))
+    });
+    Ok(())
+}
+
+fn row(version: &KeyVersion) -> Vec<String> {
+    let time = version.time.and_then(|time| time.0);
+    let time = time.map(|time| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
+    let value = match str::from_utf8(&version.value.0).map(str::trim_end) {
+        _ if version.deleted => "(deleted)".to_owned(),
+        _ if version.missing => "(not kept)".to_owned(),
+        Ok(text) if text.chars().count() <= VALUE_CHARS_MAX => text.to_owned(),
+        _ => format!("({} bytes)", version.value.0.len()),
+    };
+    let known = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let texts = [&time.unwrap_or_default(), &version.key, &version.author, &version.reason];
+    [version.index.to_string()]
+        .into_iter()
+        .chain(texts.map(|it| known(it)))
+        .chain([value])
+        .collect()
+}
+
+fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&DIFF, flags)?;
+    let ((key, mut query), as_json) = (target(flags)?, wants_json(flags)?);
+    query.extend(params(flags, &["to"]));
+    query.push(("diff", flags.text_or("index", "").to_owned()));
+    let requests = Requests::new(console, flags)?;
+    requests.require_history()?;
+    let keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;
+    match keys.is_empty() {
+        _ if as_json => output::json(console, &keys),
+        true => console.line("No differences"),
+        false => difference::show(console, &difference::of_keys(&keys), usize::MAX),
+    }
+    Ok(())
+}
+
+fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&UNDO, flags)?;
+    let ((key, of_target), timeout) = (target(flags)?, applied::timeout(flags)?);
+    let requests = Requests::new(console, flags)?;
+    requests.require_history()?;
+    let mut read = requests.client.kv().get(key).option("history", "").option("limit", 1);
+    if !of_target.is_empty() {
+        read = read.option("recurse", "");
+    }
+    // Nothing may change after this index, which is before the difference is read.
+    let cas = requests.wait(read.answer())?.meta.index;
+    let query = [of_target.clone(), vec![("diff", flags.text_or("index", "").to_owned())]].concat();
+    let keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;
+    if keys.is_empty() {
+        console.line("No differences");
+        return Ok(());
+    }
+    let back = difference::of_keys(&keys).into_iter().map(|(key, old, new)| (key, new, old));
+    difference::show(console, &Vec::from_iter(back), SHORT);
+    confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
+    let query = [of_target, params(flags, &["index", "reason"]), vec![("cas", cas.to_string())]];
+    let written: Written =
+        requests.send("PUT", ("/v1/kv-undo/", key), &query.concat(), &Value::Null)?;
+    console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
+    match flags.bool("wait") {
+        true => applied::wait(console, &requests, key, Some(written.index), timeout),
+        false => Ok(()),
+    }
+}

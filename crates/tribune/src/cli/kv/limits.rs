@@ -1,0 +1,89 @@
+//! `kv limits` and `kv purge`: what the history keeps.
+
+use serde_json::Value;
+use tribune_api::history::HistoryLimits;
+use tribune_api::push::Written;
+
+use super::requests::{RECURSE, Requests, YES, all_flags, confirm, count, failure, params, target};
+use super::{one_word, without_slash};
+use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+pub(crate) const LIMITS: Command = Command {
+    name: "kv limits",
+    synopsis: "Shows or sets how much history is kept",
+    arguments: "[options] [PREFIX]",
+    help: "
+Shows the limits of the history, or sets those of a prefix. The longest prefix
+of a key counts. Without a prefix they are for all other keys, and their bytes
+limit the whole history. What is beyond a new limit is dropped.
+
+    $ {program} kv limits
+    $ {program} kv limits -history=0 secrets/
+    $ {program} kv limits -history=100 -age=8760h app/
+",
+    flags: &[
+        Flag::text("age", "How long a change is kept, such as 720h."),
+        Flag::count("bytes", "The most memory for the history of the prefix."),
+        FORMAT_FLAG,
+        Flag::count("history", "The most changes of each key; 0 keeps none."),
+        Flag::bool("reset", "Remove the limits of the prefix."),
+    ],
+    api: Api::Servers,
+    run: Run::Flags(limits),
+};
+
+pub(crate) const PURGE: Command = Command {
+    name: "kv purge",
+    synopsis: "Removes old values from the history",
+    arguments: "[options] KEY_OR_PREFIX",
+    help: "
+Removes the old values of a key or a prefix from the history, such as a
+password that was written by mistake. The current values, and who changed
+them when, stay. Backups keep what they have.
+
+    $ {program} kv purge app/password
+",
+    flags: &[RECURSE, YES],
+    api: Api::Servers,
+    run: Run::Flags(purge),
+};
+
+fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&LIMITS, flags)?;
+    let path = ("/v1/kv-limits/", without_slash(one_word(&flags.words)?.unwrap_or_default()));
+    let (query, as_json) = (params(flags, &["age", "bytes", "history"]), wants_json(flags)?);
+    let requests = Requests::new(console, flags)?;
+    match (flags.bool("reset"), query.is_empty()) {
+        (true, false) => return Err(failure("-reset takes no limits")),
+        (true, true) => requests.send("DELETE", path, &query, &Value::Null)?,
+        (false, false) => requests.send("PUT", path, &query, &Value::Null)?,
+        (false, true) => true,
+    };
+    let all: Vec<HistoryLimits> = requests.get(path, &Vec::new())?;
+    output::show(console, as_json, &all, |all| {
+        let row = |HistoryLimits { prefix, history, age, bytes, used_bytes }: &HistoryLimits| {
+            let prefix = if prefix.is_empty() { "(all)".to_owned() } else { prefix.clone() };
+            vec![
+                prefix,
+                history.to_string(),
+                age.clone(),
+                bytes.to_string(),
+                used_bytes.to_string(),
+            ]
+        };
+        let head = ["Prefix", "History", "Age", "Bytes", "Used"].map(str::to_owned).into();
+        table(&Vec::from_iter([head].into_iter().chain(all.iter().map(row))))
+    });
+    Ok(())
+}
+
+fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&PURGE, flags)?;
+    let (key, query) = target(flags)?;
+    confirm(console, flags, &format!("Remove the old values of {key:?} for good?"))?;
+    let requests = Requests::new(console, flags)?;
+    let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
+    console.line(&format!("Purged the old values of {}", count(purged.keys, "key")));
+    Ok(())
+}

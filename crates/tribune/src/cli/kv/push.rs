@@ -1,0 +1,222 @@
+//! `kv push` and `kv pull`: a folder of files as a prefix of keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde_json::json;
+use tribune_api::json::Base64;
+use tribune_api::kv::KvPair;
+use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, Written};
+use tribune_sync::folder::{Files, Folder, Permissions};
+use tribune_sync::folder_prefix;
+
+use super::applied::{self, TIMEOUT, WAIT};
+use super::difference::{self, Difference, SHORT};
+use super::folder::{self, is_hidden};
+use super::requests::{PUSH, REASON, Requests, YES, all_flags, confirm, count, failure, params};
+use super::{formats, steps};
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+const DRY_RUN: Flag = Flag::bool("dry-run", "Only show the difference.");
+
+pub(crate) const PUSH_COMMAND: Command = Command {
+    name: "kv push",
+    synopsis: "Writes a folder of files as keys, all or nothing",
+    arguments: "[options] PREFIX FOLDER",
+    help: "
+Makes the keys below a prefix equal to the files of a folder. It checks the
+syntax of JSON, YAML, TOML, properties and HCL files, shows the difference,
+asks, and writes all keys at one index. Hidden files are left out.
+
+With -to or -percent, some nodes get the new values first. Each step waits for
+their reports and health checks, and a failure undoes the push. The last step
+writes the keys. It exits with 2 if a node does not have the new values.
+
+    $ {program} kv push -wait app/ ./app
+    $ {program} kv push -percent=10,50,100 -wait app/ ./app
+",
+    flags: &[
+        Flag::bool("check", "Check the syntax of files; true by default."),
+        Flag::bool("delete", "Delete the keys that have no file."),
+        DRY_RUN,
+        Flag::text(
+            "hold",
+            "The time from the reports of a step to its health checks; 15s by default.",
+        ),
+        Flag::text("percent", "Go in steps to these shares of the nodes, such as 10,50,100."),
+        REASON,
+        Flag::bool("spread", "Write one key for each value in a file of a known format."),
+        TIMEOUT,
+        Flag::text(
+            "to",
+            "Go first to the nodes that match a filter, such as 'Meta.zone == \"a\"'.",
+        ),
+        WAIT,
+        YES,
+    ],
+    api: Api::Servers,
+    run: Run::Flags(push),
+};
+
+pub(crate) const PULL_COMMAND: Command = Command {
+    name: "kv pull",
+    synopsis: "Writes the keys of a prefix as files",
+    arguments: "[options] PREFIX FOLDER",
+    help: "
+Makes the files of a folder equal to the keys below a prefix. It shows the
+difference and asks. Keys and files with hidden names are left out.
+
+    $ {program} kv pull app/ ./app
+",
+    flags: &[Flag::bool("delete", "Delete the files that have no key."), DRY_RUN, YES],
+    api: Api::Servers,
+    run: Run::Flags(pull),
+};
+
+fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
+    match flags.words.as_slice() {
+        [prefix, folder] if !prefix.is_empty() && !folder.is_empty() => {
+            Ok((folder_prefix(prefix), Path::new(folder)))
+        }
+        _ => Err(Failure::with_usage("Give a prefix and a folder. The prefix / has all keys")),
+    }
+}
+
+/// The keys that can be files, by their names after the prefix.
+fn read_keys(requests: &Requests, prefix: &str) -> Result<BTreeMap<String, KvPair>, Failure> {
+    let answer = requests.wait(requests.client.kv().list(prefix).answer())?;
+    if answer.meta.filtered_by_acl {
+        return Err(failure(format!("the token may not read all keys below {prefix:?}")));
+    }
+    let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
+    let keys = answer.value.into_iter().filter(|pair| !pair.key.ends_with('/')).filter_map(named);
+    Ok(keys.filter(|(name, _)| !is_hidden(name)).collect())
+}
+
+fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&PUSH_COMMAND, flags)?;
+    let ((prefix, root), timeout) = (arguments(flags)?, applied::timeout(flags)?);
+    let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
+    let values =
+        values(flags, root).map_err(|why| failure(format!("{why}\nNothing was written")))?;
+    let requests = Requests::new(console, flags)?;
+    let keys = read_keys(&requests, &prefix)?;
+    let edits = edits(&prefix, &values, &keys, flags.bool("delete"));
+    let value = |edit: &KeyEdit| keys.get(&edit.key[prefix.len()..]).map(|pair| &*pair.value.0);
+    let shown = edits.iter().map(|it| (&*it.key, value(it), (!it.delete).then_some(&*it.value.0)));
+    difference::show(console, &shown.collect::<Vec<Difference<'_>>>(), SHORT);
+    let kept = keys.keys().filter(|name| !values.contains_key(*name)).count();
+    if kept > 0 && !flags.bool("delete") {
+        console.line(&format!("Without a file, and kept without -delete: {}", count(kept, "key")));
+    }
+    let mut index = None;
+    if edits.is_empty() {
+        console.line("No differences");
+    } else if !flags.bool("dry-run") {
+        confirm(console, flags, &format!("Write {}?", count(edits.len(), "key")))?;
+        let mut query = params(flags, &["reason", "to", "percent", "hold"]);
+        query.extend(params(flags, &["timeout"]).into_iter().filter(|_| is_in_steps));
+        let written: Written = requests.send("PUT", (PUSH, &prefix), &query, &json!(edits))?;
+        let keys = count(written.keys, "key");
+        if is_in_steps {
+            console.line(&format!("Began push {} of {keys} in steps", written.index));
+            if flags.bool("wait") {
+                return steps::follow(console, &requests, &prefix, written.index);
+            }
+            console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
+            return Ok(());
+        }
+        console.line(&format!("Wrote {keys} at index {}", written.index));
+        index = Some(written.index);
+    }
+    match flags.bool("wait") && !flags.bool("dry-run") {
+        true => applied::wait(console, &requests, &prefix, index, timeout),
+        false => Ok(()),
+    }
+}
+
+/// The values of a folder by their names.
+fn values(flags: &Parsed, root: &Path) -> Result<Files, String> {
+    let checks = flags.text("check").is_none() || flags.bool("check");
+    let (mut values, mut bytes, mut errors) = (Files::new(), 0, Vec::new());
+    for (name, content) in folder::read(root)? {
+        let found = match formats::Format::of(&name) {
+            Some((stem, format)) if flags.bool("spread") => format.spread(stem, &content),
+            Some((_, format)) if checks => {
+                format.check(&content).map(|()| vec![(name.clone(), content.to_vec())])
+            }
+            _ => Ok(vec![(name.clone(), content.to_vec())]),
+        };
+        bytes += found.iter().flatten().map(|(_, value)| value.len()).sum::<usize>();
+        let added = found.and_then(|all| {
+            all.into_iter().try_for_each(|(key, value)| {
+                match values.insert(key.clone(), value.into()) {
+                    Some(_) => Err(format!("the key {key:?} is there twice")),
+                    None => Ok(()),
+                }
+            })
+        });
+        errors.extend(added.err().map(|why| format!("{}: {why}", root.join(name).display())));
+        if values.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
+            return Err("a push has at most 10,000 keys and 16 MiB".to_owned());
+        }
+    }
+    if errors.is_empty() { Ok(values) } else { Err(errors.join("\n")) }
+}
+
+/// Each edit needs its key to be as it was read.
+fn edits(
+    prefix: &str,
+    values: &Files,
+    keys: &BTreeMap<String, KvPair>,
+    deletes: bool,
+) -> Vec<KeyEdit> {
+    let names: BTreeSet<&String> = values.keys().chain(keys.keys().filter(|_| deletes)).collect();
+    let edit = |name: &String| {
+        let (new, old) = (values.get(name), keys.get(name));
+        (new != old.map(|pair| &pair.value.0)).then(|| KeyEdit {
+            key: format!("{prefix}{name}"),
+            value: Base64(new.cloned().unwrap_or_default()),
+            flags: old.map_or(0, |pair| pair.flags),
+            delete: new.is_none(),
+            index: Some(old.map_or(0, |pair| pair.modify_index)),
+        })
+    };
+    names.into_iter().filter_map(edit).collect()
+}
+
+fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&PULL_COMMAND, flags)?;
+    let (prefix, root) = arguments(flags)?;
+    let keys = read_keys(&Requests::new(console, flags)?, &prefix)?;
+    if keys.is_empty() {
+        return Err(failure(format!("No key exists below: {prefix}")));
+    }
+    let values: Files = keys.into_iter().map(|(name, pair)| (name, pair.value.0)).collect();
+    tribune_sync::folder::check_names(&values).map_err(failure)?;
+    let files = if root.exists() { folder::read(root).map_err(failure)? } else { Files::new() };
+    let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();
+    let names: BTreeSet<&String> = values.keys().chain(&old).collect();
+    let shown = names.into_iter().map(|name| {
+        (name.as_str(), files.get(name).map(|it| &**it), values.get(name).map(|it| &**it))
+    });
+    let shown: Vec<Difference<'_>> = shown.filter(|(_, old, new)| old != new).collect();
+    difference::show(console, &shown, SHORT);
+    if shown.is_empty() {
+        console.line("No differences");
+    } else if !flags.bool("dry-run") {
+        confirm(console, flags, &format!("Write {}?", count(shown.len(), "file")))?;
+        write_files(root, &values, &old).map_err(failure)?;
+        console.line(&format!("Wrote {} in {}", count(shown.len(), "file"), root.display()));
+    }
+    Ok(())
+}
+
+fn write_files(root: &Path, values: &Files, old: &BTreeSet<String>) -> Result<(), String> {
+    let folder = Folder::open(root, "-pull", Permissions::default())?;
+    let changes = folder.compare(values, old)?;
+    folder.check_access(&changes)?;
+    let written = folder.stage(values, &changes, false).and_then(|()| folder.rename(&changes));
+    folder.clean_up();
+    written
+}

@@ -1,0 +1,137 @@
+//! The requests of the commands for history and pushes.
+
+use std::cell::Cell;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tribune_client::{Client, Write, raw};
+
+use super::{missing_key, one_word, without_slash};
+use crate::cli::base::console::runtime;
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed};
+
+pub(super) const KV: &str = "/v1/kv/";
+pub(super) const PUSH: &str = "/v1/kv-push/";
+
+pub(super) const REASON: Flag = Flag::text("reason", "Why you do it, for the history.");
+pub(super) const RECURSE: Flag =
+    Flag::bool("recurse", "Take the key as a prefix, as a final slash does.");
+pub(super) const YES: Flag = Flag::bool("yes", "Do not ask.");
+
+pub(super) type Params = Vec<(&'static str, String)>;
+
+pub(super) struct Requests {
+    pub client: Client,
+    runtime: tokio::runtime::Runtime,
+    may_pass: Cell<bool>,
+}
+
+impl Requests {
+    pub fn new(console: &mut Console, flags: &Parsed) -> Result<Requests, Failure> {
+        Ok(Requests {
+            client: console.client(flags)?,
+            runtime: runtime()?,
+            may_pass: Cell::new(false),
+        })
+    }
+
+    pub fn wait<T>(
+        &self,
+        request: impl IntoFuture<Output = Result<T, tribune_client::Error>>,
+    ) -> Result<T, Failure> {
+        self.runtime.block_on(request.into_future()).map_err(|error| {
+            self.may_pass.set(error.is_transient());
+            let has_no_route = error.status() == Some(404);
+            failure(if has_no_route { EARLIER_VERSION.to_owned() } else { error.to_string() })
+        })
+    }
+
+    /// True if the last error may pass by itself.
+    pub fn may_pass(&self) -> bool {
+        self.may_pass.get()
+    }
+
+    pub fn get<T: DeserializeOwned>(
+        &self,
+        (route, name): (&str, &str),
+        params: &Params,
+    ) -> Result<T, Failure> {
+        decode(self.wait(raw::get(&self.client, route, name, &borrowed(params)))?)
+    }
+
+    pub fn send<T: DeserializeOwned>(
+        &self,
+        method: &'static str,
+        path: (&str, &str),
+        params: &Params,
+        body: &Value,
+    ) -> Result<T, Failure> {
+        decode(self.wait(raw::send_with(&self.client, method, path, &borrowed(params), body))?)
+    }
+
+    /// An agent of an earlier version ignores `?history` and the like, and answers something else.
+    pub fn require_history(&self) -> Result<(), Failure> {
+        match self.runtime.block_on(raw::get(&self.client, PUSH, "-", &[("stale", "")])) {
+            Err(error) if error.status() == Some(404) => Err(failure(EARLIER_VERSION)),
+            _ => Ok(()),
+        }
+    }
+}
+
+const EARLIER_VERSION: &str = "the agent does not have this feature: it needs a newer Tribune";
+
+fn borrowed(params: &Params) -> Vec<(&'static str, &str)> {
+    params.iter().map(|(name, value)| (*name, value.as_str())).collect()
+}
+
+fn decode<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
+    serde_json::from_value(answer).map_err(|error| failure(format!("unexpected answer: {error}")))
+}
+
+pub(super) fn failure(why: impl std::fmt::Display) -> Failure {
+    Failure::text(format!("Error! {why}"))
+}
+
+/// The flags of a command, also those after its words.
+pub(super) fn all_flags(command: &Command, flags: &Parsed) -> Result<Parsed, Failure> {
+    let all = flags.clone().with_later_flags(&command.all_flags());
+    all.map_err(|error| Failure::with_usage(error.to_string()))
+}
+
+/// The flags with these names that were given, as parameters.
+pub(super) fn params(flags: &Parsed, names: &[&'static str]) -> Params {
+    names.iter().filter_map(|name| Some((*name, flags.text(name)?.to_owned()))).collect()
+}
+
+/// A write with the reason of its flags.
+pub(super) fn with_reason<T>(write: Write<T>, flags: &Parsed) -> Write<T> {
+    flags.text("reason").into_iter().fold(write, |write, reason| write.option("reason", reason))
+}
+
+/// The key of a command, with the parameter for a prefix.
+pub(super) fn target(flags: &Parsed) -> Result<(&str, Params), Failure> {
+    let key = without_slash(one_word(&flags.words)?.unwrap_or_default());
+    match flags.bool("recurse") {
+        true => Ok((key, vec![("recurse", String::new())])),
+        false if key.is_empty() => Err(missing_key()),
+        false => Ok((key, Vec::new())),
+    }
+}
+
+/// Asks, unless `-yes` is given.
+pub(super) fn confirm(
+    console: &mut Console,
+    flags: &Parsed,
+    question: &str,
+) -> Result<(), Failure> {
+    match flags.bool("yes") || console.confirm(question) {
+        true => Ok(()),
+        false => Err(Failure::text("Nothing was changed. Answer yes, or give -yes.")),
+    }
+}
+
+/// `1 key`, `2 keys`.
+pub(super) fn count(number: impl TryInto<u64>, noun: &str) -> String {
+    let number = number.try_into().unwrap_or(u64::MAX);
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

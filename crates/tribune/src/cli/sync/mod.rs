@@ -1,0 +1,109 @@
+//! `sync`: does what a `sync` block does, without one in an agent's files.
+
+mod report;
+pub(crate) mod run;
+
+use std::path::absolute;
+
+use rustix::process::Signal;
+use serde_json::{Map, Value, json};
+use tribune_api::push::SyncStatus;
+use tribune_sync::{Block, SyncSettings};
+
+use self::report::{Reporter, fetch};
+use super::base::console::runtime;
+use super::base::signals::Signals;
+use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+pub(crate) const COMMAND: Command = Command {
+    name: "sync",
+    synopsis: "Keeps a folder or a file up to date from keys",
+    arguments: "[options]",
+    help: "
+Keeps a folder equal to the keys below a prefix, or a file equal to a template
+over keys and services. New files replace the old ones only if the check
+accepts them. Then a command runs, or a process gets a signal. The result is
+reported for kv push -wait. In both commands, {} stands for the folder or file.
+
+    $ {program} sync -prefix=app/ -folder=/etc/app
+    $ {program} sync -template=nginx.conf.j2 -file=/etc/nginx/nginx.conf \\
+        -check='nginx -t -c {}' -command='nginx -s reload'
+",
+    flags: &[
+        Flag::text("check", "A shell command that must accept the new files."),
+        Flag::text("command", "A shell command to run after a change."),
+        Flag::text("file", "The file that the template writes."),
+        Flag::text("folder", "The folder that gets one file for each key."),
+        Flag::text("interval", "The least time between two updates; 200ms by default."),
+        Flag::text("mode", "The mode of the files; 0644 by default."),
+        Flag::bool("once", "Update once, and exit."),
+        Flag::text("owner", "The owner of the files: user, user:group or :group."),
+        Flag::text("pid-file", "The file with the id of the process for -signal."),
+        Flag::text("prefix", "The prefix of the keys."),
+        Flag::text("signal", "The signal to send after a change, such as HUP."),
+        Flag::text("template", "The file of the template."),
+        Flag::text("timeout", "The time limit of each command; 30s by default."),
+    ],
+    api: Api::Agent,
+    run: Run::Flags(run),
+};
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let settings = settings(flags).map_err(Failure::with_usage)?;
+    let (client, is_once) = (console.client(flags)?, flags.bool("once"));
+    let has_report = settings.prefix.is_some() && !is_once;
+    runtime()?.block_on(async {
+        let mut signals = Signals::listen()?;
+        let mut block = Block::new(settings, fetch(&client));
+        let reporter = Reporter::start(&client);
+        let updates = async {
+            loop {
+                let before = block.status().clone();
+                reporter.set(has_report.then(|| before.clone()));
+                block.update().await;
+                let SyncStatus { name, hash, error, .. } = block.status();
+                match error.as_str() {
+                    "" if *hash != before.hash || !before.error.is_empty() => {
+                        console.line(&format!("{name} is up to date"));
+                    }
+                    "" => {}
+                    _ if is_once => return Err(Failure::text(format!("Error! {error}"))),
+                    _ if *error != before.error => console.error(&format!("Error! {error}")),
+                    _ => {}
+                }
+                if is_once {
+                    return Ok(());
+                }
+            }
+        };
+        let ends = async { while [Signal::USR1, Signal::USR2].contains(&signals.next().await) {} };
+        let result = tokio::select! {
+            result = updates => result,
+            () = ends => if is_once { Err(Failure::code(1)) } else { Ok(()) },
+        };
+        reporter.end(false).await;
+        result
+    })
+}
+
+fn settings(flags: &Parsed) -> Result<SyncSettings, String> {
+    if let Some(word) = flags.words.first() {
+        return Err(format!("Unexpected argument: {word}"));
+    }
+    let mut block = Map::new();
+    for Flag { name, .. } in COMMAND.flags.iter().filter(|flag| flag.name != "once") {
+        let Some(text) = flags.text(name) else { continue };
+        let value = match *name {
+            // A path may have any character, so the shell gets it as a variable.
+            "check" | "command" => {
+                json!(["/bin/sh", "-c", text.replace("{}", "\"$TRIBUNE_PATH\"")])
+            }
+            "file" | "folder" => {
+                json!(absolute(text).map_err(|error| format!("-{name}: {error}"))?)
+            }
+            _ => json!(text),
+        };
+        block.insert(name.replace('-', "_"), value);
+    }
+    SyncSettings::parse(&Value::Object(block))
+}

@@ -1,0 +1,65 @@
+//! The connection of `sync` and `run` to their agent: they read from it, and tell it what they have
+//! applied. The agent forgets a status that is not repeated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tribune_api::push::SyncStatus;
+use tribune_client::{Client, plan, raw};
+use tribune_sync::inputs::Fetch;
+
+/// So an agent that has started again soon knows the status.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) fn fetch(client: &Client) -> Fetch {
+    let client = client.clone();
+    Arc::new(move |target| {
+        let client = client.clone();
+        Box::pin(async move { plan::fetch(&client, target).await })
+    })
+}
+
+pub(super) struct Reporter {
+    client: Client,
+    statuses: watch::Sender<Vec<SyncStatus>>,
+    task: JoinHandle<()>,
+}
+
+impl Reporter {
+    pub fn start(client: &Client) -> Reporter {
+        let (statuses, mut changes) = watch::channel(Vec::new());
+        let sender = client.clone();
+        let task = tokio::spawn(async move {
+            loop {
+                let statuses = changes.borrow_and_update().clone();
+                send(&sender, &statuses, "15s").await;
+                let _ = timeout(REPEAT_INTERVAL, changes.changed()).await;
+            }
+        });
+        Reporter { client: client.clone(), statuses, task }
+    }
+
+    pub fn set(&self, statuses: impl IntoIterator<Item = SyncStatus>) {
+        self.statuses.send_replace(statuses.into_iter().collect());
+    }
+
+    /// Removes the statuses. After a failure they stay until the leader has seen them.
+    pub async fn end(self, has_failed: bool) {
+        self.task.abort();
+        let (statuses, ttl) =
+            (self.statuses.borrow().clone(), if has_failed { "5s" } else { "0s" });
+        let _ = timeout(REPEAT_INTERVAL, send(&self.client, &statuses, ttl)).await;
+    }
+}
+
+/// An agent that cannot take a status cannot give keys either, which has its own error.
+async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) {
+    for status in statuses {
+        let path = ("/v1/agent/sync", "");
+        let _ = raw::send_with(client, "PUT", path, &[("ttl", ttl)], &json!(status)).await;
+    }
+}

@@ -1,0 +1,266 @@
+//! `run`: starts a program with keys as environment variables, and again when they change.
+//! Invariant: keys that cannot be variables leave the running program alone.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io::{self, IsTerminal as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
+use tokio::process::Child;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tribune_api::push::SyncStatus;
+use tribune_client::io_text;
+use tribune_sync::folder::Files;
+use tribune_sync::inputs::Inputs;
+use tribune_sync::{folder_prefix, hash, shortened, signal_named};
+
+use super::report::{Reporter, fetch};
+use crate::cli::base::console::runtime;
+use crate::cli::base::signals::Signals;
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::lock::processes::Processes;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "run",
+    synopsis: "Runs a program with keys as environment variables",
+    arguments: "[options] -- PROGRAM [ARGUMENTS]",
+    help: "
+Starts a program with one variable for each key below a prefix: app/db/host
+becomes DB_HOST. When the keys change, it stops the program and starts it
+again. It passes signals on, and ends with the program and its exit code.
+
+    $ {program} run -prefix=app/ -- ./server -port=8080
+",
+    flags: &[
+        Flag::list("allow", "Take this variable from a key, although it is PATH or LD_*."),
+        Flag::text("interval", "The least time between two restarts; 1s by default."),
+        Flag::bool("once", "Keep the first values: never restart."),
+        Flag::list("prefix", "The prefix of the keys. Of several, the last one wins."),
+        Flag::text("signal", "Send this signal at a change, such as HUP, and do not restart."),
+        Flag::text("timeout", "The time from SIGTERM to SIGKILL at a restart; 30s by default."),
+    ],
+    api: Api::Agent,
+    run: Run::Flags(run),
+};
+
+/// The limits of Linux for one variable, and half of its usual one for all of them.
+///
+/// Source: the manual page execve(2).
+const VARIABLE_BYTES_MAX: usize = 128 << 10;
+const VARIABLES_BYTES_MAX: usize = 1 << 20;
+/// How often to check whether the rest of the processes has ended.
+const GROUP_INTERVAL: Duration = Duration::from_millis(20);
+
+struct Runner<'a> {
+    flags: &'a Parsed,
+    prefixes: Vec<String>,
+    inputs: Inputs,
+    /// One for each prefix.
+    statuses: Vec<SyncStatus>,
+    signal: Option<Signal>,
+    stop_time: Duration,
+    program: Option<(Child, Processes)>,
+    /// Those that the program was last told of.
+    variables: Files,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let prefixes = Vec::from_iter(flags.list("prefix").iter().map(|it| folder_prefix(it)));
+    let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
+        return Err(Failure::with_usage("Give -prefix and a program"));
+    };
+    let signal = flags.text("signal").map(signal_named).transpose().map_err(Failure::with_usage)?;
+    let interval = flags.duration("interval")?.unwrap_or(Duration::from_secs(1));
+    let stop_time = flags.duration("timeout")?.unwrap_or(Duration::from_secs(30));
+    let (client, name) = (console.client(flags)?, format!("{program} ({})", std::process::id()));
+    let status =
+        |it: &String| SyncStatus { name: name.clone(), prefix: it.clone(), ..Default::default() };
+    let (statuses, inputs) =
+        (prefixes.iter().map(status).collect(), Inputs::new(fetch(&client), prefixes.clone()));
+    let (program, variables) = (None, Files::new());
+    let mut runner =
+        Runner { flags, prefixes, inputs, statuses, signal, stop_time, program, variables };
+    runtime()?.block_on(async {
+        let reporter = Reporter::start(&client);
+        let (result, has_failed) = runner.supervise(console, &reporter, interval).await;
+        reporter.set(runner.reported());
+        reporter.end(has_failed).await;
+        result
+    })
+}
+
+impl Runner<'_> {
+    fn reported(&self) -> Vec<SyncStatus> {
+        if self.flags.bool("once") { Vec::new() } else { self.statuses.clone() }
+    }
+
+    /// Returns the end of the command, and whether the program has failed by itself.
+    async fn supervise(
+        &mut self,
+        console: &mut Console,
+        reporter: &Reporter,
+        interval: Duration,
+    ) -> (Result<(), Failure>, bool) {
+        let mut signals = match Signals::listen() {
+            Ok(signals) => signals,
+            Err(failure) => return (Err(failure), false),
+        };
+        let (mut next_at, mut is_ending) = (Instant::now(), false);
+        loop {
+            reporter.set(self.reported());
+            let Runner { inputs, program, flags, .. } = &mut *self;
+            let follows = !is_ending && (program.is_none() || !flags.bool("once"));
+            let changed = async {
+                sleep_until(next_at).await;
+                inputs.changed().await;
+            };
+            tokio::select! {
+                biased;
+                signal = signals.next() => {
+                    let Some((_, processes)) = &self.program else { return (Err(Failure::code(1)), false) };
+                    processes.send(signal);
+                    is_ending |= [Signal::INT, Signal::TERM, Signal::QUIT].contains(&signal);
+                }
+                Some(status) = async { program.as_mut()?.0.wait().await.ok() } => {
+                    self.stop().await;
+                    self.fail(&format!("the program has ended ({status})"), true);
+                    return (exit(status), !is_ending && !status.success());
+                }
+                () = changed, if follows => {
+                    if let Err(why) = self.update(console).await {
+                        self.fail(&why, true);
+                        return (Err(Failure::text(format!("Error! {why}"))), true);
+                    }
+                    if self.program.is_some() {
+                        next_at = Instant::now() + interval;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives the program the newest keys. An error ends the command.
+    async fn update(&mut self, console: &mut Console) -> Result<(), String> {
+        if let Some(error) = self.inputs.error().cloned() {
+            if error.is_refusal && self.program.is_none() {
+                return Err(error.text);
+            }
+            console.error(&format!("Error! {}", error.text));
+            for status in &mut self.statuses {
+                (status.failed, status.error) = (error.version(), shortened(&error.text));
+            }
+            return Ok(());
+        }
+        if !self.inputs.is_complete() {
+            return Ok(());
+        }
+        let variables = match self.wanted(console) {
+            Ok(variables) => variables,
+            Err(why) if self.program.is_none() => return Err(why),
+            Err(why) => {
+                console.error(&format!("Error! {why}. The program keeps its variables"));
+                self.fail(&why, false);
+                return Ok(());
+            }
+        };
+        match (&self.program, self.signal) {
+            (Some(_), _) if variables == self.variables => {}
+            (Some((_, processes)), Some(signal)) => processes.send(signal),
+            _ => {
+                self.stop().await;
+                let started = start(&self.flags.words, &variables);
+                let failed = |error| format!("cannot start the program: {}", io_text(&error));
+                self.program = Some(started.map_err(failed)?);
+            }
+        }
+        for status in &mut self.statuses {
+            status.applied = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
+            (status.hash, status.failed, status.error) = (hash(&variables), None, String::new());
+        }
+        self.variables = variables;
+        Ok(())
+    }
+
+    fn fail(&mut self, why: &str, has_ended: bool) {
+        for status in &mut self.statuses {
+            status.failed = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
+            status.error = shortened(why);
+            status.applied.take_if(|_| has_ended);
+        }
+    }
+
+    fn wanted(&self, console: &mut Console) -> Result<Files, String> {
+        let mut variables = Files::new();
+        for prefix in &self.prefixes {
+            let mut keys = BTreeMap::new();
+            for (rest, value) in self.inputs.keys.get(prefix).iter().flat_map(|keys| &keys.values) {
+                let (name, key) = (variable_name(rest), format!("{prefix}{rest}"));
+                let loads_code = name == "PATH" || name.starts_with("LD_");
+                if loads_code && !self.flags.list("allow").contains(&name) {
+                    console.error(&format!("The key {key:?} is ignored without -allow={name}"));
+                } else if value.contains(&0) || name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
+                    return Err(format!("{key:?} has a zero byte, or more than 128 KiB"));
+                } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
+                    return Err(format!("{other:?} and {key:?} are both the variable {name}"));
+                } else {
+                    variables.insert(name, value.clone());
+                }
+            }
+        }
+        let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+        match bytes > VARIABLES_BYTES_MAX {
+            true => Err("the variables have more than 1 MiB".to_owned()),
+            false => Ok(variables),
+        }
+    }
+
+    /// Ends the program, and all that it has started.
+    async fn stop(&mut self) {
+        let Some((mut child, processes)) = self.program.take() else { return };
+        processes.send(Signal::TERM);
+        let ended = async {
+            let _ = child.wait().await;
+            while !processes.running().is_empty() {
+                sleep(GROUP_INTERVAL).await;
+            }
+        };
+        if timeout(self.stop_time, ended).await.is_err() {
+            processes.send(Signal::KILL);
+            let _ = child.wait().await;
+        }
+    }
+}
+
+fn variable_name(key: &str) -> String {
+    let sign =
+        |sign: char| if sign.is_ascii_alphanumeric() { sign.to_ascii_uppercase() } else { '_' };
+    key.chars().map(sign).collect()
+}
+
+fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> {
+    let mut command = tokio::process::Command::new(&words[0]);
+    command
+        .args(&words[1..])
+        .envs(variables.iter().map(|(name, it)| (name, OsStr::from_bytes(it))));
+    // Only the group in the foreground may read from a terminal.
+    if io::stdin().is_terminal() {
+        set_child_subreaper(Some(getpid()))?;
+        return Ok((command.spawn()?, Processes::Descendants));
+    }
+    let child = command.process_group(0).spawn()?;
+    let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    Ok((child, id.map_or(Processes::Descendants, Processes::Group)))
+}
+
+/// As a shell reports it.
+fn exit(status: ExitStatus) -> Result<(), Failure> {
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    match code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1) {
+        0 => Ok(()),
+        code => Err(Failure::code(code)),
+    }
+}
