@@ -175,6 +175,43 @@ type KeyChange = {
   Value?: string;
   Flags?: string;
 };
+/** `Time` is null if only the value is known. With `Missing`, the value is not kept. */
+type KeyVersion = {
+  Key: string;
+  Index: number;
+  Time: string | null;
+  Author: string;
+  Reason: string;
+  Deleted: boolean;
+  Missing: boolean;
+};
+/** The versions that have one index, with the fields of the first. */
+type Change = KeyVersion & { versions: KeyVersion[] };
+type KeyDiff = { Key: string; Before: KeyRow | null; After: KeyRow | null };
+type SyncStatus = { Name: string; Applied: { Index: number; Pushes: number[] } | null };
+type NodeProgress = {
+  Node: string;
+  State: string;
+  Error: string;
+  AgeMs: number;
+  Syncs: SyncStatus[];
+};
+type KeyListener = { Node: string; Address: string; Key: string; Recurse: boolean; Feed: boolean };
+type Applied = { Nodes?: NodeProgress[]; Listeners?: KeyListener[] };
+/** A push in steps. `Step` counts from 1, and one step after `Steps` writes the keys. */
+type Rollout = {
+  ID: number;
+  Prefix: string;
+  Time: string;
+  Author: string;
+  Reason: string;
+  Keys: number;
+  Steps: string[][];
+  Step: number;
+  Written: number;
+  State: string;
+  Error: string;
+};
 /** Lines that replace those from `from` up to `to` of the old text. */
 type Hunk = { from: number; to: number; lines: string[] };
 

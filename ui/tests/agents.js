@@ -16,7 +16,7 @@ export const ACL = `acl { enabled = true default_policy = "deny"
   tokens { initial_management = "${ROOT_TOKEN}" agent = "${ROOT_TOKEN}" } }`;
 
 const running = new Set();
-const folder = mkdtempSync(join(tmpdir(), 'tribune-ui-'));
+export const folder = mkdtempSync(join(tmpdir(), 'tribune-ui-'));
 let addresses = 0;
 export const newAddress = () => `127.77.${process.pid % 250}.${++addresses}`;
 

@@ -23,6 +23,9 @@ function pages(count, hasAcl) {
       ? [
           ['dc1/kv/app/team-0/key-0/edit', '"n0n"'],
           ['dc1/kv/app/team-0/key-0/edit?mode=edit', 'Review'],
+          ['dc1/kv/app/team-0/key-0/edit?mode=history', 'Undo the last change'],
+          ['dc1/kv/?mode=history', 'From index'],
+          ['dc1/kv/app/?mode=applied', 'No node applies this'],
         ]
       : []),
     ['dc1/balancers', count ? 'of 1 get requests' : 'of 0 get requests'],
@@ -173,12 +176,15 @@ test('Chinese, links of Consul, dashboards, and the setting that hides writes', 
     ['kv/app/', '1 key'],
     ['kv/app/create', '1 key'],
     ['kv/app/a/edit?mode=edit', 'Download the value'],
+    ['kv/app/?mode=history', 'From index'],
   ]) {
     await page.visit(`dc1/${path}`);
     await page.sees(text);
     const buttons = await page.locator('main button').allInnerTexts();
     assert.deepEqual(
-      buttons.filter((it) => /Maint|Drain|Dereg|Import|Rename|Delete|New|Edit|Review/.test(it)),
+      buttons.filter((it) =>
+        /Maint|Drain|Dereg|Import|Rename|Delete|New|Edit|Review|Undo/.test(it),
+      ),
       [],
     );
   }

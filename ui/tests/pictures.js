@@ -58,6 +58,8 @@ const PAGES = {
   keys: 'kv',
   key: 'kv/app/web/features/edit',
   edit: 'kv/app/web/timeouts/edit?mode=edit',
+  history: 'kv/app/?mode=history',
+  applied: 'kv/app/?mode=applied',
   balancers: 'balancers',
   cluster: 'cluster',
   access: 'acls/tokens',

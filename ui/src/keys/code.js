@@ -78,8 +78,9 @@ export function Editor({ text, label, onText, hasFocus }) {
   `;
 }
 
-/** @param {{before: string, after: string}} props */
-export const Difference = ({ before, after }) =>
+/** With `isSplit`, the texts stand side by side.
+ * @param {{before: string, after: string, isSplit?: boolean}} props */
+export const Difference = ({ before, after, isSplit }) =>
   useMemo(() => {
     const [old, next] = [before, after].map((text) => (text ? text.split('\n') : []));
     const all = hunks(old, next);
@@ -91,7 +92,7 @@ export const Difference = ({ before, after }) =>
     const show = (tag, lines, from) => [
       lines.slice(0, LINES_MAX).map(
         (line, at) => html`
-          <${tag} data-line=${tag === 'ins' ? '' : from + at + 1}>${whole(line)}<//>
+          <${tag} data-line=${tag === 'ins' && !isSplit ? '' : from + at + 1}>${whole(line)}<//>
         `,
       ),
       lines.length > LINES_MAX &&
@@ -99,23 +100,35 @@ export const Difference = ({ before, after }) =>
           <${tag}>${t('and {n} more', { n: lines.length - LINES_MAX })}<//>
         `,
     ];
-    let shown = 0;
+    /** @param {View} left @param {View} right */
+    const row = (left, right) =>
+      isSplit
+        ? [left, right].map(
+            (side) => html`
+              <div class="code difference">${side}</div>
+            `,
+          )
+        : left;
+    // `shift` is how much further down a line is in the new text.
+    let [shown, shift] = [0, 0];
+    /** @param {number} from @param {number} to */
+    const equal = (from, to) => {
+      const lines = old.slice(from, to);
+      return row(show('div', lines, from), show('div', lines, from + shift));
+    };
     return html`
-      <div class="code difference" dir="ltr">
+      <div class=${isSplit ? 'sides' : 'code difference'} dir="ltr">
         ${all.map(({ from, to, lines }, at) => {
           const start = Math.max(shown, from - CONTEXT);
-          const hasGap = start > shown;
+          const gap = () => html`
+            <div>⋯</div>
+          `;
+          const above = [start > shown && row(gap(), gap()), equal(start, from)];
+          const removed = show('del', old.slice(from, to), from);
+          const added = show('ins', lines, from + shift);
           shown = Math.min(to + CONTEXT, all[at + 1]?.from ?? Infinity);
-          return [
-            hasGap &&
-              html`
-                <div>⋯</div>
-              `,
-            show('div', old.slice(start, from), start),
-            show('del', old.slice(from, to), from),
-            show('ins', lines, 0),
-            show('div', old.slice(to, shown), to),
-          ];
+          shift += lines.length - (to - from);
+          return [above, isSplit ? row(removed, added) : [removed, added], equal(to, shown)];
         })}
       </div>
     `;

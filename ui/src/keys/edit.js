@@ -10,7 +10,7 @@ import { Difference, Editor } from './code.js';
 import { merge } from './diff.js';
 import { Conflict, read, toBase64, toText, writeOne } from './store.js';
 
-/** @typedef {{base: KeyRow | null, text: string, name: string, replaces?: boolean}} Draft */
+/** @typedef {{base: KeyRow | null, text: string, name: string, replaces?: boolean, reason?: string}} Draft */
 
 /** A text area knows only \n. @param {KeyRow | null} row */
 const textOf = (row) => (toText(row?.Value) ?? '').replace(/\r\n?/g, '\n');
@@ -77,13 +77,16 @@ export function Edit({ name, row, isNew }) {
     if (hasConflict || isSaving.current) return;
     isSaving.current = true;
     try {
-      await writeOne({
-        Verb: 'cas',
-        Key,
-        Index: draft.base?.ModifyIndex ?? 0,
-        Value: toBase64(valueOf(draft)),
-        Flags: draft.base?.Flags,
-      });
+      await writeOne(
+        {
+          Verb: 'cas',
+          Key,
+          Index: draft.base?.ModifyIndex ?? 0,
+          Value: toBase64(valueOf(draft)),
+          Flags: draft.base?.Flags,
+        },
+        draft.reason,
+      );
       leave(keyLink(Key));
       say(t('Saved.'));
     } catch (failed) {
@@ -207,6 +210,13 @@ export function Edit({ name, row, isNew }) {
       ${
         isReview
           ? html`
+              <label class="narrow">
+                ${t('Reason (optional)')}
+                <input
+                  value=${draft.reason ?? ''}
+                  onInput=${(/** @type {{target: HTMLInputElement}} */ { target }) => setDraft({ ...draft, reason: target.value })}
+                />
+              </label>
               <h2>${t('Your change')}</h2>
               <${Difference} before=${textOf(draft.base)} after=${draft.text} />
             `

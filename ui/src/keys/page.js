@@ -20,9 +20,12 @@ import {
 } from '../route.js';
 import { bytes, number, t, user } from '../text.js';
 import { copy, exportFolder, importFolder, parentOf, remove } from './actions.js';
+import { RunningPushes, WhoHasIt } from './applied.js';
 import { Code } from './code.js';
 import { Edit } from './edit.js';
+import { History } from './history.js';
 import { read, toBytes, toText } from './store.js';
+import { isFolderName, viewTabs } from './versions.js';
 
 const TREE_ROWS_STEP = 100;
 const TREE_DEPTH_MAX = 12;
@@ -36,21 +39,30 @@ export function KeysPage() {
     ? parentOf(key)
     : param('prefix') || path.replace(/(^|\/)create$/, '$1').replace(/[^/]$/, '$&/');
   const isEditing = !settings.isReadOnly && param('mode') === 'edit';
+  const name = key ?? prefix;
+  const view = new Map([
+    ['history', History],
+    ['applied', WhoHasIt],
+  ]).get(param('mode'));
   return html`
     <div class=${isEditing || isNew ? 'split whole' : 'split'}>
       <div>
         ${
-          key
+          view && fitsPath(name)
             ? html`
-                <${Key} key=${key} name=${key} isEditing=${isEditing} />
+                <${view} key=${name} name=${name} />
               `
-            : isNew
+            : key
               ? html`
-                  <${Edit} key=${prefix} name=${prefix} row=${null} isNew />
+                  <${Key} key=${key} name=${key} isEditing=${isEditing} />
                 `
-              : html`
-                  <${Folder} key=${prefix} prefix=${prefix} />
-                `
+              : isNew
+                ? html`
+                    <${Edit} key=${prefix} name=${prefix} row=${null} isNew />
+                  `
+                : html`
+                    <${Folder} key=${prefix} prefix=${prefix} />
+                  `
         }
       </div>
       ${
@@ -59,7 +71,7 @@ export function KeysPage() {
         html`
           <nav class="tree" aria-label=${t('Folders')}>
             <a href=${folderLink('')} aria-current=${!key && !prefix && 'page'}>${t('All keys')}</a>
-            <${Tree} prefix="" open=${prefix} current=${key ?? prefix} depth=${0} />
+            <${Tree} prefix="" open=${prefix} current=${name} depth=${0} />
           </nav>
         `
       }
@@ -208,6 +220,8 @@ function Folder({ prefix }) {
         ${t('New key')}
       <//>
     <//>
+    ${viewTabs(prefix)}
+    <${RunningPushes} prefix=${prefix} />
     <input ref=${file} type="file" hidden onChange=${run(onFile)} />
     <div class="controls"><${Field} name="search" label=${t('Search names and values')} /></div>
     ${refusal(page)}${failure(error)}
@@ -260,7 +274,7 @@ function Key({ name, isEditing }) {
         `
       }
     <//>
-    ${refusal(loaded)}${failure(error)}
+    ${!isFolderName(name) && viewTabs(name)}${refusal(loaded)}${failure(error)}
     ${
       hasDraft &&
       html`

@@ -51,10 +51,10 @@ const conflict = (name) =>
   new Conflict(t('{name} has changed meanwhile, or exists already.', { name: visible(name) }));
 
 /** @throws {Conflict} @param {KeyChange} change */
-export async function writeOne(change) {
+export async function writeOne(change, reason = '') {
   const { Verb, Key, Index, Value, Flags } = change;
-  const path = `kv/${encodePath(Key)}${query({ cas: Index, flags: Flags })}`;
-  if (!fitsPath(Key)) return transact([change]);
+  const path = `kv/${encodePath(Key)}${query({ cas: Index, flags: Flags, reason })}`;
+  if (!fitsPath(Key)) return transact([change], reason);
   const { data } = await send(Verb === 'cas' ? 'PUT' : 'DELETE', path, {
     body: new Blob([toBytes(Value)]),
   });
@@ -62,9 +62,9 @@ export async function writeOne(change) {
 }
 
 /** @param {KeyChange[]} changes */
-async function transact(changes) {
+async function transact(changes, reason = '') {
   try {
-    await send('PUT', 'txn', { body: changes.map((KV) => ({ KV })) });
+    await send('PUT', `txn${query({ reason })}`, { body: changes.map((KV) => ({ KV })) });
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 409)) throw error;
     const [{ OpIndex, What }] = JSON.parse(error.body).Errors;

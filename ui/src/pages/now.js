@@ -1,5 +1,7 @@
 // What is wrong, the worst first, each with the page that explains it.
 import { lacks, may, token } from '../api.js';
+import { RunningPushes } from '../keys/applied.js';
+import { LatestChanges } from '../keys/versions.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '../parts/basics.js';
@@ -234,6 +236,7 @@ export function NowPage() {
         </div>
       `
     }
+    <${RunningPushes} prefix="" />
     <ul class="problems">
       ${problems.map(
         (it) => html`
@@ -284,6 +287,7 @@ export function NowPage() {
         </ul>
       `
     }
+    <${LatestChanges} />
     ${
       !isBlind &&
       lacks('operator:read') &&
