@@ -45,6 +45,7 @@ pub struct AgentCommand {
     arguments: Vec<String>,
     config: String,
     ulimit: Option<String>,
+    obeys_file_modes: bool,
     folder: Option<PathBuf>,
     address: Ipv4Addr,
     /// The file of another host's network namespace.
@@ -102,6 +103,7 @@ impl AgentCommand {
             arguments: common.map(|argument| (*argument).to_owned()).collect(),
             config: String::new(),
             ulimit: None,
+            obeys_file_modes: false,
             folder: None,
             address: Ipv4Addr::LOCALHOST,
             namespace: None,
@@ -130,6 +132,13 @@ impl AgentCommand {
     #[must_use]
     pub fn ulimit(mut self, limit: impl Into<String>) -> Self {
         self.ulimit = Some(limit.into());
+        self
+    }
+
+    /// Lets the modes of files hold for an agent that root starts. Source: setpriv(1).
+    #[must_use]
+    pub fn obey_file_modes(mut self) -> Self {
+        self.obeys_file_modes = true;
         self
     }
 
@@ -194,6 +203,10 @@ impl AgentCommand {
         let mut words = Vec::new();
         if let Some(namespace) = &self.namespace {
             words.extend(["nsenter".to_owned(), format!("--net={namespace}")]);
+        }
+        if self.obeys_file_modes {
+            let without = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override"];
+            words.extend(without.map(str::to_owned));
         }
         if let Some(limit) = &self.ulimit {
             let script = format!("ulimit {limit}; exec \"$0\" \"$@\"");

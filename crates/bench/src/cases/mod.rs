@@ -7,8 +7,10 @@ mod balancer;
 mod catalog;
 mod checks;
 mod dns;
+mod history;
 mod kv;
 mod mixed;
+mod push;
 mod run;
 mod tls;
 mod views;
@@ -68,6 +70,9 @@ cases! { NAMED_CASES:
     "views" => views::one_change,
     "fleet" => views::fleet,
     "mixed" => mixed::memory,
+    "push" => push::last_node,
+    "history-puts" => history::puts,
+    "history-bytes" => history::bytes,
     "balancer-http" => balancer::http,
     "balancer-tcp" => balancer::tcp,
     "balancer-alone" => balancer::alone,

@@ -24,6 +24,7 @@ mod lock;
 mod lost;
 mod operate;
 mod power;
+mod push;
 mod servers;
 mod starts;
 

@@ -1,0 +1,94 @@
+//! Each block has the rights of its own token, and the past has those of the keys.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use tribune_testkit::http::request;
+use tribune_testkit::wait_until_equal;
+
+use super::{Fleet, assert_has, await_file, await_states, get, push, read, run, send};
+
+const CLOSED: &str = r#"acl { enabled = true default_policy = "deny" token_ttl = "1s"
+    tokens { initial_management = "root" agent = "root" } }"#;
+const ROOT: &str = "token=root";
+
+/// A token that may read all nodes, and the keys of a prefix. Returns its accessor and its secret.
+fn reader(http: SocketAddr, prefix: &str) -> (String, String) {
+    let write = |what, body: Value| {
+        send(http, "PUT", &format!("/v1/acl/{what}?{ROOT}"), &body.to_string()).expect("a write")
+    };
+    let rules = format!(r#"key_prefix "{prefix}" {{ policy = "read" }}"#)
+        + r#" node_prefix "" { policy = "read" }"#;
+    let policy = write("policy", json!({ "Name": uuid::Uuid::new_v4(), "Rules": rules }));
+    let token = write("token", json!({ "Policies": [{ "ID": policy["ID"] }] }));
+    let text = |field: &str| token[field].as_str().expect("a text").to_owned();
+    (text("AccessorID"), text("SecretID"))
+}
+
+#[test]
+fn a_block_whose_token_loses_its_rights_says_so_and_keeps_its_files() {
+    let mut fleet = Fleet::start(1, CLOSED);
+    let server = fleet.servers[0].http;
+    let ((_, lasting), (accessor, losing)) = (reader(server, "app/"), reader(server, "app/"));
+    let block = |folder, token| fleet.block(folder, &format!("token = {token:?}"));
+    let blocks = [block("lasting", &lasting), block("losing", &losing)].join("\n");
+    let http = fleet.add(&[fleet.node("a").config(CLOSED).config(&blocks)]);
+    push(http, ROOT, &[("one", "old")]).expect("a push");
+    await_states(http, ROOT, &["current"]);
+
+    send(server, "PUT", &format!("/v1/acl/token/{accessor}?{ROOT}"), "{}").expect("no policies");
+    let path = format!("/v1/agent/kv/app/?token={losing}");
+    let status = || Ok(request(http, "GET", &path, &[], None)?.status);
+    wait_until_equal("a refusal", &403, status).expect("in time");
+    let source = fleet.source(&[("one", "new")]);
+    let output = run(http, 2, &["kv push", "-token=root", "-yes", "-wait", "app/", &source]);
+    assert_has(&output, "losing: cannot read the keys of \"app/\": Permission denied");
+    await_file(&fleet.path("lasting/one"), "new");
+
+    // The commands do not take a refusal for an empty prefix either.
+    let token = format!("-token={losing}");
+    let folder = format!("-folder={}", fleet.path("losing").display());
+    assert_has(&run(http, 1, &["sync", &token, "-once", "-prefix=app/", &folder]), "denied");
+    assert_has(&run(http, 1, &["run", &token, "-prefix=app/", "--", "true"]), "denied");
+    assert_eq!(read(&fleet.path("losing/one")), "old");
+}
+
+#[test]
+fn a_token_without_rights_sees_neither_history_nor_reports() {
+    let mut fleet = Fleet::start(1, CLOSED);
+    let server = fleet.servers[0].http;
+    let ((_, insider), (_, outsider)) = (reader(server, "app/"), reader(server, "other/"));
+    let node = fleet.syncing("a", &format!("token = {insider:?}")).config(CLOSED);
+    let http = fleet.add(&[node]);
+    push(http, ROOT, &[("one", "1")]).expect("a push");
+    await_states(http, ROOT, &["current"]);
+    let index = push(http, ROOT, &[("one", "2")]).expect("a push");
+    push(http, &format!("{ROOT}&percent=50&hold=1h"), &[("one", "3")]).expect("a push");
+    let root = get(http, &format!("/v1/acl/token/self?{ROOT}"));
+    let versions = get(http, &format!("/v1/kv/app/one?history&token={insider}"));
+    assert_eq!(versions[0]["Author"], root["AccessorID"]);
+
+    let ask = |method, path: &str, token: &str| {
+        request(http, method, &format!("/v1/{path}&token={token}"), &[], Some("[]")).expect(path)
+    };
+    let reads = ["history", "diff=1", "applied", &format!("at={index}")]
+        .map(|read| ["", "app/", "app/one"].map(|key| format!("kv/{key}?{read}")));
+    let others = ["kv-push/?stale", "agent/sync?stale", "agent/kv/app/?stale"].map(str::to_owned);
+    for path in reads.iter().flatten().chain(&others) {
+        assert_has(&ask("GET", path, "root").text(), "\"app/");
+        let hidden = ask("GET", path, &outsider);
+        let is_hidden = hidden.status == 403 || !hidden.text().contains("app/");
+        assert!(is_hidden, "{path}: {}", hidden.text());
+    }
+    for (method, route) in [
+        ("PUT", "kv-undo"),
+        ("PUT", "kv-purge"),
+        ("PUT", "kv-limits"),
+        ("PUT", "dry-run/kv"),
+        ("DELETE", "kv-push"),
+    ] {
+        assert_eq!(ask(method, &format!("{route}/app/?stale"), &insider).status, 403, "{route}");
+    }
+    let refusal = push(http, &format!("token={insider}"), &[("one", "4")]).expect_err("a refusal");
+    assert_has(&refusal.to_string(), "403");
+}

@@ -1,0 +1,113 @@
+//! The past of keys over HTTP, and across restarts and snapshots.
+
+use serde_json::{Value, json};
+use tribune_testkit::http::request;
+use tribune_testkit::wait_until_equal;
+
+use super::{Fleet, assert_has, await_states, column, get, push, run, send};
+use crate::stop;
+
+#[test]
+fn history_at_diff_and_undo_agree_through_a_client_agent() {
+    let mut fleet = Fleet::start(1, "");
+    let http = fleet.add(&[fleet.node("a")]);
+    let first = push(http, "reason=begin", &[("one", "1")]).expect("a push");
+    let second = push(http, "reason=more", &[("one", "2"), ("two", "2")]).expect("a push");
+    send(http, "DELETE", "/v1/kv/app/one?reason=gone", "").expect("a delete");
+
+    let versions = get(http, "/v1/kv/app/one?history");
+    assert_eq!(column(&versions, "Reason"), ["gone", "more", "begin"]);
+    assert_eq!(column(&versions, "Deleted"), [true, false, false]);
+    assert_eq!(column(&versions, "Author"), ["127.0.0.1"; 3]);
+    assert_eq!(column(&versions, "Index")[1..], [second, first]);
+    assert_eq!(get(http, &format!("/v1/kv/app/one?at={first}&raw")), 1);
+    assert_eq!(column(&get(http, &format!("/v1/kv/app/?at={second}")), "Value"), ["Mg=="; 2]);
+    let diff = get(http, &format!("/v1/kv/app/?diff={first}"));
+    assert_eq!(column(&diff, "Key"), ["app/one", "app/two"]);
+    assert_eq!([&diff[0]["Before"]["Value"], &diff[1]["After"]["Value"]], ["MQ==", "Mg=="]);
+    assert_eq!([&diff[0]["After"], &diff[1]["Before"]], [&Value::Null; 2]);
+
+    let undo = |cas: &Value| {
+        let path = format!("/v1/kv-undo/app/?index={first}&cas={cas}");
+        request(http, "PUT", &path, &[], None).expect("an answer").status
+    };
+    assert_eq!(undo(&json!(second)), 409);
+    assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/two"]));
+    assert_eq!(undo(&versions[0]["Index"]), 200);
+    assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
+    assert_eq!(get(http, "/v1/kv/app/one?raw"), 1);
+    assert_has(&run(http, 0, &["kv history", "app/"]), &format!("undo to index {first}"));
+}
+
+#[test]
+fn a_dry_run_names_the_change_the_nodes_and_the_listeners_and_writes_nothing() {
+    let mut fleet = Fleet::start(1, "");
+    let http = fleet.add(&[fleet.syncing("a", "")]);
+    let index = push(http, "", &[("one", "1")]).expect("a push");
+    await_states(http, "", &["current"]);
+    let listeners = || {
+        // A client stays a listener between its queries.
+        send(http, "GET", &format!("/v1/kv/app/one?index={index}&wait=50ms"), "")?;
+        Ok(column(&send(http, "GET", "/v1/kv/app/?applied", "")?["Listeners"], "Key"))
+    };
+    wait_until_equal("a listener", &vec![json!("app/one")], listeners).expect("in time");
+
+    let dry_run = |method, rest: &str| {
+        send(http, method, &format!("/v1/dry-run/kv/{rest}"), "2").expect("an answer")
+    };
+    let put = dry_run("PUT", "app/one");
+    let change = &put["Changes"][0];
+    assert_eq!([&change["Before"]["Value"], &change["After"]["Value"]], ["MQ==", "Mg=="]);
+    assert_eq!(put["Nodes"], json!(["a"]));
+    assert_eq!(column(&put["Listeners"], "Node"), ["a"]);
+    assert_eq!(dry_run("PUT", "app/two")["Listeners"], json!([]));
+    assert_eq!(dry_run("PUT", "other")["Nodes"], json!([]));
+    assert_ne!(dry_run("PUT", "app/one?cas=0")["Refused"], "");
+    assert_eq!(column(&dry_run("DELETE", "app/?recurse")["Changes"], "Key"), ["app/one"]);
+    assert_eq!(column(&get(http, "/v1/kv/?recurse"), "ModifyIndex"), [index]);
+}
+
+#[test]
+fn restarts_and_snapshots_keep_the_history_and_its_limits() {
+    let mut fleet = Fleet::start(1, "");
+    let (http, other) = (fleet.servers[0].http, Fleet::start(1, ""));
+    send(http, "PUT", "/v1/kv-limits/app/?history=7", "").expect("limits");
+    for value in ["1", "2", "3"] {
+        run(http, 0, &["kv put", &format!("-reason=step {value}"), "app/one", value]);
+    }
+    let kept = |http| ["/v1/kv/app/?history", "/v1/kv-limits/app/"].map(|path| get(http, path));
+    let before = kept(http);
+    assert_eq!(column(&before[0], "Reason"), ["step 3", "step 2", "step 1"]);
+
+    fleet.servers.clear();
+    let restarted = fleet.commands[0].start().expect("it starts");
+    assert_eq!(kept(http), before);
+    stop(restarted);
+    fleet.servers.push(fleet.commands[0].start().expect("it starts"));
+    assert_eq!(kept(http), before);
+
+    let file = fleet.path("saved.snap").display().to_string();
+    run(http, 0, &["snapshot save", &file]);
+    run(http, 0, &["kv put", "app/one", "4"]);
+    for http in [http, other.servers[0].http] {
+        run(http, 0, &["snapshot restore", &file]);
+        assert_eq!(kept(http), before);
+        run(http, 0, &["kv undo", "-yes", "app/one"]);
+        assert_eq!(get(http, "/v1/kv/app/one?raw"), 2);
+    }
+}
+
+#[test]
+#[ignore = "a report from before a restore still counts as current"]
+fn a_node_that_refuses_restored_keys_is_not_current() {
+    let mut fleet = Fleet::start(1, "");
+    let check = r#"check = ["grep", "-q", "new", "{}/one"]"#;
+    let http = fleet.add(&[fleet.syncing("a", check)]);
+    let file = fleet.path("saved.snap").display().to_string();
+    push(http, "", &[("one", "old")]).expect("a push");
+    run(http, 0, &["snapshot save", &file]);
+    push(http, "", &[("one", "new")]).expect("a push");
+    await_states(http, "", &["current"]);
+    run(http, 0, &["snapshot restore", &file]);
+    assert_has(&run(http, 2, &["kv applied", "-wait", "app/"]), "the check failed");
+}

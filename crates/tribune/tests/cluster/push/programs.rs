@@ -1,0 +1,55 @@
+//! `tribune run` and `tribune sync`.
+
+use tribune_testkit::Signal;
+
+use super::{Fleet, assert_has, await_file, await_states, finish, push, read, run, spawn};
+
+#[test]
+fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    let keys = [("db-host", "one"), ("path", "/nowhere"), ("ld_example", "/nowhere")];
+    push(http, "", &keys).expect("a push");
+    // The program ends with the command, even if that is killed.
+    let script = r#"trap 'echo "$DB_HOST ends"; exit 7' TERM
+        echo "$DB_HOST begins with [$LD_EXAMPLE] $PATH"
+        while kill -0 $PPID; do sleep 0.05; done"#;
+    let words = ["run", "-prefix=app/", "-interval=10ms", "--", "sh", "-c", script];
+    let (mut command, path) = (spawn(http, &words), std::env::var("PATH").expect("a path"));
+    command.wait_for_log(&format!("one begins with [] {path}\n")).expect("a start");
+    assert_has(&command.log(), "\"app/path\" is ignored without -allow=PATH");
+    await_states(http, "", &["current"]);
+
+    let source = fleet.source(&[("db-host", "two")]);
+    assert_has(&run(http, 0, &["kv push", "-yes", "-wait", "app/", &source]), "1 of 1 node");
+    command.wait_for_log("two begins").expect("a restart");
+    assert_has(&command.log(), "one ends");
+
+    fleet.source(&[("db-host", "a\0b")]);
+    assert_has(&run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]), "a zero byte");
+    assert!(!command.log().contains("two ends"), "{}", command.log());
+    command.signal(Signal::TERM).expect("it runs");
+    assert_has(&finish(command, 7), "two ends");
+    await_states(http, "", &[]);
+}
+
+#[test]
+fn sync_and_run_use_the_copy_of_their_agent_while_the_servers_are_down() {
+    let mut fleet = Fleet::start(1, "");
+    let http = fleet.add(&[fleet.syncing("a", "")]);
+    push(http, "", &[("port", "80")]).expect("a push");
+    await_states(http, "", &["current"]);
+    fleet.servers.clear();
+
+    let folder = format!("-folder={}", fleet.path("once").display());
+    run(http, 0, &["sync", "-once", "-prefix=app/", &folder]);
+    assert_eq!(read(&fleet.path("once/port")), "80");
+    let output = run(http, 0, &["run", "-prefix=app/", "--", "sh", "-c", "echo port=$PORT"]);
+    assert_has(&output, "port=80");
+
+    let _follower = spawn(http, &["sync", "-prefix=app/", &folder]);
+    fleet.servers.push(fleet.commands[0].start().expect("it starts"));
+    push(fleet.servers[0].http, "", &[("port", "81")]).expect("a push");
+    await_file(&fleet.path("a/port"), "81");
+    await_file(&fleet.path("once/port"), "81");
+}
