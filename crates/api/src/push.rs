@@ -128,6 +128,8 @@ impl Listener {
 pub struct Applied {
     pub nodes: Vec<NodeProgress>,
     pub listeners: Vec<Listener>,
+    /// True if access control hides some of the nodes.
+    pub incomplete: bool,
 }
 
 /// Whether one node has the keys.

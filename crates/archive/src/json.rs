@@ -64,6 +64,7 @@ fn history(row: &HistoryRow) -> Value {
             "Since": floor,
         }),
         HistoryRow::Gap(prefix, floor) => json!({ "Prefix": prefix.to_string(), "Since": floor }),
+        HistoryRow::Restored(from, to) => json!({ "Backup": from, "Restore": to }),
         HistoryRow::Change(key, change) => json!({
             "Key": key.to_string(),
             "Index": change.index,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_agent_core::sync::{Step, Updater};
@@ -14,7 +15,7 @@ use crate::folder::{Changes, Files, Folder, Permissions, has_staging};
 use crate::inputs::{Fetch, Inputs};
 use crate::owner::Owner;
 use crate::settings::SyncSettings;
-use crate::{commands, template};
+use crate::{apart, commands, template};
 
 /// Without a change, the files are compared again after this time: somebody may have edited them,
 /// or the template.
@@ -32,8 +33,9 @@ pub struct Block {
 struct Staged {
     folder: Folder,
     changes: Changes,
-    /// The list after the rename, if it differs.
-    list: Option<BTreeSet<String>>,
+    prefix: String,
+    /// The files that belong to keys, before and after the rename.
+    lists: [BTreeSet<String>; 2],
 }
 
 impl Block {
@@ -75,7 +77,7 @@ impl Block {
     /// The files that the newest data means.
     async fn wanted(&mut self) -> Result<(KeysVersion, Files), (Option<KeysVersion>, String)> {
         loop {
-            if let Some(error) = self.inputs.error() {
+            if let Some(error) = self.inputs.error(&BTreeSet::new()) {
                 return Err((error.version(), error.text.clone()));
             }
             if !self.inputs.is_complete() {
@@ -88,21 +90,23 @@ impl Block {
                 return Ok((keys.version, keys.values));
             };
             let (prefix, services) = (self.settings.prefix.clone(), self.inputs.services.clone());
-            let (path, data) =
-                (path.clone(), template::Data { prefix, keys: keys.values, services });
+            let text = |(name, it): (String, Bytes)| (name, String::from_utf8(it.into()).ok());
+            let values = keys.values.into_iter().map(text).collect();
+            let job = template::Job { path: path.clone(), prefix, keys: values, services };
             let failed = |why| (Some(keys.version.clone()), why);
-            let rendered = blocking(move || Ok(template::render(&path, data))).await;
-            let (output, mut used) = rendered.map_err(failed)?;
-            let is_final = used.iter().all(|name| self.inputs.services.contains_key(name));
-            if !is_final {
-                // With more data, the template may ask for these again.
-                used.extend(self.inputs.services.keys().cloned());
+            let (output, used) = apart::render(&job).await.map_err(failed)?;
+            let followed = self.inputs.followed_services();
+            if !used.is_subset(&followed) {
+                // With more data, the template may ask for the others again.
+                self.inputs.follow_services(&(&used | &followed));
+                continue;
             }
             self.inputs.follow_services(&used);
-            if is_final {
-                let files = [(name.to_owned(), output.map_err(failed)?)].into();
-                return Ok((keys.version, files));
+            if let Some(error) = self.inputs.error(&used) {
+                return Err((error.is_refusal.then_some(keys.version), error.text.clone()));
             }
+            let files = [(name.to_owned(), output.map_err(failed)?)].into();
+            return Ok((keys.version, files));
         }
     }
 
@@ -138,24 +142,32 @@ impl Staged {
         let (mode, owner) = (Some(settings.mode_bits()?), Owner::find(&settings.owner)?);
         let folder = Folder::open(path, &tag(name), Permissions { mode, owner })?;
         let names: BTreeSet<String> = files.keys().cloned().collect();
-        let old = if name.is_some() { names.clone() } else { folder.read_list()? };
+        let prefix = settings.prefix_text().to_owned();
+        let old = if name.is_some() { names.clone() } else { folder.read_list(&prefix)? };
         let changes = folder.compare(files, &old)?;
         let stage = || {
             folder.check_access(&changes)?;
             folder.stage(files, &changes, !settings.check.is_empty())?;
-            // A crash during the rename must not leave a file that is in no list.
-            if names.is_subset(&old) { Ok(()) } else { folder.write_list(&(&old | &names)) }
+            // All files were there already, so no rename follows.
+            if changes.is_empty() { folder.write_list(&prefix, &names) } else { Ok(()) }
         };
         if !changes.is_empty() || names != old {
             stage().inspect_err(|_| folder.clean_up())?;
         }
-        let list = (!changes.deleted.is_empty()).then_some(names);
-        Ok(Staged { folder, changes, list })
+        Ok(Staged { folder, changes, prefix, lists: [old, names] })
     }
 
     fn rename(&self) -> Result<bool, String> {
-        self.folder.rename(&self.changes)?;
-        self.list.as_ref().map_or(Ok(()), |names| self.folder.write_list(names)).map(|()| true)
+        let Staged { folder, changes, prefix, lists: [old, new] } = self;
+        // A crash during the rename must not leave a file that is in no list.
+        if !new.is_subset(old) {
+            folder.write_list(prefix, &(old | new))?;
+        }
+        folder.rename(changes)?;
+        if !old.is_subset(new) {
+            folder.write_list(prefix, new)?;
+        }
+        Ok(true)
     }
 }
 

@@ -25,6 +25,9 @@ pub type Files = BTreeMap<String, Bytes>;
 const RESERVED: &str = ".tribune-";
 /// The list of the files that were written, so that no other file is ever deleted.
 const LIST: &str = ".tribune-files";
+const PREFIX_BYTES_SHOWN: usize = 200;
+/// Above so many files, one wait for the whole disk is shorter than one for each.
+const SINGLE_SYNCS_MAX: usize = 64;
 const LIST_BYTES_MAX: u64 = 64 << 20;
 /// The limits of Linux for one part of a name, and ours for the number of parts.
 const PART_BYTES_MAX: usize = 255;
@@ -58,7 +61,7 @@ pub fn check_names(files: &Files) -> Result<(), String> {
 /// How files are made.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Permissions {
-    /// None keeps that of an old file.
+    /// None keeps the mode and the owner of an old file.
     pub mode: Option<u32>,
     pub owner: Owner,
 }
@@ -114,18 +117,36 @@ impl Folder {
         let deleted = old.iter().filter(|name| !files.contains_key(*name)).cloned().collect();
         let mut changes = Changes { written: Vec::new(), deleted };
         for (name, content) in files {
-            let is_replaced = |other: &String| is_below(name, other) || is_below(other, name);
+            let is_replaced = || {
+                changes.deleted.iter().any(|other| is_below(name, other))
+                    || self.goes(name, &changes.deleted)
+            };
             match self.is_current(name, content) {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 // A file becomes a folder, or a folder a file.
-                Err(error) if is_other_type(&error) && changes.deleted.iter().any(is_replaced) => {}
+                Err(error) if is_other_type(&error) && is_replaced() => {}
                 Err(error) => return Err(self.failure(name, &error)),
             }
             changes.written.push(name.clone());
         }
         Ok(changes)
+    }
+
+    /// True if this file, or all of this folder, is among the deleted files.
+    fn goes(&self, name: &str, deleted: &[String]) -> bool {
+        let is_deleted = deleted.iter().any(|other| other == name);
+        let all_go = |mut entries: std::fs::ReadDir| {
+            entries.all(|it| {
+                it.is_ok_and(|it| {
+                    self.goes(&format!("{name}/{}", it.file_name().display()), deleted)
+                })
+            })
+        };
+        is_deleted
+            || deleted.iter().any(|other| is_below(other, name))
+                && std::fs::read_dir(self.path.join(name)).is_ok_and(all_go)
     }
 
     fn is_current(&self, name: &str, content: &[u8]) -> io::Result<bool> {
@@ -152,7 +173,9 @@ impl Folder {
         for (name, content) in files.iter().filter(|(name, _)| is_whole || is_changed(name)) {
             self.write_new(name, content).map_err(|error| self.failure(name, &error))?;
         }
-        // The disk writes many files at once if none waits for the one before.
+        if changes.written.len() > SINGLE_SYNCS_MAX {
+            return fs::syncfs(&self.root).map_err(|error| failure(&self.path, &error.into()));
+        }
         for name in &changes.written {
             let file = self.open_file(&format!("{}/{name}", self.staging));
             file.and_then(|file| file.sync_all()).map_err(|error| self.failure(name, &error))?;
@@ -163,10 +186,14 @@ impl Folder {
     fn write_new(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let staged = format!("{}/{name}", self.staging);
         let (parent, last) = self.parent(&staged, true)?;
-        let old_mode = || Some(self.open_file(name).ok()?.metadata().ok()?.mode() & 0o777);
-        let mode = self.permissions.mode.or_else(old_mode).map(Mode::from_raw_mode);
+        let old = self.permissions.mode.is_none().then(|| self.open_file(name)?.metadata());
+        let old = old.and_then(Result::ok);
+        let mode = self.permissions.mode.or(old.as_ref().map(|old| old.mode() & 0o777));
+        let mode = mode.map(Mode::from_raw_mode);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file = fs::openat(&parent, last, flags, mode.unwrap_or(Mode::from_raw_mode(0o666)))?;
+        // Only root may give a file away.
+        let _ = old.map(|old| std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid())));
         self.give_away(&file, mode)?;
         File::from(file).write_all(content)
     }
@@ -253,29 +280,35 @@ impl Folder {
     /// The names that [`Folder::write_list`] has stored.
     ///
     /// # Errors
-    /// If the list cannot be read.
-    pub fn read_list(&self) -> Result<BTreeSet<String>, String> {
+    /// If the list cannot be read, or is that of another prefix.
+    pub fn read_list(&self, prefix: &str) -> Result<BTreeSet<String>, String> {
         let mut text = String::new();
-        match self.open_file(LIST).and_then(|it| it.take(LIST_BYTES_MAX).read_to_string(&mut text))
-        {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(self.failure(LIST, &error))
-            }
-            _ => {
-                let is_plain = |name: &String| check_names(&[(name.clone(), Bytes::new())].into());
-                Ok(text.lines().map(str::to_owned).filter(|it| is_plain(it).is_ok()).collect())
-            }
+        let read =
+            self.open_file(LIST).and_then(|it| it.take(LIST_BYTES_MAX).read_to_string(&mut text));
+        match read {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
+            read => read.map_err(|error| self.failure(LIST, &error))?,
+        };
+        let (first, names) = text.split_once('\n').unwrap_or_default();
+        if first != format!("{prefix:?}") {
+            let (folder, first) =
+                (self.path.display(), first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first));
+            return Err(format!(
+                "{folder} has the files of the prefix {first}: use another folder, or delete {LIST}"
+            ));
         }
+        let is_plain = |name: &String| check_names(&[(name.clone(), Bytes::new())].into()).is_ok();
+        Ok(names.lines().map(str::to_owned).filter(is_plain).collect())
     }
 
     /// Stores the names of the files that belong to keys. The hidden folder must exist.
     ///
     /// # Errors
     /// Those of the disk.
-    pub fn write_list(&self, names: &BTreeSet<String>) -> Result<(), String> {
+    pub fn write_list(&self, prefix: &str, names: &BTreeSet<String>) -> Result<(), String> {
         let text: String = names.iter().flat_map(|name| [name.as_str(), "\n"]).collect();
         let write = || {
-            self.write_new(LIST, text.as_bytes())?;
+            self.write_new(LIST, format!("{prefix:?}\n{text}").as_bytes())?;
             self.open_file(&format!("{}/{LIST}", self.staging))?.sync_all()?;
             self.rename_one(LIST)
         };
@@ -378,6 +411,16 @@ mod tests {
         assert_eq!(path.join("b/c").metadata().unwrap().mode() & 0o777, 0o750);
         update(path, &["a", "b/c/d"], &[("a/x", "3"), ("b", "4")]).unwrap();
         assert_eq!(["a/x", "b", "other"].map(|name| read(name).unwrap()), ["3", "4", "mine"]);
+    }
+
+    #[test]
+    fn a_foreign_file_in_the_way_is_found_before_anything_changes() {
+        let root = tempfile::tempdir().unwrap();
+        update(root.path(), &[], &[("a", "1"), ("m/x", "1")]).unwrap();
+        std::fs::write(root.path().join("m/mine"), "").unwrap();
+        assert!(update(root.path(), &["a", "m/x"], &[("a", "2"), ("m", "2")]).is_err());
+        assert_eq!(std::fs::read(root.path().join("a")).unwrap(), b"1");
+        assert!(root.path().join("m/x").exists());
     }
 
     #[test]

@@ -103,14 +103,31 @@ impl Inputs {
         self.streams.push(changes.boxed());
     }
 
-    /// True if every source has answered.
+    /// True if every source has answered, or has failed.
     pub fn is_complete(&self) -> bool {
-        self.keys.len() + self.services.len() == self.followed.len()
+        self.followed.keys().all(|source| {
+            self.errors.contains_key(source)
+                || match source {
+                    Source::Keys(prefix) => self.keys.contains_key(prefix),
+                    Source::Service(name) => self.services.contains_key(name),
+                }
+        })
     }
 
-    /// The error of a source whose last read has failed.
-    pub fn error(&self) -> Option<&ReadError> {
-        self.errors.values().max_by_key(|error| error.is_refusal)
+    /// The error of a prefix, or of one of these services, whose last read has failed.
+    pub fn error(&self, services: &BTreeSet<String>) -> Option<&ReadError> {
+        let counts =
+            |source: &Source| !matches!(source, Source::Service(it) if !services.contains(it));
+        let errors = self.errors.iter().filter(|(source, _)| counts(source));
+        errors.map(|(_, error)| error).max_by_key(|error| error.is_refusal)
+    }
+
+    /// The services that it follows.
+    pub(crate) fn followed_services(&self) -> BTreeSet<String> {
+        let name = |source: &Source| {
+            if let Source::Service(it) = source { Some(it.clone()) } else { None }
+        };
+        self.followed.keys().filter_map(name).collect()
     }
 
     /// Waits until a source has new data or an error. It may be cancelled.

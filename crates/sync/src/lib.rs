@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+mod apart;
 mod block;
 mod commands;
 pub mod folder;
@@ -16,6 +17,7 @@ mod template;
 
 pub use tribune_agent_core::sync::shortened;
 
+pub use self::apart::{RENDER_ARGUMENT, render_main};
 pub use self::block::{Block, hash};
 pub use self::commands::signal_named;
 pub use self::settings::{SyncSettings, folder_prefix};

@@ -81,6 +81,7 @@ impl SyncSettings {
             (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
                 "give a prefix and a folder, or a template and a file"
             }
+            (_, Some(template), Some(file)) if template == file => "the template is its own file",
             (_, _, Some(file)) if file.file_name().and_then(|name| name.to_str()).is_none() => {
                 "file must name a file"
             }

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribune_client::io_text;
 
@@ -21,20 +22,28 @@ const INSTRUCTIONS_MAX: u64 = 10_000_000;
 /// Each service needs a connection to the agent, which accepts 200 from one address.
 const SERVICES_MAX: usize = 128;
 
-/// The data of a template.
-pub(crate) struct Data {
+/// A template with its data.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub path: PathBuf,
     pub prefix: Option<String>,
-    pub keys: BTreeMap<String, Bytes>,
+    /// None for a value that is no text.
+    pub keys: BTreeMap<String, Option<String>>,
     pub services: BTreeMap<String, Json>,
 }
 
 /// The output, and the services that the template has asked for. The output is of no use unless
-/// `data` has all of those.
-pub(crate) fn render(path: &Path, data: Data) -> (Result<Bytes, String>, BTreeSet<String>) {
+/// the job has all of those.
+pub(crate) type Rendered = (Result<Bytes, String>, BTreeSet<String>);
+
+pub(crate) fn render(data: Job) -> Rendered {
+    let path = &data.path.clone();
     let used = Arc::new(Mutex::new(BTreeSet::new()));
     let output = read(path).and_then(|source| {
         let (name, mut output) = (path.to_string_lossy(), Output(Vec::new()));
-        let keys = Value::from_pairs(data.keys.iter().map(|(name, value)| (&**name, text(value))));
+        let keys = Value::from_pairs(
+            data.keys.iter().filter_map(|(name, it)| Some((&**name, it.as_deref()?))),
+        );
         let rendered = environment(data, used.clone()).and_then(|environment| {
             let template = environment.template_from_named_str(&name, &source)?;
             template.render_captured_to(context! { keys }, &mut output).map(drop)
@@ -66,7 +75,7 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 fn environment(
-    Data { prefix, keys, services }: Data,
+    Job { prefix, keys, services, .. }: Job,
     used: Arc<Mutex<BTreeSet<String>>>,
 ) -> Result<Environment<'static>, Error> {
     let invalid = |why: String| Error::new(ErrorKind::InvalidOperation, why);
@@ -79,8 +88,11 @@ fn environment(
     environment.set_fuel(Some(INSTRUCTIONS_MAX));
     environment.add_function("key", move |name: String, default: Option<Value>| {
         let Some(prefix) = &prefix else { return Err(invalid("key() needs a prefix".into())) };
-        let found = keys.get(&name).map(text).or(default);
-        found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" does not exist")))
+        let (found, why) = match keys.get(&name) {
+            Some(text) => (text.as_deref().map(Value::from), "is not UTF-8"),
+            None => (default, "does not exist"),
+        };
+        found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" {why}")))
     });
     let services: BTreeMap<String, Value> =
         services.into_iter().map(|(name, all)| (name, instances(&all))).collect();
@@ -98,10 +110,6 @@ fn environment(
         parsed.map(|json| Value::from(Serde(json))).map_err(|error| invalid(error.to_string()))
     });
     Ok(environment)
-}
-
-fn text(value: &Bytes) -> Value {
-    Value::from(&*String::from_utf8_lossy(value))
 }
 
 /// From the answer of the health API.
@@ -140,19 +148,24 @@ impl io::Write for Output {
 mod tests {
     use super::*;
 
-    fn rendered(source: &str) -> (Result<Bytes, String>, BTreeSet<String>) {
+    fn rendered(source: &str) -> Rendered {
         let file = tempfile::Builder::new().suffix(".html").tempfile().unwrap();
         std::fs::write(&file, source).unwrap();
-        let keys = [("db/host".to_owned(), "<a>".into()), ("j".to_owned(), r#"{"n":[7]}"#.into())];
-        let web = json!([{ "Node": { "Address": "10.0.0.1" }, "Service": { "Address": "", "Port": 80 } }]);
+        let keys = [
+            ("db/host".to_owned(), Some("<a>".into())),
+            ("j".to_owned(), Some(r#"{"n":[7]}"#.into())),
+        ];
+        let service = json!({ "Address": "", "Port": 80 });
+        let web = json!([{ "Node": { "Address": "10.0.0.1" }, "Service": service }]);
         let (prefix, services) = (Some("app/".to_owned()), [("web".to_owned(), web)].into());
-        render(file.path(), Data { prefix, keys: keys.into(), services })
+        render(Job { path: file.path().into(), prefix, keys: keys.into(), services })
     }
 
     #[test]
     fn a_template_has_keys_and_services_whatever_its_line_ends() {
         let source = "{{ key('db/host') }} {{ key('no', 1) }} {{ (keys.j | fromjson).n[0] }}\n\
-            {% for s in service('web') + service('db') %}\n{{ s.address }}:{{ s.port }}\n{% endfor %}\n";
+            {% for s in service('web') + service('db') %}\n\
+            {{ s.address }}:{{ s.port }}\n{% endfor %}\n";
         for source in [source.to_owned(), format!("\u{feff}{}", source.replace('\n', "\r\n"))] {
             let (output, used) = rendered(&source);
             assert_eq!(output.unwrap(), "<a> 1 7\n10.0.0.1:80\n");

@@ -7,5 +7,8 @@ mod cli;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    cli::main()
+    match std::env::args_os().nth(1) {
+        Some(first) if first == tribune_sync::RENDER_ARGUMENT => tribune_sync::render_main(),
+        _ => cli::main(),
+    }
 }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use tribune_state::acl::RowFilter;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::push::{
-    Goal, HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, progress,
+    Goal, HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, SyncStatus,
+    progress,
 };
 use tribune_state::{Command, Index, Key, NodeName, Rights, View};
 
@@ -19,7 +20,7 @@ use tribune_state::{Command, Index, Key, NodeName, Rights, View};
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest report: more than an agent lets its blocks and listeners take.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory for all reports. A node whose report has no room is named as silent.
+/// The memory for all reports. Listeners are dropped first, then what nodes have applied.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 /// One answer, and one entry with the prefixes of nodes, end after so many bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -57,15 +58,27 @@ struct StepTimes {
 impl Pushes {
     /// Keeps a report. False if the state does not have its prefixes yet.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
-        let (node, bytes) = (report.node.folded(), size_of::<Held>() + encoded_bytes(report));
+        let (node, mut kept) = (report.node.folded(), report.clone());
         let earlier = self.reports.remove(&node);
         self.bytes -= earlier.as_ref().map_or(0, |earlier| earlier.bytes);
+        if self.bytes > REPORTS_BYTES_MAX / 2 {
+            kept.listeners.clear();
+        }
+        if self.bytes > REPORTS_BYTES_MAX / 4 * 3 {
+            // What stays says that the node owes a report.
+            let bare = |sync: &SyncStatus| SyncStatus {
+                prefix: sync.prefix.clone(),
+                ..Default::default()
+            };
+            kept.syncs = kept.syncs.iter().map(bare).collect();
+        }
+        let bytes = size_of::<Held>() + encoded_bytes(&kept);
         if bytes > REPORT_BYTES_MAX || self.bytes + bytes > REPORTS_BYTES_MAX {
             return false;
         }
         let same = earlier.filter(|earlier| earlier.report.syncs == report.syncs);
         let changed_at = same.map_or(now, |earlier| earlier.changed_at);
-        let held = Held { report: Arc::new(report.clone()), bytes, came_at: now, changed_at };
+        let held = Held { report: Arc::new(kept), bytes, came_at: now, changed_at };
         self.bytes += bytes;
         self.reports.insert(node.clone(), held);
         let is_known = view.pushes().follows(&node).eq(&prefixes(report));

@@ -33,6 +33,7 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     (tables.kv, tables.sessions) = (staged.kv, staged.sessions);
     if staged.history.has_begun() {
         tables.history = staged.history;
+        tables.history.add_restore(highest, index);
     } else if tables.history.has_begun() {
         tables.history = tables.history.emptied(index);
     }

@@ -48,7 +48,7 @@ struct Types {
 }
 
 /// The search ends after so many passes without a new type. Each pass reads one variant of an enum.
-const PASSES_MAX: usize = 100;
+const PASSES_MAX: usize = 2000;
 
 impl Types {
     fn add<T: de::DeserializeOwned>(&mut self) {

@@ -66,6 +66,9 @@ fn changed_after<'a>(
     if history.rule_of(&target.key.0).limits.changes == 0 {
         return Err(format!("the history of {name:?} is off"));
     }
+    if let Some((_, to)) = history.restores.iter().find(|(from, to)| *from < index && index < *to) {
+        return Err(format!("a restore at index {} has replaced the keys of {}", to.0, index.0));
+    }
     let floor = floor_of(history, target);
     let too_old = || format!("the history of {name:?} reaches back only to index {}", floor.0);
     let mut changed = BTreeMap::new();

@@ -11,6 +11,7 @@ use crate::acl::{Access, Need, Resource};
 use crate::ids::{Index, Key};
 use crate::kv::{KvRow, KvTables};
 use crate::stamp::{Source, Stamp};
+use crate::store::Tables;
 
 /// One key, or all keys that begin with it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -42,10 +43,11 @@ impl Target {
         kv.under(&self.key).take_while(|row| self.has(row.key()))
     }
 
-    /// The index of its newest change. Reaped tombstones do not count.
-    pub(crate) fn newest(&self, kv: &KvTables) -> Index {
+    /// The index of its newest change. The history knows of deletions whose tombstones are gone.
+    pub(crate) fn newest(&self, Tables { kv, history, .. }: &Tables) -> Index {
         let deleted = kv.tombstones_from(&self.key).take_while(|(key, _)| self.has(&key.0));
-        let written = self.rows(kv).map(|row| row.modify_index);
+        let recorded = history.of(self).filter_map(|it| Some(it.changes.last()?.index));
+        let written = self.rows(kv).map(|row| row.modify_index).chain(recorded);
         written.chain(deleted.map(|(_, tombstone)| tombstone.index)).max().unwrap_or_default()
     }
 }
@@ -165,6 +167,8 @@ pub enum HistoryRow {
     /// The prefix and the floor of a rule that was removed.
     Gap(Key, Index),
     Change(Key, Change),
+    /// A restore at the second index has replaced all that happened after the first.
+    Restored(Index, Index),
 }
 
 impl HistoryRow {
@@ -172,6 +176,7 @@ impl HistoryRow {
     pub(crate) fn index(&self) -> Index {
         match self {
             HistoryRow::Rule(Rule { floor, .. }) | HistoryRow::Gap(_, floor) => *floor,
+            HistoryRow::Restored(from, to) => *from.max(to),
             HistoryRow::Change(_, change) => change.index.max(change.previous),
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct HistoryTables {
     /// By prefix; the first has the empty one.
     pub(super) groups: Arc<Vec<Group>>,
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
+    /// The indexes of a backup and of its restore. Nothing is known of those between.
+    pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// Changes of one author share this.
     last_by: Option<Arc<Authorship>>,
 }
@@ -237,6 +239,16 @@ impl HistoryTables {
         }
     }
 
+    /// Beyond the limit, the oldest two count as one.
+    pub fn add_restore(&mut self, from: Index, to: Index) {
+        let restores = Arc::make_mut(&mut self.restores);
+        restores.push((from, to));
+        if restores.len() > RULES_MAX {
+            let [one, next] = [restores.remove(0), restores.remove(0)];
+            restores.insert(0, (one.0.min(next.0), one.1.max(next.1)));
+        }
+    }
+
     fn load_rule(&mut self, rule: Rule) {
         let groups = Arc::make_mut(&mut self.groups);
         match groups.binary_search_by(|group| group.rule.prefix.cmp(&rule.prefix)) {
@@ -252,7 +264,8 @@ impl HistoryTables {
             let key = Key::from(&*history.key);
             history.changes.iter().map(move |it| HistoryRow::Change(key.clone(), it.clone()))
         });
-        rules.chain(gaps).chain(changes)
+        let restores = self.restores.iter().map(|(from, to)| HistoryRow::Restored(*from, *to));
+        rules.chain(gaps).chain(restores).chain(changes)
     }
 
     /// Adds a row; false if it is out of order or beyond a limit.
@@ -268,6 +281,7 @@ impl HistoryTables {
                 self.load_rule(rule);
             }
             HistoryRow::Gap(prefix, floor) => self.add_gap(prefix, floor),
+            HistoryRow::Restored(from, to) => self.add_restore(from, to),
             HistoryRow::Change(key, mut change) => {
                 let old = self.get(&key.0).map_or(&[][..], |old| &old.changes);
                 let is_full = old.len() >= self.rule_of(&key.0).limits.changes as usize;

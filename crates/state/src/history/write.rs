@@ -57,9 +57,7 @@ fn undo(
 ) -> Result<usize, Refusal> {
     let tables = &*writer.tables;
     if let Some(cas) = cas {
-        // A tombstone may have been reaped, but the history has that change too.
-        let recorded = tables.history.of(target).filter_map(|history| history.changes.last());
-        let newest = recorded.map(|change| change.index).fold(target.newest(&tables.kv), Ord::max);
+        let newest = target.newest(tables);
         if newest > cas {
             let (key, newest) = (target.key.to_string(), newest.0);
             return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));

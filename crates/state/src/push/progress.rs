@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
 
+use super::rows::PushTables;
 use crate::acl::{Resource, RowFilter};
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::Target;
@@ -32,35 +33,50 @@ impl HeldReport {
     /// Leaves out what is not about a prefix, or is hidden. An error may show a value. False if
     /// nothing is left.
     pub fn keep(&mut self, prefix: &Key, filter: &RowFilter<'_>) -> bool {
-        let NodeReport { node, syncs, listeners } = Arc::make_mut(&mut self.report);
-        syncs.retain(|SyncStatus { prefix: own, .. }| {
+        let NodeReport { node, syncs, listeners } = &*self.report;
+        let syncs = syncs.iter().filter(|SyncStatus { prefix: own, .. }| {
             let overlaps =
                 own.as_bytes().starts_with(&prefix.0) || prefix.0.starts_with(own.as_ref());
             overlaps && filter.shows_all_of(&Target::prefix(own.as_str()))
         });
-        listeners.retain(|it| it.follows(&prefix.0, true) && filter.shows(Resource::Key, &it.key));
-        syncs.len() + listeners.len() > 0 && filter.shows(Resource::Node, node)
+        let listeners = listeners
+            .iter()
+            .filter(|it| it.follows(&prefix.0, true) && filter.shows(Resource::Key, &it.key));
+        let (syncs, listeners) =
+            (Vec::from_iter(syncs.cloned()), Vec::from_iter(listeners.cloned()));
+        let is_kept = syncs.len() + listeners.len() > 0 && filter.shows(Resource::Node, node);
+        if is_kept {
+            self.report = Arc::new(NodeReport { node: node.clone(), syncs, listeners });
+        }
+        is_kept
     }
 }
 
-/// A node that applies keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A node that applies keys. One without a name stands for all that access control hides.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
     /// Its prefixes that overlap that of the query, each with the newest change of the shared keys.
     pub prefixes: BTreeMap<Key, Index>,
+    /// The rollouts whose values it may have.
+    pub running: Vec<Index>,
 }
 
 impl Follower {
     pub(super) fn new(
-        catalog: &CatalogTables,
+        (catalog, pushes): (&CatalogTables, &PushTables),
         node: &NodeName,
         prefixes: BTreeMap<Key, Index>,
     ) -> Follower {
         let health = catalog.check(node, &SERF_HEALTH.into());
         let is_down = health.is_some_and(|check| check.status == CheckStatus::Critical);
-        Follower { node: node.clone(), is_down, prefixes }
+        let running = pushes.running().map(|rollout| rollout.id).collect();
+        Follower { node: node.clone(), is_down, prefixes, running }
+    }
+
+    pub fn is_hidden(&self) -> bool {
+        self.node.is_empty()
     }
 }
 
@@ -80,7 +96,10 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
     let mut found = NodeProgress { node, state, age_ms, ..NodeProgress::default() };
     for (prefix, newest) in &follower.prefixes {
         let reaches = |version: &KeysVersion| match goal {
-            Goal::Index(index) => version.index >= index.min(*newest).0,
+            Goal::Index(index) => {
+                version.index >= index.min(*newest).0
+                    && version.pushes.iter().all(|id| follower.running.contains(&Index(*id)))
+            }
             Goal::Rollout(id) => version.pushes.contains(&id.0),
         };
         let syncs = held.iter().flat_map(|held| &held.report.syncs);
@@ -90,7 +109,8 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
         }
         for sync in syncs {
             let state = match (&sync.applied, &sync.failed) {
-                (Some(applied), _) if reaches(applied) => NodeState::Current,
+                (Some(applied), None) if reaches(applied) => NodeState::Current,
+                (Some(applied), Some(_)) if reaches(applied) => NodeState::Failed,
                 (_, Some(failed)) if failed.index == 0 || reaches(failed) => NodeState::Failed,
                 _ => NodeState::Behind,
             };

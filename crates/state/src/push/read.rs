@@ -42,8 +42,8 @@ pub struct NodeSteps {
 }
 
 impl NodeSteps {
-    /// The keys that the node is to use. `rows` and their index come from another read, which may be
-    /// older or newer. None if they are too old.
+    /// The keys that the node is to use. `rows` and their index come from another read, which may
+    /// be older or newer. None if they are too old.
     pub fn apply(
         &self,
         index: Index,
@@ -106,10 +106,12 @@ pub(crate) fn answer(
         }
         PushQuery::Followers(prefix) => {
             let mut found = followers(tables, prefix);
-            found.retain_mut(|follower| {
-                follower.prefixes.retain(|it, _| filter.shows_all_of(&Target::prefix(it.clone())));
-                !follower.prefixes.is_empty() && filter.shows(Resource::Node, &follower.node)
+            let count = found.len();
+            found.retain(|Follower { node, prefixes, .. }| {
+                let shows = |prefix: &Key| filter.shows_all_of(&Target::prefix(prefix.clone()));
+                filter.shows(Resource::Node, node) && prefixes.keys().all(shows)
             });
+            found.extend((found.len() < count).then(Follower::default));
             PushBody::Followers(found)
         }
     };
@@ -123,12 +125,12 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
         let Some(row) = tables.catalog.node(node) else { continue };
         let prefixes = all.iter().filter_map(|own| {
             let shared = longer(own, prefix)?;
-            let find = || Target::prefix(shared.clone()).newest(&tables.kv);
+            let find = || Target::prefix(shared.clone()).newest(tables).max(tables.index_min());
             Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
         });
         let prefixes: BTreeMap<Key, Index> = prefixes.collect();
         if !prefixes.is_empty() {
-            found.push(Follower::new(&tables.catalog, &row.node, prefixes));
+            found.push(Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes));
         }
     }
     found

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::progress::Follower;
-use crate::catalog::CheckStatus;
+use crate::catalog::{CheckStatus, SERF_HEALTH};
 use crate::history::Authorship;
 use crate::ids::{CheckId, Index, Key, NodeName};
 use crate::kv::{KvRow, KvTables};
@@ -108,7 +108,7 @@ impl Rollout {
     }
 
     /// The nodes whose reports its step waits for. In the last step these are all that apply its
-    /// keys and are not down.
+    /// keys, unless they were down before it began.
     pub fn followers(&self, view: &View) -> Vec<Follower> {
         let index = self.written().unwrap_or(self.id);
         let follower = |node: &NodeName, fallback: Option<&Key>| {
@@ -116,13 +116,18 @@ impl Rollout {
             let mut own = own.peekable();
             let fallback = fallback.filter(|_| own.peek().is_none());
             let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect();
-            Follower::new(view.catalog(), node, prefixes)
+            Follower::new((view.catalog(), view.pushes()), node, prefixes)
         };
         if self.written().is_none() {
             return self.selected().map(|node| follower(node, Some(&self.prefix))).collect();
         }
-        let all = view.pushes().follows.keys().map(|node| follower(node, None));
-        all.filter(|it| !it.prefixes.is_empty() && !it.is_down).collect()
+        let all = view.pushes().follows.keys().filter(|node| view.catalog().node(node).is_some());
+        let was_down = |it: &Follower| {
+            it.is_down && self.critical.contains(&(it.node.clone(), SERF_HEALTH.into()))
+        };
+        all.map(|node| follower(node, None))
+            .filter(|it| !it.prefixes.is_empty() && !was_down(it))
+            .collect()
     }
 
     /// Names a check of these nodes that has turned critical since it began.

@@ -69,7 +69,8 @@ pub(crate) fn apply(
                 |it: &&Arc<Rollout>| it.prefix == *prefix && id.is_none_or(|id| id == it.id);
             let found = writer.tables.pushes.running().find(is_it).map(|it| Rollout::clone(it));
             let missing = || format!("no push in steps runs for {:?}", prefix.to_string());
-            by.reason = format!("undo of a push in steps: {why}");
+            // The error may show a value, and more tokens may read a reason.
+            by.reason = found.iter().map(|it| format!("undo of push {}", it.id.0)).collect();
             found.map(|it| stop(writer, it, why)).ok_or_else(|| Refusal::Invalid(missing()))
         }
         PushCommand::Follow(nodes) => {

@@ -107,6 +107,8 @@ impl Cluster for MemoryCluster {
             let found = match signal {
                 Signal::ReportUsage(_) | Signal::Usage(_) => false,
                 Signal::Relay(_) | Signal::Election => return Err(ClusterError::UnknownRequest),
+                Signal::Report(_) => true,
+                Signal::Reports { .. } => return Ok(SignalOutcome::Reports(Vec::new(), None)),
                 Signal::Members { .. } => return Ok(SignalOutcome::Members(Vec::new())),
                 Signal::SessionRenew(id) => self.view().sessions().get(id).is_some(),
                 Signal::Coordinate(update) => {

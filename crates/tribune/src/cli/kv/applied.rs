@@ -56,11 +56,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         true => settle(console, &requests, prefix, None, timeout(flags)?)?,
         false => read(&requests, prefix, ("applied", String::new()))?,
     };
-    output::show(console, as_json, &applied, |Applied { nodes, listeners }| {
+    output::show(console, as_json, &applied, |Applied { nodes, listeners, .. }| {
         let tables = [nodes_table(nodes), listeners_table(listeners), summary(nodes) + "\n"];
         Vec::from_iter(tables.into_iter().filter(|table| !table.is_empty())).join("\n")
     });
-    verdict(&applied.nodes)
+    verdict(&applied, flags.bool("wait"))
 }
 
 /// `goal` is a parameter: `applied` with an index, or `push` with an id.
@@ -81,7 +81,8 @@ pub(super) fn wait(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let Applied { mut nodes, .. } = settle(console, requests, prefix, index, timeout)?;
+    let applied = settle(console, requests, prefix, index, timeout)?;
+    let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
     if let Some(slowest) = current.min_by_key(|node| node.age_ms)
@@ -91,7 +92,7 @@ pub(super) fn wait(
     }
     nodes.retain(|node| node.state != NodeState::Current);
     console.print(&format!("{}{line}\n", nodes_table(&nodes)));
-    verdict(&nodes)
+    verdict(&applied, true)
 }
 
 fn settle(
@@ -125,8 +126,12 @@ fn settle(
     }
 }
 
-fn verdict(nodes: &[NodeProgress]) -> Result<(), Failure> {
-    match nodes.iter().all(|node| node.state == NodeState::Current) {
+/// Whoever waits wants a proof, and no node is none.
+fn verdict(Applied { nodes, incomplete, .. }: &Applied, needs_node: bool) -> Result<(), Failure> {
+    let hidden = "The token may not read all nodes that apply these keys, or not their prefixes";
+    let is_current = nodes.iter().all(|node| node.state == NodeState::Current);
+    match is_current && !(needs_node && nodes.is_empty()) {
+        _ if *incomplete => Err(Failure { code: EXIT_INCOMPLETE, ..Failure::text(hidden) }),
         true => Ok(()),
         false => Err(Failure::code(EXIT_INCOMPLETE)),
     }

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 use tribune_api::history::{KeyDiff, KeyVersion};
-use tribune_api::push::Written;
+use tribune_api::push::{Rollout, RolloutState, Written};
 
 use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, SHORT};
 use super::requests::{
-    KV, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, params, target,
+    KV, PUSH, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, params, target,
 };
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
@@ -87,7 +87,8 @@ fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     requests.require_history()?;
     let versions: Vec<KeyVersion> = requests.get((KV, key), &query)?;
     if versions.is_empty() && !as_json {
-        return Err(failure(format!("No history of: {key}. A prefix needs a final slash")));
+        let hint = if key.ends_with('/') { "" } else { ". A prefix needs a final slash" };
+        return Err(failure(format!("No history that the token may read of: {key}{hint}")));
     }
     output::show(console, as_json, &versions, |versions| {
         let head = ["Index", "Time", "Key", "Author", "Reason", "Value"].map(str::to_owned).into();
@@ -135,12 +136,26 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ((key, of_target), timeout) = (target(flags)?, applied::timeout(flags)?);
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let mut read = requests.client.kv().get(key).option("history", "").option("limit", 1);
-    if !of_target.is_empty() {
-        read = read.option("recurse", "");
+    let pushes: Vec<Rollout> = requests.get((PUSH, key), &Vec::new())?;
+    if let Some(push) = pushes.iter().find(|push| push.state == RolloutState::Running) {
+        let stop = format!("tribune kv steps -stop {}", push.prefix);
+        return Err(failure(format!("a push in steps runs. To undo it: {stop}")));
     }
+    let last = [of_target.clone(), vec![("history", String::new()), ("limit", "1".to_owned())]];
+    let last: Vec<KeyVersion> = requests.get((KV, key), &last.concat())?;
+    let mut read = requests.client.kv().get(key).option("history", "").option("limit", 1);
+    read = of_target.iter().fold(read, |read, (name, value)| read.option(name, value));
     // Nothing may change after this index, which is before the difference is read.
     let cas = requests.wait(read.answer())?.meta.index;
+    match last.first() {
+        Some(KeyVersion { index, author, reason, .. }) => {
+            console.line(&format!("The last change is at index {index}, by {author}: {reason:?}"));
+        }
+        None if !key.ends_with('/') && of_target.is_empty() => {
+            return Err(failure(format!("No history of: {key}. A prefix needs a final slash")));
+        }
+        None => {}
+    }
     let query = [of_target.clone(), vec![("diff", flags.text_or("index", "").to_owned())]].concat();
     let keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;
     if keys.is_empty() {

@@ -120,6 +120,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let keys = count(written.keys, "key");
         if is_in_steps {
             console.line(&format!("Began push {} of {keys} in steps", written.index));
+            console.line(&format!("To stop and undo it: tribune kv steps -stop {prefix}"));
             if flags.bool("wait") {
                 return steps::follow(console, &requests, &prefix, written.index);
             }

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use tribune_api::push::{Rollout, RolloutState, Written};
+use tribune_api::push::{NodeState, Rollout, RolloutState, Written};
 
 use super::applied::{self, EXIT_INCOMPLETE, PAUSE_MAX};
 use super::one_word;
@@ -121,7 +121,9 @@ fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
     {
         let selected = Vec::from_iter(push.steps.iter().take(push.step).flatten());
         applied.nodes.retain(|it| push.written > 0 || selected.contains(&&it.node.to_lowercase()));
-        console.live(&applied::live_table(&applied.nodes));
+        let is_held = applied.nodes.iter().all(|node| node.state == NodeState::Current);
+        let hold = if is_held { ". The health checks come after the hold" } else { "" };
+        console.live(&(applied::live_table(&applied.nodes) + hold));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The connection of `sync` and `run` to their agent: they read from it, and tell it what they have
 //! applied. The agent forgets a status that is not repeated.
 
+use std::io::{Write as _, stderr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tribune_api::push::SyncStatus;
-use tribune_client::{Client, plan, raw};
+use tribune_api::visible;
+use tribune_client::{Client, Error, plan, raw};
 use tribune_sync::inputs::Fetch;
 
 /// So an agent that has started again soon knows the status.
@@ -34,9 +36,15 @@ impl Reporter {
         let (statuses, mut changes) = watch::channel(Vec::new());
         let sender = client.clone();
         let task = tokio::spawn(async move {
+            let mut has_warned = false;
             loop {
                 let statuses = changes.borrow_and_update().clone();
-                send(&sender, &statuses, "15s").await;
+                if let Some(error) = send(&sender, &statuses, "15s").await
+                    && !std::mem::replace(&mut has_warned, true)
+                {
+                    let text = visible::line(&error.to_string()).into_owned();
+                    let _ = writeln!(stderr(), "Pushes will not wait for this node: {text}");
+                }
                 let _ = timeout(REPEAT_INTERVAL, changes.changed()).await;
             }
         });
@@ -56,10 +64,13 @@ impl Reporter {
     }
 }
 
-/// An agent that cannot take a status cannot give keys either, which has its own error.
-async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) {
+/// Returns why the agent refuses them. Without an agent there are no keys, which has its own error.
+async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) -> Option<Error> {
+    let mut refusal = None;
     for status in statuses {
         let path = ("/v1/agent/sync", "");
-        let _ = raw::send_with(client, "PUT", path, &[("ttl", ttl)], &json!(status)).await;
+        let sent = raw::send_with(client, "PUT", path, &[("ttl", ttl)], &json!(status)).await;
+        refusal = refusal.or(sent.err().filter(|error| matches!(error.status(), Some(403 | 429))));
     }
+    refusal
 }

@@ -1,7 +1,7 @@
 //! `run`: starts a program with keys as environment variables, and again when they change.
 //! Invariant: keys that cannot be variables leave the running program alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -54,6 +54,7 @@ const VARIABLE_BYTES_MAX: usize = 128 << 10;
 const VARIABLES_BYTES_MAX: usize = 1 << 20;
 /// How often to check whether the rest of the processes has ended.
 const GROUP_INTERVAL: Duration = Duration::from_millis(20);
+const ENDING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 
 struct Runner<'a> {
     flags: &'a Parsed,
@@ -66,6 +67,8 @@ struct Runner<'a> {
     program: Option<(Child, Processes)>,
     /// Those that the program was last told of.
     variables: Files,
+    /// True until a new process has run for one interval: bad keys may end it at once.
+    is_on_trial: bool,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -82,8 +85,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (statuses, inputs) =
         (prefixes.iter().map(status).collect(), Inputs::new(fetch(&client), prefixes.clone()));
     let (program, variables) = (None, Files::new());
-    let mut runner =
-        Runner { flags, prefixes, inputs, statuses, signal, stop_time, program, variables };
+    let mut runner = Runner {
+        flags,
+        prefixes,
+        inputs,
+        statuses,
+        signal,
+        stop_time,
+        program,
+        variables,
+        is_on_trial: false,
+    };
     runtime()?.block_on(async {
         let reporter = Reporter::start(&client);
         let (result, has_failed) = runner.supervise(console, &reporter, interval).await;
@@ -112,7 +124,7 @@ impl Runner<'_> {
         let (mut next_at, mut is_ending) = (Instant::now(), false);
         loop {
             reporter.set(self.reported());
-            let Runner { inputs, program, flags, .. } = &mut *self;
+            let Runner { inputs, program, flags, is_on_trial, .. } = &mut *self;
             let follows = !is_ending && (program.is_none() || !flags.bool("once"));
             let changed = async {
                 sleep_until(next_at).await;
@@ -121,19 +133,30 @@ impl Runner<'_> {
             tokio::select! {
                 biased;
                 signal = signals.next() => {
-                    let Some((_, processes)) = &self.program else { return (Err(Failure::code(1)), false) };
-                    processes.send(signal);
-                    is_ending |= [Signal::INT, Signal::TERM, Signal::QUIT].contains(&signal);
+                    let Some((_, processes)) = &self.program else {
+                        return (Err(Failure::code(1)), false);
+                    };
+                    // A terminal sends these to the program too.
+                    let is_of_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
+                    if !(is_of_terminal && matches!(processes, Processes::Descendants)) {
+                        processes.send(signal);
+                    }
+                    is_ending |= ENDING.contains(&signal);
                 }
                 Some(status) = async { program.as_mut()?.0.wait().await.ok() } => {
                     self.stop().await;
                     self.fail(&format!("the program has ended ({status})"), true);
                     return (exit(status), !is_ending && !status.success());
                 }
+                () = sleep_until(next_at), if *is_on_trial => self.confirm(),
                 () = changed, if follows => {
-                    if let Err(why) = self.update(console).await {
-                        self.fail(&why, true);
-                        return (Err(Failure::text(format!("Error! {why}"))), true);
+                    match self.update(console, &mut signals).await {
+                        Ok(true) => {}
+                        Ok(false) => return (Ok(()), false),
+                        Err(why) => {
+                            self.fail(&why, true);
+                            return (Err(Failure::text(format!("Error! {why}"))), true);
+                        }
                     }
                     if self.program.is_some() {
                         next_at = Instant::now() + interval;
@@ -143,9 +166,13 @@ impl Runner<'_> {
         }
     }
 
-    /// Gives the program the newest keys. An error ends the command.
-    async fn update(&mut self, console: &mut Console) -> Result<(), String> {
-        if let Some(error) = self.inputs.error().cloned() {
+    /// Gives the program the newest keys. False if a signal has ended it meanwhile.
+    async fn update(
+        &mut self,
+        console: &mut Console,
+        signals: &mut Signals,
+    ) -> Result<bool, String> {
+        if let Some(error) = self.inputs.error(&BTreeSet::new()).cloned() {
             if error.is_refusal && self.program.is_none() {
                 return Err(error.text);
             }
@@ -153,10 +180,10 @@ impl Runner<'_> {
             for status in &mut self.statuses {
                 (status.failed, status.error) = (error.version(), shortened(&error.text));
             }
-            return Ok(());
+            return Ok(true);
         }
         if !self.inputs.is_complete() {
-            return Ok(());
+            return Ok(true);
         }
         let variables = match self.wanted(console) {
             Ok(variables) => variables,
@@ -164,7 +191,7 @@ impl Runner<'_> {
             Err(why) => {
                 console.error(&format!("Error! {why}. The program keeps its variables"));
                 self.fail(&why, false);
-                return Ok(());
+                return Ok(true);
             }
         };
         match (&self.program, self.signal) {
@@ -172,17 +199,33 @@ impl Runner<'_> {
             (Some((_, processes)), Some(signal)) => processes.send(signal),
             _ => {
                 self.stop().await;
+                while let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
+                    if ENDING.contains(&signal) {
+                        return Ok(false);
+                    }
+                }
+                self.is_on_trial = true;
                 let started = start(&self.flags.words, &variables);
-                let failed = |error| format!("cannot start the program: {}", io_text(&error));
+                let failed =
+                    |error| format!("cannot start {}: {}", self.flags.words[0], io_text(&error));
                 self.program = Some(started.map_err(failed)?);
             }
         }
+        self.variables = variables;
+        if !self.is_on_trial {
+            self.confirm();
+        }
+        Ok(true)
+    }
+
+    /// Reports the newest keys as applied.
+    fn confirm(&mut self) {
+        self.is_on_trial = false;
         for status in &mut self.statuses {
             status.applied = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
-            (status.hash, status.failed, status.error) = (hash(&variables), None, String::new());
+            (status.hash, status.failed, status.error) =
+                (hash(&self.variables), None, String::new());
         }
-        self.variables = variables;
-        Ok(())
     }
 
     fn fail(&mut self, why: &str, has_ended: bool) {
@@ -207,7 +250,9 @@ impl Runner<'_> {
                 } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
                     return Err(format!("{other:?} and {key:?} are both the variable {name}"));
                 } else {
-                    variables.insert(name, value.clone());
+                    // Files end with a line end, and a variable should not.
+                    let text = value.strip_suffix(b"\r\n").or(value.strip_suffix(b"\n"));
+                    variables.insert(name, value.slice_ref(text.unwrap_or(value)));
                 }
             }
         }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use tribune_api::push::Applied;
 use tribune_runtime::cluster::{ClusterError, Read, Signal, SignalOutcome};
-use tribune_state::push::{Goal, HeldReport, progress};
+use tribune_state::push::{Follower, Goal, HeldReport, progress};
 use tribune_state::{Caller, Index, Key, NodeName, query};
 
 use super::own::{number, target};
 use crate::http::options::Options;
 use crate::http::{Api, Call, HttpError, Reply};
 
-/// A node is current if it has the newest keys, those up to the index of `applied`, or the values of
-/// the push in steps with the id `push`.
+/// A node is current if it has the newest keys, those up to the index of `applied`, or the values
+/// of the push in steps with the id `push`.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     let (target, has_index) = (target(call), !call.params.get("applied").is_empty());
     let index = if has_index { number(call, "applied")? } else { None };
@@ -25,11 +25,17 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     let followers = api.cluster.read(query::followers(target.key.clone()), read).await?;
     let reports = reports(api, &target.key, &call.caller).await?;
     let by_node: BTreeMap<_, _> = reports.iter().map(|it| (it.report.node.folded(), it)).collect();
-    let nodes =
-        followers.iter().map(|it| progress(it, by_node.get(&it.node.folded()).copied(), goal));
+    let nodes = followers
+        .iter()
+        .filter(|it| !it.is_hidden())
+        .map(|it| progress(it, by_node.get(&it.node.folded()).copied(), goal));
     let listeners = reports.iter().flat_map(|held| &held.report.listeners);
     let listeners = listeners.filter(|it| it.follows(target.key.as_bytes(), target.is_prefix));
-    let shown = Applied { nodes: nodes.collect(), listeners: listeners.cloned().collect() };
+    let shown = Applied {
+        nodes: nodes.collect(),
+        listeners: listeners.cloned().collect(),
+        incomplete: followers.iter().any(Follower::is_hidden),
+    };
     Ok(api.meta(followers.shared(), options).put(Reply::json(&shown, api.layout(&call.params))))
 }
 

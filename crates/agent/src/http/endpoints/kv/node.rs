@@ -1,5 +1,5 @@
-//! The routes of this node for programs that apply keys: the keys that it is to use, and the reports
-//! of what they have done.
+//! The routes of this node for programs that apply keys: the keys that it is to use, and the
+//! reports of what they have done.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use hyper::StatusCode;
 use tokio::time::sleep;
 use tribune_api::push::{NodeKeys, SyncStatus};
 use tribune_runtime::cluster::{ClusterError, Consistency, REPORT_INTERVAL, Read, Wait};
-use tribune_state::acl::Resource;
+use tribune_state::acl::{Access, Resource};
 use tribune_state::push::NodeSteps;
 use tribune_state::{Index, Key, query};
 
@@ -44,7 +44,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             () = steps => {}
         }
     }
-    // A list without the right is empty, and the node would delete its files.
+    // A list leaves out what the token may not read, and the node would delete its files.
     require_read(&api, &call, &prefix).await?;
     let (steps_index, steps) = match steps(None).await {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
@@ -63,7 +63,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpError> {
-    let need = Resource::Key.read(prefix);
+    let need = Resource::Key.read(prefix).and_below();
     if !api.config.security.acl_enabled || access::rights(api, &call.caller).await?.allows(need) {
         return Ok(());
     }
@@ -90,6 +90,11 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::bad(why));
     }
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
+    // A report can fail a push in steps. So can a health check, which needs one of these rights.
+    let rights = access::rights(&api, &call.caller).await?;
+    if !rights.allows_any(Resource::Service, Access::Write) {
+        rights.require(Resource::Node.write(&api.config.node.name))?;
+    }
     if !api.operation.reports.set_program(status, time) {
         let why = format!("{PROGRAMS_MAX} programs report to this agent already");
         return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, why));

@@ -12,7 +12,7 @@ use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::encoded_bytes;
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::KvRow;
-use tribune_state::push::{Edit, End, Plan, PushCommand, Rollout};
+use tribune_state::push::{Edit, End, Follower, Plan, PushCommand, Rollout};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Command, Index, Key, NodeName, Query, Tenancy, query};
 
@@ -152,6 +152,11 @@ impl Steps {
         let matching = api.read(matching, &options).await?;
         let matching: BTreeSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
         let followers = api.cluster.read(query::followers(prefix.clone()), read).await?;
+        if followers.iter().any(Follower::is_hidden) {
+            let why =
+                "a push in steps needs to read all nodes that apply these keys, and their prefixes";
+            return Err(HttpError::new(StatusCode::FORBIDDEN, why));
+        }
         let nodes = followers.iter().filter(|it| !it.is_down && it.prefixes.keys().any(concerns));
         let nodes =
             Vec::from_iter(nodes.map(|it| it.node.folded()).filter(|it| matching.contains(it)));

@@ -1,5 +1,5 @@
-//! The formats of configuration files: checks their syntax, and spreads a file into one key for each
-//! value. Items of a list have their numbers as names.
+//! The formats of configuration files: checks their syntax, and spreads a file into one key for
+//! each value. Items of a list have their numbers as names.
 
 mod properties;
 mod yaml;

@@ -81,8 +81,8 @@ mod tests {
             between in "( |=|:| = |\t: )",
             noise in "[a\\\\u0 =:\n#]{0,20}",
         ) {
-            let line = |(name, value): (&String, &String)| escape(name) + &between + &escape(value) + "\n";
-            prop_assert_eq!(parse(&all.iter().map(line).collect::<String>()), Ok(all));
+            let lines = all.iter().map(|(name, it)| escape(name) + &between + &escape(it) + "\n");
+            prop_assert_eq!(parse(&lines.collect::<String>()), Ok(all));
             let _ = parse(&noise);
         }
     }

@@ -1,0 +1,59 @@
+//! Renders a template in a process of its own. The template language limits the number of steps,
+//! but not memory or the depth of values, and a template must not be able to stop an agent.
+//!
+//! The process is this program with [`RENDER_ARGUMENT`]. It reads a [`Job`] as JSON. It writes one
+//! line of JSON with the error and the services, and then the output.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustix::process::{Resource, Rlimit, setrlimit};
+use tokio::process::Command;
+use tribune_client::{io_text, program};
+
+use crate::template::{self, Job, Rendered};
+
+/// The only argument of the process.
+pub const RENDER_ARGUMENT: &str = "--render-template";
+const RENDER_BYTES_MAX: u64 = 1024 << 20;
+const RENDER_TIME_MAX: Duration = Duration::from_secs(60);
+
+type Head = (Option<String>, BTreeSet<String>);
+
+pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
+    let (name, mut output) = (job.path.display(), Vec::new());
+    let input = serde_json::to_vec(job).map_err(|error| error.to_string())?;
+    // This is the running program, also after an upgrade has replaced its file.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg(RENDER_ARGUMENT);
+    let ran = program::run(command, &input, RENDER_TIME_MAX, |part| output.extend(part)).await;
+    let status = ran.map_err(|error| format!("cannot render {name}: {}", io_text(&error)))?;
+    let status = status.ok_or_else(|| format!("{name} takes more than {RENDER_TIME_MAX:?}"))?;
+    let mut output = Bytes::from(output);
+    let head = output.iter().position(|byte| *byte == b'\n').map(|end| output.split_to(end + 1));
+    match head.and_then(|head| serde_json::from_slice::<(Head, usize)>(&head).ok()) {
+        Some(((error, used), bytes)) if status.success() && bytes == output.len() => {
+            Ok((error.map_or(Ok(output), Err), used))
+        }
+        _ => Err(format!("{name} needs too much memory, or is nested too deeply ({status})")),
+    }
+}
+
+/// All that the process does.
+pub fn render_main() -> ExitCode {
+    for (resource, most) in [(Resource::Data, RENDER_BYTES_MAX), (Resource::Core, 0)] {
+        // The limit may be lower already.
+        let _ = setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) });
+    }
+    let run = || {
+        let (result, used) = template::render(serde_json::from_reader(io::stdin().lock())?);
+        let (error, output) = (result.as_ref().err(), result.as_deref().unwrap_or_default());
+        let head = serde_json::to_string(&((error, used), output.len()))?;
+        let mut out = io::stdout().lock();
+        out.write_all(&[head.as_bytes(), b"\n", output].concat()).and_then(|()| out.flush())
+    };
+    run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
