@@ -7,7 +7,7 @@ use crate::stats::Stats;
 use crate::trace::Trace;
 use crate::violation::{RuleResult, Violation};
 use crate::workload::{Scale, WorldName};
-use crate::{agent, feed, pool, server};
+use crate::{agent, feed, pool, push, server};
 
 /// A world of any kind.
 pub trait Simulated {
@@ -59,6 +59,7 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
             finish(pool::world::World::new(pool::setup::Setup::new(seed, scale)), seed, print_from)
         }
         WorldName::Feed => finish(feed::world::World::new(seed, scale), seed, print_from),
+        WorldName::Push => finish(push::world::World::new(seed, scale), seed, print_from),
         WorldName::Agent => {
             let setup = agent::setup::Setup::new(seed, scale);
             finish(agent::world::World::new(setup), seed, print_from)

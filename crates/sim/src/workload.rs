@@ -17,16 +17,19 @@ pub enum WorldName {
     Agent,
     /// The feed, with the views of client agents and keepers.
     Feed,
+    /// The history of keys, and pushes with the nodes that apply them.
+    Push,
 }
 
 /// Every kind of world.
-pub const WORLDS: [WorldName; 6] = [
+pub const WORLDS: [WorldName; 7] = [
     WorldName::Server,
     WorldName::Datacenter,
     WorldName::Restore,
     WorldName::Pool,
     WorldName::Agent,
     WorldName::Feed,
+    WorldName::Push,
 ];
 
 /// The size of one world.
@@ -63,6 +66,7 @@ impl WorldName {
             WorldName::Pool => "pool",
             WorldName::Agent => "agent",
             WorldName::Feed => "feed",
+            WorldName::Push => "push",
         }
     }
 
@@ -80,6 +84,7 @@ impl WorldName {
             WorldName::Pool => (60, 5, 300_000),
             WorldName::Agent => (90, 30, 1_000_000),
             WorldName::Feed => (40, 5, 400_000),
+            WorldName::Push => (12, 1, 60_000),
         };
         let duration = Duration::from_secs(hours * 3600);
         Workload { worlds, duration, operations, servers: None }

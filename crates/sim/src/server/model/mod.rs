@@ -99,6 +99,8 @@ impl Model {
             | Command::Catalog(_)
             | Command::Acl(_)
             | Command::Connect(_)
+            | Command::History(_)
+            | Command::Push(_)
             | Command::Coordinate(_) => Expected::Any,
         }
     }
