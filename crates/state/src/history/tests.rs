@@ -1,105 +1,35 @@
 //! The limits of the history, undo, backups and rights. The store restarts after each entry.
 
 use super::*;
-use crate::acl::{self, Access, AclSettings, NamedRules, Resolver, Resource, TokenRules};
+use crate::acl::{self, Access};
 use crate::backup::{BackupCommand, RestoreScope};
-use crate::kv::{KvCommand, KvRow, KvSet};
+use crate::kv::KvCommand;
 use crate::level::LEVEL_HISTORY;
-use crate::query::{self, TypedQuery};
 use crate::system::SystemCommand;
-use crate::{Command, Entry, Index, Key, LogIndex, Outcome, Query, Refusal, Restore, Rights};
-use crate::{Source, Stamp, Store};
+use crate::tests::cluster::{Cluster, rights, set, text};
+use crate::{Command, Index, Outcome, Query, Refusal, query};
 
-/// The tests of pushes use it too.
-#[derive(Default)]
-pub(crate) struct Cluster {
-    pub store: Store,
-    /// The time between two entries.
-    pub pause_ms: u64,
-    pub rights: Rights,
+fn limit(cluster: &mut Cluster, prefix: &str, limits: Limits) -> Outcome {
+    cluster.run(Command::History(HistoryCommand::Limit(prefix.into(), Some(limits))))
 }
 
-impl Cluster {
-    pub fn new() -> Cluster {
-        let mut cluster = Cluster { pause_ms: 1000, ..Cluster::default() };
-        cluster.run(Command::System(SystemCommand::Level(LEVEL_HISTORY)));
-        cluster
-    }
-
-    pub fn run(&mut self, command: Command) -> Outcome {
-        let at = LogIndex(self.store.at().0 + 1);
-        let (wall_ms, reason) = (self.store.stamp_ms() + self.pause_ms, format!("entry {}", at.0));
-        let source = Source::Client([10, 0, 0, 1].into());
-        let stamp = Stamp { wall_ms, source, reason, ..Stamp::default() };
-        let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
-        let (mut bytes, mut restart) = (Vec::new(), Restore::default());
-        self.store.view().records().for_each(|record| record.put(&mut bytes));
-        restart.load(&bytes).unwrap();
-        self.store = restart.finish().unwrap();
-        outcome
-    }
-
-    pub fn set(&mut self, key: &str, value: &str) -> Index {
-        self.run(Command::Kv(set(key, value)));
-        self.store.view().index()
-    }
-
-    pub fn read<T: Clone>(&self, typed: TypedQuery<T, Query>) -> T {
-        (typed.rows)(&self.store.view().body(&typed.query, &self.rights)).unwrap().clone()
-    }
-
-    pub fn keys(&self) -> String {
-        text(&self.read(query::kv_list(Key::default())))
-    }
-
-    pub fn may_write(&self, command: Command) -> bool {
-        acl::admit(&self.store.view(), &self.rights, &command).is_ok()
-    }
-
-    fn limit(&mut self, prefix: &str, limits: Limits) -> Outcome {
-        self.run(Command::History(HistoryCommand::Limit(prefix.into(), Some(limits))))
-    }
-
-    /// The keys of a prefix at an index, or the refusal.
-    fn at(&self, prefix: &str, index: Index) -> String {
-        let found = self.read(query::kv_at(Target::prefix(prefix), index));
-        found.map_or_else(|why| why, |rows| text(&rows))
-    }
-
-    fn versions(&self, prefix: &str) -> Vec<Version> {
-        self.read(query::kv_versions(Target::prefix(prefix), Index(u64::MAX), 100, true))
-    }
-
-    /// The values that the history knows, the newest first.
-    fn values(&self, prefix: &str) -> String {
-        let values = self.versions(prefix).into_iter().filter_map(|version| match version.value {
-            Before::Row(row) => Some(String::from_utf8_lossy(row.value()).into_owned()),
-            Before::Absent | Before::Purged => None,
-        });
-        Vec::from_iter(values).join(" ")
-    }
+/// The keys of a prefix at an index, or the refusal.
+fn at(cluster: &Cluster, prefix: &str, index: Index) -> String {
+    let found = cluster.read(query::kv_at(Target::prefix(prefix), index));
+    found.map_or_else(|why| why, |rows| text(&rows))
 }
 
-pub(crate) fn text(rows: &[std::sync::Arc<KvRow>]) -> String {
-    let pairs = rows.iter().map(|row| [row.key(), row.value()].join(&b'='));
-    String::from_utf8(Vec::from_iter(pairs).join(&b' ')).unwrap()
+fn versions(cluster: &Cluster, prefix: &str) -> Vec<Version> {
+    cluster.read(query::kv_versions(Target::prefix(prefix), Index(u64::MAX), 100, true))
 }
 
-/// These accesses to prefixes of keys, and no others.
-pub(crate) fn rights(prefixes: &[(&str, Access)]) -> Rights {
-    let rule = |&(name, access): &(&str, Access)| acl::Rule {
-        resource: Resource::Key,
-        is_prefix: true,
-        name: name.into(),
-        access,
-    };
-    let policy = NamedRules { name: "p".into(), rules: prefixes.iter().map(rule).collect() };
-    let rules = TokenRules { policies: vec![policy], ..TokenRules::none(false) };
-    Resolver::new(AclSettings::default()).compile(&"token".into(), rules)
-}
-
-fn set(key: &str, value: &str) -> KvCommand {
-    KvCommand::Set(KvSet { key: key.into(), value: value.to_owned().into(), flags: 0 })
+/// The values that the history knows, the newest first.
+fn values(cluster: &Cluster, prefix: &str) -> String {
+    let values = versions(cluster, prefix).into_iter().filter_map(|version| match version.value {
+        Before::Row(row) => Some(String::from_utf8_lossy(row.value()).into_owned()),
+        Before::Absent | Before::Purged => None,
+    });
+    Vec::from_iter(values).join(" ")
 }
 
 fn undo(prefix: &str, index: Option<Index>, cas: Option<Index>) -> Command {
@@ -110,35 +40,38 @@ fn undo(prefix: &str, index: Option<Index>, cas: Option<Index>) -> Command {
 fn the_history_begins_with_its_level_and_names_author_and_reason() {
     let mut cluster = Cluster::default();
     let [first, second] = ["1", "2"].map(|value| cluster.set("a", value));
-    assert_eq!(cluster.at("a", second), "the history of \"a\" is off");
+    assert_eq!(at(&cluster, "a", second), "the history of \"a\" is off");
     cluster.run(Command::System(SystemCommand::Level(LEVEL_HISTORY)));
     cluster.set("a", "3");
-    assert!(cluster.at("a", first).contains("only to index 2"));
-    assert_eq!((cluster.at("a", second), cluster.values("a")), ("a=2".into(), "3 2".into()));
-    let (_, by) = cluster.versions("a")[0].made.clone().unwrap();
+    assert!(at(&cluster, "a", first).contains("only to index 2"));
+    assert_eq!((at(&cluster, "a", second), values(&cluster, "a")), ("a=2".into(), "3 2".into()));
+    let (_, by) = versions(&cluster, "a")[0].made.clone().unwrap();
     assert_eq!((by.author.to_string(), &*by.reason), ("10.0.0.1".into(), "entry 4"));
 }
 
 #[test]
 fn a_key_keeps_its_last_changes() {
     let mut cluster = Cluster::new();
-    cluster.limit("a", Limits { changes: 2, ..Limits::default() });
+    limit(&mut cluster, "a", Limits { changes: 2, ..Limits::default() });
     let indexes = ["1", "2", "3", "4"].map(|value| cluster.set("a", value));
-    assert_eq!((cluster.values("a"), cluster.at("a", indexes[1])), ("4 3 2".into(), "a=2".into()));
-    assert!(cluster.at("a", indexes[0]).contains("has left the history"));
-    let too_many = cluster.limit("a", Limits { changes: 1001, ..Limits::default() });
+    assert_eq!(
+        (values(&cluster, "a"), at(&cluster, "a", indexes[1])),
+        ("4 3 2".into(), "a=2".into())
+    );
+    assert!(at(&cluster, "a", indexes[0]).contains("has left the history"));
+    let too_many = limit(&mut cluster, "a", Limits { changes: 1001, ..Limits::default() });
     assert!(matches!(too_many, Outcome::Refused(Refusal::Invalid(_))));
 }
 
 #[test]
 fn a_deleted_key_that_has_aged_out_is_not_taken_for_absent() {
     let mut cluster = Cluster::new();
-    cluster.limit("a", Limits { age_ms: 2000, ..Limits::default() });
+    limit(&mut cluster, "a", Limits { age_ms: 2000, ..Limits::default() });
     let index = cluster.set("a", "1");
     cluster.run(Command::Kv(KvCommand::Delete("a".into())));
     for expected in ["a=1", "a=1", "the history of \"a\" reaches back only to index 4"] {
         cluster.set("b", "1");
-        assert_eq!(cluster.at("a", index), expected);
+        assert_eq!(at(&cluster, "a", index), expected);
     }
 }
 
@@ -146,15 +79,16 @@ fn a_deleted_key_that_has_aged_out_is_not_taken_for_absent() {
 fn the_bytes_of_a_prefix_and_of_all_keys_drop_the_oldest_changes() {
     for (prefix, keeps_other) in [("a", true), ("", false)] {
         let mut cluster = Cluster::new();
-        cluster.limit("b", Limits::default());
-        cluster.limit(prefix, Limits { bytes: 3000, ..Limits::default() });
+        limit(&mut cluster, "a", Limits::default());
+        limit(&mut cluster, "b", Limits::default());
+        limit(&mut cluster, prefix, Limits { bytes: 3000, ..Limits::default() });
         let [other, _] = ["1", "2"].map(|value| cluster.set("b", value));
         let indexes = ["1", "2", "3", "4", "5"].map(|it| cluster.set("a", &it.repeat(1000)));
         let rules = cluster.read(query::history_rules());
         assert!(rules.iter().all(|(rule, bytes)| *bytes <= rule.limits.bytes), "{rules:?}");
-        assert!(cluster.at("a", indexes[2]).starts_with("a=3"));
-        assert!(cluster.at("a", indexes[1]).contains("has left the history"));
-        assert_eq!(cluster.at("b", other) == "b=1", keeps_other);
+        assert!(at(&cluster, "a", indexes[2]).starts_with("a=3"));
+        assert!(at(&cluster, "a", indexes[1]).contains("has left the history"));
+        assert_eq!(at(&cluster, "b", other) == "b=1", keeps_other);
     }
 }
 
@@ -165,21 +99,21 @@ fn quick_changes_do_not_push_out_the_value_before_them() {
     cluster.set("a", "first");
     cluster.pause_ms = 999;
     let indexes = Vec::from_iter((1..=30).map(|value| cluster.set("a", &value.to_string())));
-    assert_eq!(cluster.values("a"), "30 29 28 27 26 25 calm");
-    assert_eq!(cluster.at("a", before), "a=calm");
-    assert!(cluster.at("a", indexes[10]).contains("has left the history"));
+    assert_eq!(values(&cluster, "a"), "30 29 28 27 26 25 calm");
+    assert_eq!(at(&cluster, "a", before), "a=calm");
+    assert!(at(&cluster, "a", indexes[10]).contains("has left the history"));
 }
 
 #[test]
 fn a_prefix_without_history_keeps_nothing_and_has_a_gap_afterwards() {
     let mut cluster = Cluster::new();
     cluster.set("a", "1");
-    cluster.limit("a", Limits { changes: 0, ..Limits::default() });
+    limit(&mut cluster, "a", Limits { changes: 0, ..Limits::default() });
     let [index, _] = ["2", "3"].map(|value| cluster.set("a", value));
     assert!(cluster.read(query::history_rules()).iter().all(|(_, bytes)| *bytes == 0));
-    assert_eq!(cluster.at("a", index), "the history of \"a\" is off");
+    assert_eq!(at(&cluster, "a", index), "the history of \"a\" is off");
     cluster.run(Command::History(HistoryCommand::Limit("a".into(), None)));
-    assert!(cluster.at("", index).contains("only to index 6"));
+    assert!(at(&cluster, "", index).contains("only to index 6"));
 }
 
 #[test]
@@ -187,9 +121,9 @@ fn a_purge_forgets_old_values_and_keeps_their_authors() {
     let mut cluster = Cluster::new();
     let [index, _] = ["secret", "2"].map(|value| cluster.set("a", value));
     cluster.run(Command::History(HistoryCommand::Purge(Target::key("a"))));
-    assert_eq!(cluster.at("a", index), "the old values of \"a\" were purged");
+    assert_eq!(at(&cluster, "a", index), "the old values of \"a\" were purged");
     assert!(matches!(cluster.run(undo("a", None, None)), Outcome::Refused(_)));
-    assert_eq!(cluster.versions("a").iter().filter(|it| it.made.is_some()).count(), 2);
+    assert_eq!(versions(&cluster, "a").iter().filter(|it| it.made.is_some()).count(), 2);
     let mut bytes = Vec::new();
     cluster.store.view().records().for_each(|record| record.put(&mut bytes));
     assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
@@ -216,7 +150,7 @@ fn an_undo_with_cas_loses_nothing_newer() {
 #[test]
 fn a_backup_has_the_history_and_its_limits() {
     let (mut saved, mut cluster, mut all) = (Cluster::new(), Cluster::new(), Vec::new());
-    saved.limit("a", Limits { changes: 2, ..Limits::default() });
+    limit(&mut saved, "a", Limits { changes: 2, ..Limits::default() });
     let [first, last] = ["1", "2"].map(|value| saved.set("a", value));
     saved.store.view().backup_rows().for_each(|row| row.put(&mut all));
     assert_eq!(saved.store.view().backup_bytes(true), all.len() as u64);
@@ -225,9 +159,9 @@ fn a_backup_has_the_history_and_its_limits() {
     cluster.run(Command::Backup(BackupCommand::Part { id: 1, offset: 0, bytes: all.into() }));
     cluster.run(Command::Backup(BackupCommand::Finish { id: 1, bytes, scope }));
     assert_eq!(cluster.read(query::history_rules()), saved.read(query::history_rules()));
-    assert_eq!(cluster.values("a"), "2 1");
+    assert_eq!(values(&cluster, "a"), "2 1");
     cluster.run(undo("a", Some(first), None));
-    assert_eq!((cluster.keys(), cluster.values("a")), ("a=1".into(), "1 2 1".into()));
+    assert_eq!((cluster.keys(), values(&cluster, "a")), ("a=1".into(), "1 2 1".into()));
 }
 
 #[test]
@@ -237,8 +171,8 @@ fn the_past_of_a_key_needs_the_rights_of_the_key() {
     let [_, last] = ["a/secret", "a/1"].map(|key| cluster.set(key, "1"));
     cluster.run(Command::History(HistoryCommand::Purge(Target::prefix("a/"))));
     cluster.rights = rights(&[("a/", Access::Write), ("a/secret", Access::Deny)]);
-    assert_eq!((cluster.at("a/", last), cluster.values("a/")), ("a/1=1".into(), "1".into()));
-    assert_eq!(cluster.at("a/", index), "the history of \"a/\" is incomplete");
+    assert_eq!((at(&cluster, "a/", last), values(&cluster, "a/")), ("a/1=1".into(), "1".into()));
+    assert_eq!(at(&cluster, "a/", index), "the history of \"a/\" is incomplete");
     let diff = cluster.read(query::kv_diff(Target::prefix("a/"), Some(Index(1)), None)).unwrap();
     assert_eq!(Vec::from_iter(diff.iter().map(|it| it.key.to_string())), ["a/1"]);
     let may_ask = |query: Query| acl::may_ask(&Default::default(), &cluster.rights, &query).is_ok();

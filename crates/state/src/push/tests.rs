@@ -6,8 +6,8 @@ use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
 use super::*;
 use crate::acl::Access;
-use crate::history::tests::{Cluster, rights, text};
 use crate::kv::KvRow;
+use crate::tests::cluster::{Cluster, rights, text};
 use crate::{Command, Index, Outcome, Tenancy, query};
 
 /// An empty value deletes the key.
