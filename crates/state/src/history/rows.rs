@@ -152,6 +152,7 @@ impl Default for Limits {
 
 /// The limits for the keys of a prefix. The longest prefix of a key counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "HistoryRule")]
 pub struct Rule {
     pub prefix: Key,
     pub limits: Limits,

@@ -57,7 +57,7 @@ fn undo(
 ) -> Result<usize, Refusal> {
     let tables = &*writer.tables;
     if let Some(cas) = cas {
-        let newest = target.newest(tables);
+        let newest = target.newest(tables).max(tables.backup.history.restored);
         if newest > cas {
             let (key, newest) = (target.key.to_string(), newest.0);
             return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));

@@ -162,3 +162,22 @@ fn push_and_pull_refuse_links() {
     run(http, 0, &["kv pull", "-yes", "app/", &shown]);
     assert_eq!(["file", "folder/file"].map(|name| read(&inside.join(name))), ["new"; 2]);
 }
+
+#[test]
+fn sync_deletes_no_file_of_a_refused_key_or_of_another_prefix() {
+    let fleet = Fleet::start(1, "");
+    let (http, folder) = (fleet.servers[0].http, fleet.path("etc"));
+    let sync = |code, flag: &str| {
+        let folder = format!("-folder={}", folder.display());
+        run(http, code, &["sync", "-once", "-prefix=app/", &folder, flag])
+    };
+    push(http, "", &[("port", "80")]).expect("a push");
+    sync(0, "-check=true");
+    fs::write(folder.join("own"), "by hand").expect("a file");
+    push(http, "", &[("own", "from a key")]).expect("a push");
+    sync(1, "-check=false");
+    run(http, 0, &["kv undo", "-yes", "app/"]);
+    sync(0, "-check=true");
+    assert_has(&sync(1, "-prefix=typo/"), "has the files of the prefix \"app/\"");
+    assert_eq!([read(&folder.join("own")), read(&folder.join("port"))], ["by hand", "80"]);
+}

@@ -98,7 +98,6 @@ fn restarts_and_snapshots_keep_the_history_and_its_limits() {
 }
 
 #[test]
-#[ignore = "a report from before a restore still counts as current"]
 fn a_node_that_refuses_restored_keys_is_not_current() {
     let mut fleet = Fleet::start(1, "");
     let check = r#"check = ["grep", "-q", "new", "{}/one"]"#;

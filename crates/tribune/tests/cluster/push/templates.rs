@@ -26,6 +26,7 @@ fn a_bad_template_is_named_and_the_old_file_stays() {
         ("a\n{% if %}", "in.j2:2"),
         ("{{ key('typo') }}", "\"app/typo\" does not exist"),
         (endless, "takes too long"),
+        ("{% set n = namespace() %}{% set n.x = n %}{{ n }}", "nested too deeply"),
         ("{% for a in range(100) %}{{ keys.huge }}{% endfor %}", "more than 32 MiB"),
     ] {
         assert_has(&render(source, 1), why);
