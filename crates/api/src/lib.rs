@@ -20,14 +20,12 @@ pub mod event;
 pub mod feed;
 pub mod flags;
 pub mod health;
-pub mod history;
 pub mod internal;
 pub mod json;
 pub mod kv;
 pub mod listing;
 pub mod messages;
 pub mod operator;
-pub mod push;
 pub mod schema;
 pub mod service;
 pub mod session;
@@ -40,6 +38,7 @@ pub mod why;
 pub use self::catalog::metadata;
 pub use self::decode::text;
 pub use self::duration::time;
+pub use self::kv::{history, push};
 pub use self::service::proxy;
 
 /// Tests that other crates share name this one as they do.

@@ -84,14 +84,21 @@ pub struct Api {
     pub operation: Operation,
     mux: Arc<Mux>,
     lingering: TaskTracker,
-    /// The memory budgets that clients share: for long targets, bodies and answers.
-    targets: Arc<MemoryBudget>,
-    bodies: Arc<MemoryBudget>,
-    answers: Arc<MemoryBudget>,
+    /// What this node has applied, and who follows keys here.
+    pub reports: Arc<crate::sync::reports::Reports>,
+    budgets: Budgets,
     cached: Arc<CachedReads>,
     fragments: Arc<Fragments>,
     summaries: Arc<endpoints::Summaries>,
     relays: Arc<relay::Relays>,
+}
+
+/// The memory that clients share: for long targets, bodies and answers.
+#[derive(Clone)]
+struct Budgets {
+    targets: Arc<MemoryBudget>,
+    bodies: Arc<MemoryBudget>,
+    answers: Arc<MemoryBudget>,
 }
 
 pub type ReplyFuture = Pin<Box<dyn Future<Output = Result<Reply, HttpError>> + Send>>;
@@ -118,9 +125,12 @@ impl Api {
             operation,
             mux,
             lingering: TaskTracker::new(),
-            targets: MemoryBudget::new(TARGETS_BYTES_MAX),
-            bodies: MemoryBudget::new(BODIES_BYTES_MAX),
-            answers: MemoryBudget::new(ANSWERS_BYTES_MAX),
+            reports: Arc::default(),
+            budgets: Budgets {
+                targets: MemoryBudget::new(TARGETS_BYTES_MAX),
+                bodies: MemoryBudget::new(BODIES_BYTES_MAX),
+                answers: MemoryBudget::new(ANSWERS_BYTES_MAX),
+            },
             cached: Arc::default(),
             fragments: Arc::default(),
             summaries: Arc::default(),
@@ -185,7 +195,7 @@ impl Api {
     /// A reservation for an answer that the server is about to make. Until the answer is ready, the
     /// client cannot read, and does not count as slow.
     pub fn answer_reservation(&self, transfer: &Arc<Transfer>) -> Reservation {
-        let reservation = self.answers.reservation(transfer);
+        let reservation = self.budgets.answers.reservation(transfer);
         reservation.client_is_done();
         reservation
     }

@@ -147,7 +147,7 @@ routes! {
     "/v1/agent/kv/" Quick [GET: Named(&[Key], Read) => kv::node::keys],
     "/v1/agent/sync" Quick [
         GET: Rows(Key) => kv::node::statuses,
-        PUT: Named(&[Key], Read) => kv::node::report
+        PUT: Named(&[Service, Node], Write) => kv::node::report
     ],
     "/v1/txn" Quick [PUT: Named(&[Key, Node, Service], Read) => txn::run],
     "/v1/session/create" Quick [PUT: Named(&[Session], Write) => session::create],

@@ -33,7 +33,7 @@ impl Service for Api {
         let (head, body) = request.into_parts();
         let awaits_continue = head.headers.contains_key(EXPECT);
         let incoming = (!body.is_end_stream()).then(|| {
-            IncomingBody::new(body, awaits_continue, self.bodies.clone(), transfer.clone())
+            IncomingBody::new(body, awaits_continue, self.budgets.bodies.clone(), transfer.clone())
         });
         let body = incoming.clone();
         let body = body.map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming);
@@ -54,7 +54,8 @@ impl Service for Api {
         };
         // Free the buffer of the request head: a query may wait for minutes.
         drop((head.uri, head.headers));
-        let reply = match reserve_target(&self.targets, path.len() + query_bytes, &transfer) {
+        let reply = match reserve_target(&self.budgets.targets, path.len() + query_bytes, &transfer)
+        {
             Err(busy) => busy.into(),
             Ok(reservation) => {
                 let mut answering = pin!(self.clone().answer(&path, call));
@@ -73,7 +74,7 @@ impl Service for Api {
             tracing::warn!(%client, %reason, "refused a request by closing its connection");
             return Err(HangUp);
         }
-        let reply = reply.reserved(&self.answers, &transfer).await;
+        let reply = reply.reserved(&self.budgets.answers, &transfer).await;
         let mut reply = reply.unwrap_or_else(|| HttpError::busy(ANSWERS_BUSY).into());
         if let Some(incoming) = incoming
             && !incoming.is_at_end(&self.lingering).await

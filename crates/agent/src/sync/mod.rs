@@ -28,7 +28,7 @@ impl Syncs {
 
     /// Runs these blocks from now on. Each begins anew, and so reads its template again.
     pub async fn replace(&mut self, blocks: &[SyncSettings]) {
-        let reports = self.handle.api().operation.reports.clone();
+        let reports = self.handle.api().reports.clone();
         for (settings, task) in std::mem::take(&mut self.running) {
             task.abort();
             let _ = task.await;

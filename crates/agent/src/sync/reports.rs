@@ -129,7 +129,7 @@ impl Reports {
 
 /// Sends the reports. Even an empty one is sent once: the cluster may expect one of an earlier run.
 pub async fn run(handle: Arc<ApiHandle>) {
-    let reports = handle.api().operation.reports.clone();
+    let reports = handle.api().reports.clone();
     let (mut sent, mut due, mut has_warned) = (None, Instant::now(), false);
     loop {
         let api = handle.api();

@@ -379,7 +379,7 @@ async fn the_number_of_tags_in_a_read_is_limited() {
 #[tokio::test]
 async fn memory_for_a_list_is_reserved_while_it_is_encoded() {
     let mut changed_api = Api::clone(&api(""));
-    changed_api.answers = MemoryBudget::new(4 << 20);
+    changed_api.budgets.answers = MemoryBudget::new(4 << 20);
     let api = Arc::new(changed_api);
     // Each instance repeats the checks of its node: 10 times 600 kB.
     let output = "x".repeat(600_000);
@@ -401,7 +401,7 @@ async fn memory_for_a_list_is_reserved_while_it_is_encoded() {
 async fn an_agent_reserves_memory_for_checks_that_it_repeats_for_each_instance() {
     let agent = Agent::start().await;
     let mut changed_api = Api::clone(&agent.api);
-    changed_api.answers = MemoryBudget::new(4 << 20);
+    changed_api.budgets.answers = MemoryBudget::new(4 << 20);
     let api = Arc::new(changed_api);
     let check = format!(r#"{{"Name":"large","Notes":"{}","TTL":"10s"}}"#, "x".repeat(3_000));
     assert_eq!(ask(&api, "PUT /v1/agent/check/register", &check).await.0, 200);
@@ -439,8 +439,8 @@ async fn a_long_answer_counts_until_its_client_has_read_it() {
     for target in ["/v1/kv/?recurse", "/v1/health/node/n", "/v1/internal/ui/nodes"] {
         let client = |last| Arc::new(Transfer::new([10, 0, 0, last].into()));
         let reply = send(&api, Method::GET, target, b"").await;
-        let reply = reply.reserved(&api.answers, &client(1)).await.unwrap();
-        let mut all = api.answers.reservation(&client(2));
+        let reply = reply.reserved(&api.budgets.answers, &client(1)).await.unwrap();
+        let mut all = api.budgets.answers.reservation(&client(2));
         assert!(!all.grow_to(ANSWERS_BYTES_MAX), "{target}");
         drop(reply);
         assert!(all.grow_to(ANSWERS_BYTES_MAX), "{target}");

@@ -23,8 +23,8 @@ pub(crate) const COMMAND: Command = Command {
 Keeps a folder equal to the keys below a prefix, or a file equal to a template
 over keys and services. New files replace the old ones only if the check
 accepts them. Then a command runs, or a process gets a signal. The result is
-reported for kv push -wait. In both commands, {} stands for the folder or file;
-put no quotes around it.
+reported for kv push -wait. In both commands, {} stands for the folder or
+file; put no quotes around it.
 
     $ {program} sync -prefix=app/ -folder=/etc/app
     $ {program} sync -template=nginx.conf.j2 -file=/etc/nginx/nginx.conf \\

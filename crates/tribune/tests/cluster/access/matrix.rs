@@ -54,10 +54,15 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
             json!({ "Node": "node1", "Coord": { "Vec": [0, 0, 0, 0, 0, 0, 0, 0] } })
         }
         "/v1/agent/check/register" => json!({ "Name": "c", "TTL": "1h", "ServiceID": "web" }),
-        "/v1/internal/acl/authorize" => json!([]),
+        "/v1/internal/acl/authorize" | "/v1/kv-push/" => json!([]),
+        "/v1/agent/sync" => json!({ "Name": "folder", "Prefix": "web" }),
         "/v1/agent/service/register" => json!({ "Name": "web" }),
         _ => json!({}),
     };
+    if pattern.starts_with("/v1/kv-") {
+        // These refuse parameters that they do not know.
+        return (format!("{pattern}{rest}?pretty"), body);
+    }
     let more = match pattern {
         "/v1/feed" => "&topic=service:web",
         _ if has("exported") => "&peer=a",

@@ -61,9 +61,9 @@ async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 fn heap(api: &Api) -> Profile {
     let of_api = [
         ("rows as JSON", "caches", api.fragments.bytes()),
-        ("long paths", "queues", api.targets.held_bytes()),
-        ("long bodies", "queues", api.bodies.held_bytes()),
-        ("long answers", "queues", api.answers.held_bytes()),
+        ("long paths", "queues", api.budgets.targets.held_bytes()),
+        ("long bodies", "queues", api.budgets.bodies.held_bytes()),
+        ("long answers", "queues", api.budgets.answers.held_bytes()),
     ];
     let all = api.cluster.memory_use().into_iter().chain(of_api);
     let samples = all.map(|(name, group, bytes)| (vec![name.into(), group.into()], bytes as u64));

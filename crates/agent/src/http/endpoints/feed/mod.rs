@@ -46,7 +46,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let listen = |topic: &FeedTopic| {
         let (FeedTopic::Key(key) | FeedTopic::Prefix(key)) = topic else { return None };
         let (address, recurse) = (call.transfer.client, matches!(topic, FeedTopic::Prefix(_)));
-        api.operation.reports.listen(ListenerKey { key: key.clone(), address, recurse, feed: true })
+        api.reports.listen(ListenerKey { key: key.clone(), address, recurse, feed: true })
     };
     let query = FeedQuery { topics, after, is_for_view: false };
     let first = feed::read(&*api.cluster, query.clone(), read).await?;

@@ -38,7 +38,7 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (keys, recurse) = (call.params.has("keys"), call.params.has("recurse"));
     let _listening = options.read.wait.and_then(|_| {
         let (key, address, recurse) = (key.clone(), call.transfer.client, keys || recurse);
-        api.operation.reports.listen(ListenerKey { key, address, recurse, feed: false })
+        api.reports.listen(ListenerKey { key, address, recurse, feed: false })
     });
     if keys {
         return names(&api, &call, &options, key).await;

@@ -74,7 +74,7 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
 /// What the blocks and programs of this node have applied.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
-    let mut all = api.operation.reports.report(&api.config.node.name).syncs;
+    let mut all = api.reports.report(&api.config.node.name).syncs;
     all.retain(|status| rights.allows(Resource::Key.read(&status.prefix).and_below()));
     Ok(Reply::json(&all, api.layout(&call.params)))
 }
@@ -95,7 +95,7 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     if !rights.allows_any(Resource::Service, Access::Write) {
         rights.require(Resource::Node.write(&api.config.node.name))?;
     }
-    if !api.operation.reports.set_program(status, time) {
+    if !api.reports.set_program(status, time) {
         let why = format!("{PROGRAMS_MAX} programs report to this agent already");
         return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, why));
     }

@@ -2,6 +2,9 @@
 //! Go.
 //! Invariant: fields stand in the order Consul prints them.
 
+pub mod history;
+pub mod push;
+
 use serde::{Deserialize, Serialize};
 
 use crate::json::Base64;
