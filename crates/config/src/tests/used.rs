@@ -115,6 +115,7 @@ const HIDDEN: &[(&str, &str)] = &[
     ("check", "declared"),
     ("checks", "declared"),
     ("watches", "watches"),
+    ("sync", "syncs"),
     ("encrypt", "encrypt"),
 ];
 
