@@ -4,8 +4,9 @@
 use tribune_state::codec::append;
 use tribune_state::history::HistoryCommand;
 use tribune_state::query::{self, TypedQuery};
-use tribune_state::{Command, Entry, Index, Key, LogIndex, Outcome, Query};
-use tribune_state::{Restore, Rights, Stamp, Store, View};
+use tribune_state::{
+    Command, Entry, Index, Key, LogIndex, Outcome, Query, Restore, Rights, Stamp, Store, View,
+};
 
 use super::model::{Ending, Keys, Model, place, value_of};
 use crate::violation::{RuleResult, Violation, hold};
