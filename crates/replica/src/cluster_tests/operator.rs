@@ -9,7 +9,7 @@ use super::autopilot::{add_server, cluster, members, pause};
 use super::cluster::{Answer, Cluster, OPERATOR};
 use super::server::{SYNC_MS, Server};
 use crate::request_types::ClusterError;
-use crate::{Input, Proposal, RequestId, Signal, SignalOutcome};
+use crate::{HandOver, Input, Proposal, RequestId, Signal, SignalOutcome};
 
 /// Sends a command of an operator to a server, and waits for the outcome.
 pub fn command(
@@ -113,6 +113,23 @@ fn leadership_does_not_move_to_a_server_that_is_gone() {
     cluster.run(Duration::from_secs(5));
     assert_eq!(transfer(&mut cluster, before, Some(gone)), SignalOutcome::NotFound);
     assert_eq!(cluster.leader(), before);
+}
+
+/// The server that was asked may take over at any later time, so the term has no lease any more.
+#[test]
+fn after_a_transfer_that_failed_a_server_leads_with_a_lease() {
+    let mut cluster = cluster(3);
+    let gone = 1 + cluster.leader() % 3;
+    let (leader, to) = (cluster.leader(), Some(gone));
+    let term = cluster.server(leader).role.term;
+    pause(&mut cluster, gone);
+    let outcome = signal(&mut cluster, leader, Signal::TransferLeadership { term, to });
+    assert_ne!(outcome, Ok(SignalOutcome::Done));
+    cluster.run(Duration::from_secs(3));
+    assert_eq!(cluster.counts.hand_overs, [HandOver::Requested]);
+    let (leader, now) = (cluster.leader(), cluster.now);
+    let leader = cluster.server(leader);
+    assert!(leader.role.lease_until > now - leader.started, "{:?}", leader.role);
 }
 
 /// The reason of a server that leaves because it stops.

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use super::{Replica, autopilot};
+use super::Replica;
+use super::autopilot::has_good_disk;
 use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
 use crate::request_types::{HandOver, SignalOutcome};
@@ -54,7 +55,7 @@ pub(super) fn time_max(replica: &Replica) -> Duration {
 fn successor(replica: &Replica, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
     let may = |id| to.is_none_or(|to| to == id) && replica.membership.is_alive(id, now);
-    let is_best = |id| may(id) && autopilot::has_good_disk(replica, id);
+    let is_best = |id| may(id) && has_good_disk(replica, id);
     replica
         .log
         .consensus
@@ -90,9 +91,16 @@ pub(super) fn set_disk_space(replica: &mut Replica, space: DiskSpace) {
 pub(super) fn tick(replica: &mut Replica, now: Duration, effects: &mut Vec<Effect>) {
     replica.leadership.transfer.requested.take_if(|(_, until)| *until <= now);
     let space = replica.disk_space();
-    let Some((why, to)) = reason(replica, now, space) else { return };
-    let Some(to) = successor(replica, to) else { return };
-    if replica.leadership.transfer.term != replica.role.term {
+    let reason = reason(replica, now, space);
+    let has_begun = replica.leadership.transfer.term == replica.role.term;
+    let to = match reason {
+        Some((_, to)) => successor(replica, to),
+        // The reason has passed, but only another term can have a lease again.
+        None if has_begun => successor(replica, None).filter(|id| has_good_disk(replica, *id)),
+        None => None,
+    };
+    let Some(to) = to else { return };
+    if let Some((why, _)) = reason.filter(|_| !has_begun) {
         replica.leadership.transfer.term = replica.role.term;
         replica.leadership.succession.own_reason = Some(why);
         effects.push(Effect::Notice(Notice::HandsOver(why)));
