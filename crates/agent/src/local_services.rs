@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::{
@@ -16,9 +15,8 @@ use tribune_checks::{SocketProber, TlsError};
 use tribune_config::{RuntimeConfig, local_service_settings};
 use tribune_runtime::Cluster;
 use tribune_runtime::entropy::random_bytes;
-use tribune_runtime::local::{Local, Prober};
+use tribune_runtime::local::{CatalogAccess, Local, Prober};
 use tribune_runtime::server::Identity;
-use tribune_state::acl::AgentTokens;
 
 use crate::dns::names;
 use crate::{rlimit, self_registration};
@@ -30,7 +28,7 @@ use crate::{rlimit, self_registration};
 pub fn start(
     config: &RuntimeConfig,
     identity: &Identity,
-    (cluster, tokens): (Arc<dyn Cluster>, watch::Receiver<AgentTokens>),
+    (cluster, access): (Arc<dyn Cluster>, CatalogAccess),
     prober: Arc<ReloadableProber>,
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -43,7 +41,7 @@ pub fn start(
     };
     warn_of_names(config);
     let data_dir = config.role.data_dir.as_deref().filter(|_| !config.dev);
-    Local::start(settings, data_dir, cluster, tokens, prober, shutdown.clone(), tasks)
+    Local::start(settings, data_dir, cluster, access, prober, shutdown.clone(), tasks)
 }
 
 /// Runs the probes of the agent's checks. A reload replaces it for later probes. The default trusts

@@ -196,9 +196,9 @@ impl LanPool {
         format!("no address of retry_join answered in retry_max = {retry_max} intervals").into()
     }
 
-    /// The living agent that has the name of this one, if there is one; None without gossip.
-    pub fn name_holder(&self) -> Option<watch::Receiver<Option<SocketAddr>>> {
-        self.gossip.as_ref().map(Gossip::name_holder)
+    /// The living agent that has the name of this one, if there is one.
+    pub fn name_holder(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.gossip.as_ref().map_or_else(|| watch::channel(None).1, Gossip::name_holder)
     }
 
     /// None without gossip.

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_config::runtime::ListenAddress;
 use tribune_config::{AgentArgs, Environment as _, Loaded, Machine, RuntimeConfig};
-use tribune_runtime::Local;
+use tribune_runtime::local::{CatalogAccess, Local};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::{DataDir, Identity, Server};
 
@@ -249,12 +249,10 @@ impl Agent {
             ));
         }
         let prober = Arc::new(ReloadableProber::new(&config)?);
-        let (of_catalog, checks) = ((cluster.clone(), access.tokens.subscribe()), prober.clone());
+        let (tokens, name_holder) = (access.tokens.subscribe(), pool.name_holder());
+        let of_catalog = (cluster.clone(), CatalogAccess { tokens, name_holder });
+        let checks = prober.clone();
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
-        if let Some(holder) = pool.name_holder() {
-            let local = local.clone();
-            spawn_until(shutdown, tasks, async move { local.follow_name(holder).await });
-        }
         let own_tls = operation.tls.clone();
         let api = Api::new(config.clone(), cluster.clone(), Some(local.clone()), operation);
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));

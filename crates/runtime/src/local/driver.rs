@@ -3,6 +3,7 @@
 //! It makes no decision, and a restart loses none of its state.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +16,12 @@ use tribune_agent_core::{
     AgentCore, CatalogSnapshot, Effect, Input, Note, ProbeOutcome, ProbeRequest, ProbeResult,
     RequestError, RequestId, Save, WriteResult,
 };
-use tribune_state::acl::AgentTokens;
 use tribune_state::catalog::{CheckStatus, NodeInfo};
 use tribune_state::{Command, Outcome, Source, query};
 use tribune_storage::DiskError;
 
 use super::follow::NodeWatches;
-use super::{LocalRows, Message, Prober, RemovedService, log};
+use super::{CatalogAccess, LocalRows, Message, Prober, RemovedService, log};
 use crate::cluster::{Cluster, ClusterError, Read, Write};
 use crate::disk::FileDisk;
 
@@ -49,7 +49,7 @@ impl Driver {
     pub async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Message>,
-        mut tokens: watch::Receiver<AgentTokens>,
+        CatalogAccess { mut tokens, mut name_holder }: CatalogAccess,
         shutdown: CancellationToken,
     ) {
         self.core.set_tokens(tokens.borrow_and_update().clone());
@@ -63,7 +63,13 @@ impl Driver {
                     self.step(Input::Tick);
                 }
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => match done {
-                    Ok(input) => self.step(input),
+                    Ok(input) => {
+                        // The pool names the holder before it names a server that could answer.
+                        if matches!(input, Input::Catalog(_)) {
+                            self.follow_name(&mut name_holder);
+                        }
+                        self.step(input);
+                    }
                     Err(error) => error!(
                         %error,
                         "a check or a write of this agent ended by a bug: restart the agent"
@@ -75,6 +81,7 @@ impl Driver {
                 Ok(()) = tokens.changed() => {
                     self.core.set_tokens(tokens.borrow_and_update().clone());
                 }
+                Ok(()) = name_holder.changed() => self.follow_name(&mut name_holder),
                 message = inbox.recv() => match message {
                     Some(message) => self.accept(message),
                     None => break,
@@ -82,6 +89,11 @@ impl Driver {
             }
         }
         self.finish().await;
+    }
+
+    fn follow_name(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
+        let address = holder.borrow_and_update().map(|address| address.ip().to_string());
+        self.step(Input::NameHolder(address));
     }
 
     fn accept(&mut self, message: Message) {
@@ -95,7 +107,6 @@ impl Driver {
                 self.answers.insert(id, answer);
                 self.step(Input::Request(id, Box::new(request)));
             }
-            Message::NameHolder(holder) => self.step(Input::NameHolder(holder)),
             Message::Registrations(answer) => drop(answer.send(self.core.registrations())),
             Message::Runs(service, answer) => {
                 // The caller may be gone.

@@ -52,11 +52,26 @@ pub struct Local {
 enum Message {
     /// A request for a change.
     Request(Request, Rights, oneshot::Sender<Result<(), RequestError>>),
-    /// A request for the diagnostics of a service's checks and of the node's.
     Registrations(oneshot::Sender<Vec<Registration>>),
+    /// A request for the diagnostics of a service's checks and of the node's.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
-    /// The address of another living agent with the name of this one.
-    NameHolder(Option<String>),
+}
+
+/// What decides whether the agent may write to the catalog. A channel without a sender keeps its
+/// last value.
+#[derive(Debug)]
+pub struct CatalogAccess {
+    pub tokens: watch::Receiver<AgentTokens>,
+    /// Another living agent with the name of this one in the gossip pool. While there is one, this
+    /// agent writes nothing.
+    pub name_holder: watch::Receiver<Option<SocketAddr>>,
+}
+
+impl Default for CatalogAccess {
+    fn default() -> CatalogAccess {
+        let tokens = watch::Sender::default().subscribe();
+        CatalogAccess { tokens, name_holder: watch::Sender::default().subscribe() }
+    }
 }
 
 /// The services and checks that readers see, by id.
@@ -89,7 +104,7 @@ impl Local {
         mut settings: Settings,
         data_dir: Option<&Path>,
         cluster: Arc<dyn Cluster>,
-        tokens: watch::Receiver<AgentTokens>,
+        access: CatalogAccess,
         prober: Arc<dyn Prober>,
         shutdown: CancellationToken,
         tasks: &mut JoinSet<()>,
@@ -113,7 +128,7 @@ impl Local {
             answers: BTreeMap::new(),
             requests: 0,
         };
-        tasks.spawn(driver.run(inbox, tokens, shutdown));
+        tasks.spawn(driver.run(inbox, access, shutdown));
         Ok(Local { messages, published })
     }
 
@@ -145,18 +160,6 @@ impl Local {
     /// The tokens of services and checks; none while the agent stops.
     pub async fn registrations(&self) -> Vec<Registration> {
         self.send(Message::Registrations).await.unwrap_or_default()
-    }
-
-    /// Follows who has the name of this agent in the gossip pool: as long as that is another one,
-    /// this one writes nothing to the catalog.
-    pub async fn follow_name(&self, mut holder: watch::Receiver<Option<SocketAddr>>) {
-        loop {
-            let address = holder.borrow_and_update().map(|address| address.ip().to_string());
-            let sent = self.messages.send(Message::NameHolder(address)).await;
-            if sent.is_err() || holder.changed().await.is_err() {
-                return;
-            }
-        }
     }
 
     async fn send<T>(

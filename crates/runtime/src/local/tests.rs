@@ -99,7 +99,7 @@ impl Agent {
             settings,
             data_dir,
             cluster.clone(),
-            tokio::sync::watch::Sender::default().subscribe(),
+            CatalogAccess::default(),
             prober,
             stop,
             &mut tasks,
@@ -142,6 +142,26 @@ async fn a_registered_service_is_in_the_catalog_and_its_check_runs() {
     agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
     assert!(agent.local.services().is_empty() && agent.local.service("s").is_none());
     agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_leaves_the_catalog_alone_from_its_first_read_on() {
+    let first = Agent::start(None, true);
+    first.register(BODY).await;
+    let (holder, name_holder) = watch::channel(Some(([10, 0, 0, 9], 8301).into()));
+    let access = CatalogAccess { name_holder, ..CatalogAccess::default() };
+    let (cluster, prober) = (first.cluster.clone(), Arc::new(Fixed { ends: true }));
+    first.stop().await;
+    let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+    let _duplicate =
+        Local::start(settings(), None, cluster.clone(), access, prober, stop, &mut tasks).unwrap();
+    let has_service = async || {
+        let _ = tokio::time::timeout(Duration::from_secs(60), holder.closed()).await;
+        cluster.view().catalog().service(&"node1".into(), &"s".into()).is_some()
+    };
+    assert!(has_service().await);
+    holder.send_replace(None);
+    assert!(!has_service().await);
 }
 
 #[tokio::test(start_paused = true)]

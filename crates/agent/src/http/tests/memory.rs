@@ -18,7 +18,7 @@ use tribune_runtime::Cluster;
 use tribune_runtime::cluster::{
     ClusterError, Memory, NoMemory, Pending, Read, Signal, SignalOutcome, Status, Write,
 };
-use tribune_runtime::local::{Local, Prober};
+use tribune_runtime::local::{CatalogAccess, Local, Prober};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::Identity;
 use tribune_runtime::shared::{CountedAnswer, SharedAnswer};
@@ -202,7 +202,7 @@ impl Agent {
             settings,
             None,
             cluster.clone(),
-            watch::Sender::default().subscribe(),
+            CatalogAccess::default(),
             Arc::new(AlwaysPassing),
             stop,
             &mut tasks,
