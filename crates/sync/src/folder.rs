@@ -87,6 +87,12 @@ impl Changes {
     pub fn is_empty(&self) -> bool {
         self.written.is_empty() && self.deleted.is_empty()
     }
+
+    fn writes_below(&self, folder: &str) -> bool {
+        let begin = format!("{folder}/");
+        let first = self.written.partition_point(|name| *name < begin);
+        self.written.get(first).is_some_and(|name| name.starts_with(&begin))
+    }
 }
 
 impl Folder {
@@ -233,7 +239,7 @@ impl Folder {
     /// Those of the disk. Each file is then the old or the new one.
     pub fn rename(&self, changes: &Changes) -> Result<(), String> {
         for name in &changes.deleted {
-            self.delete(name).map_err(|error| self.failure(name, &error))?;
+            self.delete(name, changes).map_err(|error| self.failure(name, &error))?;
         }
         for name in &changes.written {
             self.rename_one(name).map_err(|error| self.failure(name, &error))?;
@@ -254,8 +260,8 @@ impl Folder {
         Ok(fs::renameat(from, last, to, last)?)
     }
 
-    /// Deletes a file, and the folders that become empty.
-    fn delete(&self, mut name: &str) -> io::Result<()> {
+    /// Deletes a file, and the folders that stay empty. Others keep their mode and their owner.
+    fn delete(&self, mut name: &str, changes: &Changes) -> io::Result<()> {
         let unlink = |name, flags| {
             let (parent, last) = self.parent(name, false)?;
             Ok::<_, io::Error>(fs::unlinkat(parent, last, flags)?)
@@ -265,6 +271,7 @@ impl Folder {
             deleted => deleted?,
         }
         while let Some((above, _)) = name.rsplit_once('/')
+            && !changes.writes_below(above)
             && unlink(above, AtFlags::REMOVEDIR).is_ok()
         {
             name = above;
@@ -411,6 +418,15 @@ mod tests {
         assert_eq!(path.join("b/c").metadata().unwrap().mode() & 0o777, 0o750);
         update(path, &["a", "b/c/d"], &[("a/x", "3"), ("b", "4")]).unwrap();
         assert_eq!(["a/x", "b", "other"].map(|name| read(name).unwrap()), ["3", "4", "mine"]);
+    }
+
+    #[test]
+    fn a_folder_whose_only_file_is_renamed_keeps_its_mode() {
+        let root = tempfile::tempdir().unwrap();
+        update(root.path(), &[], &[("d/a", "1")]).unwrap();
+        fs::chmod(root.path().join("d"), Mode::RWXU).unwrap();
+        update(root.path(), &["d/a"], &[("d-1", "1"), ("d/b", "1")]).unwrap();
+        assert_eq!(root.path().join("d").metadata().unwrap().mode() & 0o777, 0o700);
     }
 
     #[test]
