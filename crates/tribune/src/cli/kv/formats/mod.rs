@@ -1,5 +1,6 @@
 //! The formats of configuration files: checks their syntax, and spreads a file into one key for
-//! each value. Items of a list have their numbers as names.
+//! each value. Items of a list have their numbers as names. `1.10` keeps its digits: it may be a
+//! version.
 
 mod properties;
 mod yaml;
@@ -7,8 +8,9 @@ mod yaml;
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
+use toml::de::{DeTable, DeValue};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
-use tribune_config::value::Data;
+use tribune_config::value::{Data, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
@@ -74,8 +76,15 @@ impl Format {
         match self {
             Format::Json => spread_json(parse_json(&text)?, Vec::new(), &mut leaves)?,
             Format::Yaml => leaves = yaml::spread(&text)?,
-            Format::Toml => spread_toml(&parse_toml(&text)?.into(), Vec::new(), &mut leaves)?,
-            Format::Hcl => spread_hcl(&parse_hcl(&text)?, Vec::new(), &mut leaves)?,
+            Format::Toml => spread_toml(&parse_toml(&text)?, Vec::new(), &mut leaves)?,
+            Format::Hcl => {
+                spread_hcl(
+                    &parse_hcl(&text)?,
+                    &Vec::from_iter(text.lines()),
+                    Vec::new(),
+                    &mut leaves,
+                )?;
+            }
             Format::Properties => {
                 for (name, value) in properties::parse(&text)? {
                     leaves.add(name.split('.').map(str::to_owned).collect(), value)?;
@@ -113,7 +122,6 @@ fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, String>
     serde_json::from_str(text).map_err(|error| error.to_string())
 }
 
-/// Numbers keep their digits.
 fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
     match raw.get() {
         text if text.starts_with('{') => parse_json::<BTreeMap<String, &RawValue>>(text)?
@@ -128,47 +136,58 @@ fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result
     }
 }
 
-fn parse_toml(text: &str) -> Result<toml::Table, String> {
-    text.parse().map_err(|error: toml::de::Error| {
+fn parse_toml(text: &str) -> Result<DeValue<'_>, String> {
+    DeTable::parse(text).map(|table| DeValue::Table(table.into_inner())).map_err(|error| {
         let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
         format!("{} at line {}", error.message(), before.matches('\n').count() + 1)
     })
 }
 
-fn spread_toml(value: &toml::Value, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
-    use toml::Value::{Array, Boolean, Datetime, Float, Integer, String as Text, Table};
+fn spread_toml(value: &DeValue<'_>, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
     match value {
-        Table(all) => {
-            all.iter().try_for_each(|(name, it)| spread_toml(it, below(&path, name), leaves))
+        DeValue::Table(all) => all.iter().try_for_each(|(name, it)| {
+            spread_toml(it.get_ref(), below(&path, name.get_ref()), leaves)
+        }),
+        DeValue::Array(all) => (0..)
+            .zip(all.iter())
+            .try_for_each(|(at, it)| spread_toml(it.get_ref(), below(&path, at), leaves)),
+        DeValue::String(text) => leaves.add(path, text.to_string()),
+        DeValue::Integer(number) => {
+            let whole = i128::from_str_radix(number.as_str(), number.radix());
+            leaves.add(path, whole.map_err(|_| format!("{number} is too large"))?.to_string())
         }
-        Array(all) => {
-            (0..).zip(all).try_for_each(|(at, it)| spread_toml(it, below(&path, at), leaves))
-        }
-        Text(text) => leaves.add(path, text.clone()),
-        Integer(number) => leaves.add(path, number.to_string()),
-        Float(number) => leaves.add(path, format!("{number:?}")),
-        Boolean(truth) => leaves.add(path, truth.to_string()),
-        Datetime(time) => leaves.add(path, time.to_string()),
+        DeValue::Float(number) => leaves.add(path, number.as_str().to_owned()),
+        DeValue::Boolean(truth) => leaves.add(path, truth.to_string()),
+        DeValue::Datetime(time) => leaves.add(path, time.to_string()),
     }
 }
 
-fn parse_hcl(text: &str) -> Result<Data, String> {
-    let parsed = tribune_config::hcl::parse(text).map(|value| value.data);
+fn parse_hcl(text: &str) -> Result<Value, String> {
+    let parsed = tribune_config::hcl::parse(text);
     parsed.map_err(|error| format!("{} at line {}", error.message, error.position.line))
 }
 
-fn spread_hcl(data: &Data, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
+fn spread_hcl(
+    Value { data, position }: &Value,
+    lines: &[&str],
+    path: Vec<String>,
+    leaves: &mut Leaves,
+) -> Result<(), String> {
     match data {
-        Data::Object(all) => {
-            all.iter().try_for_each(|it| spread_hcl(&it.value.data, below(&path, &it.key), leaves))
-        }
+        Data::Object(all) => all
+            .iter()
+            .try_for_each(|it| spread_hcl(&it.value, lines, below(&path, &it.key), leaves)),
         Data::List(all) => {
-            (0..).zip(all).try_for_each(|(at, it)| spread_hcl(&it.data, below(&path, at), leaves))
+            (0..).zip(all).try_for_each(|(at, it)| spread_hcl(it, lines, below(&path, at), leaves))
         }
         Data::Null => leaves.add(path, String::new()),
         Data::Text(text) => leaves.add(path, text.clone()),
         Data::Int(number) => leaves.add(path, number.to_string()),
-        Data::Float(number) => leaves.add(path, format!("{number:?}")),
+        Data::Float(_) => {
+            let line = lines.get(position.line - 1).unwrap_or(&"").chars();
+            let is_part = |sign: &char| sign.is_ascii_digit() || "+-.eE".contains(*sign);
+            leaves.add(path, line.skip(position.column - 1).take_while(is_part).collect())
+        }
         Data::Bool(truth) => leaves.add(path, truth.to_string()),
     }
 }
@@ -203,6 +222,18 @@ mod tests {
                 let expected = "a/db/hosts/0=x a/db/hosts/1=é a/db/port=5432 a/on=true ";
                 assert_eq!(spread(name, &text).as_deref(), Ok(expected), "{name}");
             }
+        }
+    }
+
+    #[test]
+    fn a_version_keeps_its_digits() {
+        for (name, text) in [
+            ("a.json", r#"{"é": "", "v": [1.10, 16]}"#),
+            ("a.yaml", "é: ''\nv: [1.10, 16]"),
+            ("a.toml", "'é' = ''\nv = [1.10, 0x10]"),
+            ("a.hcl", "# c\n\"é\" = \"\", v = [1.10, 0x10]"),
+        ] {
+            assert_eq!(spread(name, text).as_deref(), Ok("a/v/0=1.10 a/v/1=16 a/é= "), "{name}");
         }
     }
 
