@@ -171,7 +171,13 @@ const differences = (diffs, isSplit) => [
 async function undo(name, index) {
   const path = encodePath(name);
   const { diffs, index: cas } = await readDiff(`kv/${path}?diff=${index}`);
-  const reversed = diffs.map(({ Key, Before, After }) => ({ Key, Before: After, After: Before }));
+  // The undo of a folder leaves the keys of sessions alone.
+  const reversed = diffs
+    .filter(
+      ({ Key, Before, After }) =>
+        (Key === name && !name.endsWith('/')) || !(Before?.Session || After?.Session),
+    )
+    .map(({ Key, Before, After }) => ({ Key, Before: After, After: Before }));
   ask({
     title: t('Restore {name} as of index {index}?', {
       name: visible(name, 80) || t('All keys'),

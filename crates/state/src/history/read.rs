@@ -135,7 +135,7 @@ fn newest_versions(
     let newest = |found: &KeyHistory| {
         let earlier = found.changes.iter().rev().find(|change| change.index < before);
         let first = found.changes.first().and_then(replaced).map(|(index, _)| index);
-        earlier.map(|change| change.index).or(first)
+        earlier.map(|change| change.index).or(first.filter(|index| *index < before))
     };
     let keys = history.of(target).filter(|found| filter.shows(Resource::Key, &found.key));
     let mut keys: Vec<_> = keys.map(|found| (Reverse(newest(found)), found)).collect();

@@ -43,12 +43,16 @@ impl Target {
         kv.under(&self.key).take_while(|row| self.has(row.key()))
     }
 
-    /// The index of its newest change. The history knows of deletions whose tombstones are gone.
-    pub(crate) fn newest(&self, Tables { kv, history, .. }: &Tables) -> Index {
+    /// The index of the newest change of the keys that count. The history knows of deletions whose
+    /// tombstones are gone.
+    pub(crate) fn newest(&self, tables: &Tables, counts: impl Fn(&[u8]) -> bool) -> Index {
+        let Tables { kv, history, .. } = tables;
         let deleted = kv.tombstones_from(&self.key).take_while(|(key, _)| self.has(&key.0));
-        let recorded = history.of(self).filter_map(|it| Some(it.changes.last()?.index));
-        let written = self.rows(kv).map(|row| row.modify_index).chain(recorded);
-        written.chain(deleted.map(|(_, tombstone)| tombstone.index)).max().unwrap_or_default()
+        let deleted = deleted.map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
+        let recorded = history.of(self).filter_map(|it| Some((&*it.key, it.changes.last()?.index)));
+        let all = self.rows(kv).map(|row| (row.key(), row.modify_index));
+        let all = all.chain(recorded).chain(deleted).filter(|(key, _)| counts(key));
+        all.map(|(_, index)| index).max().unwrap_or_default()
     }
 }
 

@@ -148,18 +148,39 @@ fn an_undo_with_cas_loses_nothing_newer() {
 }
 
 #[test]
+fn a_busy_prefix_without_history_does_not_refuse_an_undo() {
+    let mut cluster = Cluster::new();
+    limit(&mut cluster, "a/busy/", Limits { changes: 0, ..Limits::default() });
+    let [_, last, _] =
+        [("a/1", "1"), ("a/1", "2"), ("a/busy/1", "1")].map(|it| cluster.set(it.0, it.1));
+    cluster.run(undo("a/", None, Some(last)));
+    assert_eq!(cluster.keys(), "a/1=1 a/busy/1=1");
+}
+
+#[test]
+fn a_page_of_versions_goes_on_past_newer_keys() {
+    let mut cluster = Cluster::new();
+    limit(&mut cluster, "a/new", Limits { changes: 1, ..Limits::default() });
+    let [old, new, _] =
+        [("a/old", "1"), ("a/new", "1"), ("a/new", "2")].map(|it| cluster.set(it.0, it.1));
+    let page = cluster.read(query::kv_versions(Target::prefix("a/"), new, 1, true));
+    assert_eq!(Vec::from_iter(page.iter().map(|version| version.index)), [old]);
+}
+
+#[test]
 fn a_backup_has_the_history_and_its_limits() {
     let (mut saved, mut cluster, mut all) = (Cluster::new(), Cluster::new(), Vec::new());
     limit(&mut saved, "a", Limits { changes: 2, ..Limits::default() });
     let [first, last] = ["1", "2"].map(|value| saved.set("a", value));
     saved.store.view().backup_rows().for_each(|row| row.put(&mut all));
     assert_eq!(saved.store.view().backup_bytes(true), all.len() as u64);
-    cluster.set("a", "lost");
+    let replaced = ["3", "4", "5", "lost"].map(|value| cluster.set("a", value))[3];
     let (bytes, scope) = (all.len() as u64, RestoreScope::All(last));
     cluster.run(Command::Backup(BackupCommand::Part { id: 1, offset: 0, bytes: all.into() }));
     cluster.run(Command::Backup(BackupCommand::Finish { id: 1, bytes, scope }));
     assert_eq!(cluster.read(query::history_rules()), saved.read(query::history_rules()));
     assert_eq!(values(&cluster, "a"), "2 1");
+    assert!(at(&cluster, "a", replaced).starts_with("a restore at index"));
     cluster.run(undo("a", Some(first), None));
     assert_eq!((cluster.keys(), values(&cluster, "a")), ("a=1".into(), "1 2 1".into()));
 }

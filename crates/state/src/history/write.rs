@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::past;
+use super::read::KeyDiff;
 use super::rows::{Limits, Target};
 use super::tables::{CHANGES_MAX, RULES_MAX};
 use crate::ids::{Index, Key};
@@ -14,7 +15,7 @@ use crate::store::Writer;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryCommand {
     /// Writes keys as they were at `index`; without one, before their last change. With `cas`, none
-    /// of them may have changed after that index.
+    /// of them may have changed after that index. A prefix leaves out the keys of sessions.
     Undo { target: Target, index: Option<Index>, cas: Option<Index> },
     /// Forgets the old values of keys. Their times and authors stay.
     Purge(Target),
@@ -57,7 +58,8 @@ fn undo(
 ) -> Result<usize, Refusal> {
     let tables = &*writer.tables;
     if let Some(cas) = cas {
-        let newest = target.newest(tables).max(tables.backup.history.restored);
+        let has_history = |key: &[u8]| tables.history.rule_of(key).limits.changes > 0;
+        let newest = target.newest(tables, has_history).max(tables.backup.history.restored);
         if newest > cas {
             let (key, newest) = (target.key.to_string(), newest.0);
             return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));
@@ -68,7 +70,11 @@ fn undo(
     if index >= writer.index {
         return Err(Refusal::Invalid(format!("index {} is in the future", index.0)));
     }
-    let differences = past::diff(tables, target, (index, None)).map_err(Refusal::Invalid)?;
+    let mut differences = past::diff(tables, target, (index, None)).map_err(Refusal::Invalid)?;
+    // A lock must not end, and the key of an ended session must not return.
+    differences.retain(|KeyDiff { before, after, .. }| {
+        !target.is_prefix || before.iter().chain(after).all(|row| row.session().is_none())
+    });
     for difference in &differences {
         kv::replace(writer, &difference.key, difference.before.as_deref());
     }

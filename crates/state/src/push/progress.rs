@@ -57,6 +57,8 @@ impl HeldReport {
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
+    /// True if one of its checks is critical. Only the query of followers sets it.
+    pub is_critical: bool,
     /// Its prefixes that overlap that of the query, each with the newest change of the shared keys.
     pub prefixes: BTreeMap<Key, Index>,
     /// The rollouts whose values it may have.
@@ -72,7 +74,7 @@ impl Follower {
         let health = catalog.check(node, &SERF_HEALTH.into());
         let is_down = health.is_some_and(|check| check.status == CheckStatus::Critical);
         let running = pushes.running().map(|rollout| rollout.id).collect();
-        Follower { node: node.clone(), is_down, prefixes, running }
+        Follower { node: node.clone(), is_down, is_critical: false, prefixes, running }
     }
 
     pub fn is_hidden(&self) -> bool {

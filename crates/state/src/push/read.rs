@@ -1,13 +1,13 @@
 //! Queries of rollouts, and of the nodes that follow keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::KeysVersion;
 
 use super::progress::Follower;
-use super::rows::{Edit, Rollout};
+use super::rows::{Edit, Rollout, critical_checks};
 use crate::acl::{Resource, RowFilter};
 use crate::history::Target;
 use crate::ids::{Index, Key, NodeName};
@@ -120,17 +120,20 @@ pub(crate) fn answer(
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     let mut newest: BTreeMap<&Key, Index> = BTreeMap::new();
+    let critical = BTreeSet::from_iter(critical_checks(&tables.catalog).map(|(node, _)| node));
     let mut found = Vec::new();
     for (node, all) in &tables.pushes.follows {
         let Some(row) = tables.catalog.node(node) else { continue };
         let prefixes = all.iter().filter_map(|own| {
             let shared = longer(own, prefix)?;
-            let find = || Target::prefix(shared.clone()).newest(tables).max(tables.index_min());
+            let find =
+                || Target::prefix(shared.clone()).newest(tables, |_| true).max(tables.index_min());
             Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
         });
         let prefixes: BTreeMap<Key, Index> = prefixes.collect();
         if !prefixes.is_empty() {
-            found.push(Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes));
+            let follower = Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes);
+            found.push(Follower { is_critical: critical.contains(node), ..follower });
         }
     }
     found

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::progress::Follower;
-use crate::catalog::{CheckStatus, SERF_HEALTH};
+use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::Authorship;
 use crate::ids::{CheckId, Index, Key, NodeName};
 use crate::kv::{KvRow, KvTables};
@@ -133,16 +133,24 @@ impl Rollout {
     /// Names a check of these nodes that has turned critical since it began.
     pub fn new_critical(&self, view: &View, followers: &[Follower]) -> Option<String> {
         let nodes: BTreeSet<&NodeName> = followers.iter().map(|follower| &follower.node).collect();
-        let (node, check) = view.catalog().failing_checks().find(|(node, check)| {
-            let id = check.id.as_str();
-            check.status == CheckStatus::Critical
-                && nodes.contains(node)
-                && id != NODE_MAINTENANCE_CHECK
-                && !id.starts_with(SERVICE_MAINTENANCE_CHECK)
-                && !self.critical.contains(&((*node).clone(), check.id.clone()))
+        let (node, check) = critical_checks(view.catalog()).find(|(node, check)| {
+            nodes.contains(node) && !self.critical.contains(&((*node).clone(), (*check).clone()))
         })?;
-        Some(format!("{node}: the check {:?} is critical", check.id))
+        Some(format!("{node}: the check {check:?} is critical"))
     }
+}
+
+/// With their nodes in lower case. Maintenance says nothing about a push.
+pub(super) fn critical_checks(
+    catalog: &CatalogTables,
+) -> impl Iterator<Item = (&NodeName, &CheckId)> {
+    let critical = catalog.failing_checks().filter(|(_, check)| {
+        let id = check.id.as_str();
+        check.status == CheckStatus::Critical
+            && id != NODE_MAINTENANCE_CHECK
+            && !id.starts_with(SERVICE_MAINTENANCE_CHECK)
+    });
+    critical.map(|(node, check)| (node, &check.id))
 }
 
 pub(super) fn conflict(edits: &[Edit], kv: &KvTables) -> Option<String> {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
-use super::rows::{Edit, End, Plan, Rollout, Staged, conflict};
-use crate::catalog::CheckStatus;
+use super::rows::{Edit, End, Plan, Rollout, Staged, conflict, critical_checks};
 use crate::codec::encoded_bytes;
 use crate::event::Event;
 use crate::history::{Authorship, is_same};
@@ -216,9 +215,7 @@ fn begin(
     if pushes.running().count() >= RUNNING_MAX {
         return Err(Refusal::Conflict(format!("{RUNNING_MAX} pushes in steps run already")));
     }
-    let critical = catalog.failing_checks().filter(|(node, check)| {
-        check.status == CheckStatus::Critical && pushes.follows.contains_key(*node)
-    });
+    let critical = critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
     let keys = edits.len();
     let rollout = Rollout {
         id: writer.index,
@@ -229,7 +226,7 @@ fn begin(
         keys: keys as u64,
         begun: Vec::new(),
         end: None,
-        critical: Arc::new(critical.map(|(node, it)| (node.clone(), it.id.clone())).collect()),
+        critical: Arc::new(critical.map(|(node, check)| (node.clone(), check.clone())).collect()),
         edits: Arc::new(edits),
     };
     pass(writer, rollout, &mut by.clone());

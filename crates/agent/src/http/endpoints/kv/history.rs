@@ -55,6 +55,7 @@ fn version(Version { key, index, made, value }: &Version) -> KeyVersion {
 
 /// `?at=INDEX`: as a read at that index.
 pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
+    super::refuse_conflicts(call, &["at", "keys"])?;
     let index = number(call, "at")?.ok_or(HttpError::bad("at needs an index"))?;
     let found = api.read(query::kv_at(target(call), Index(index)), options).await?;
     let rows = found.as_ref().map_err(|why| HttpError::bad(why.clone()))?;

@@ -30,11 +30,20 @@ const PART_BYTES: usize = 512 << 10;
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 const STEPS_MAX: usize = 20;
+/// The longest path of Linux. A much longer key could not be read: it would not fit in a request.
+const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
+
+const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
+const ALL_CRITICAL: &str = "have a critical check already, so a step would prove nothing. Repair \
+                            one, or push without steps";
 
 pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     own::check(&api, &call, &["reason", "to", "percent", "hold", "timeout"])?;
     let (prefix, write) = (own::target(&call).key, options::write_of_keys(&call, &api.config)?);
     let (steps, layout) = (Steps::parse(&call)?, api.layout(&call.params));
+    if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
+        return Err(HttpError::bad("the prefix of a push in steps must end with a slash"));
+    }
     let edits = edits(&api, json_body(call.body, BODY_BYTES_MAX).await?)?;
     let read = Read { datacenter: write.datacenter.clone(), ..Read::of(&write.caller) };
     let plan = match steps {
@@ -75,6 +84,10 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
         let complaint = super::key_complaint(name).or((!is_plain).then_some("invalid key name"));
         if let Some(why) = complaint.filter(|_| !delete) {
             return Err(HttpError::bad(format!("{key:?}: {why}")));
+        }
+        if name.len() > PUSH_KEY_BYTES_MAX && !delete {
+            let begin = key.chars().take(80).collect::<String>();
+            return Err(too_large(format!("the key {begin:?}... has more than 4 KiB")));
         }
         if value.0.len() > bytes_max {
             let have = value.0.len();
@@ -126,8 +139,8 @@ impl Steps {
         }))
     }
 
-    /// Selects among the nodes that apply a changed key and are not down, in the order of their
-    /// names.
+    /// Selects among the nodes that apply a changed key, in the order of their names. One that has
+    /// a critical check already could not show that the push is bad.
     async fn plan(
         self,
         api: &Api,
@@ -157,12 +170,15 @@ impl Steps {
                 "a push in steps needs to read all nodes that apply these keys, and their prefixes";
             return Err(HttpError::new(StatusCode::FORBIDDEN, why));
         }
-        let nodes = followers.iter().filter(|it| !it.is_down && it.prefixes.keys().any(concerns));
-        let nodes =
-            Vec::from_iter(nodes.map(|it| it.node.folded()).filter(|it| matching.contains(it)));
+        let nodes = followers.iter().filter(|it| {
+            !it.is_down && it.prefixes.keys().any(concerns) && matching.contains(&it.node.folded())
+        });
+        let (critical, healthy): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_critical);
+        let nodes = Vec::from_iter(healthy.iter().map(|it| it.node.folded()));
         if nodes.is_empty() && !changed.is_empty() {
-            let why = "no running node matches and applies these keys: see `tribune kv applied`";
-            return Err(HttpError::bad(why));
+            return Err(HttpError::bad(critical.first().map_or(NO_NODE.to_owned(), |it| {
+                format!("{} and all other selected nodes {ALL_CRITICAL}", it.node)
+            })));
         }
         let (mut steps, mut taken) = (Vec::new(), 0);
         for count in self.percents.iter().map(|percent| (nodes.len() * percent).div_ceil(100)) {
