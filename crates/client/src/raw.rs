@@ -12,10 +12,19 @@ pub async fn get(
     name: &str,
     params: &[(&'static str, &str)],
 ) -> Result<Value, Error> {
+    read(client, (route, name), params).await
+}
+
+/// The same as a request that can also give the index of its answer.
+pub fn read(
+    client: &Client,
+    (route, name): (&str, &str),
+    params: &[(&'static str, &str)],
+) -> Read<Value> {
     let call = params
         .iter()
         .fold(Call::new("GET", route, name), |call, (name, value)| call.with(name, value));
-    Read::new(client, call, json).await
+    Read::new(client, call, json)
 }
 
 /// Null stands for no body, in the request and in the answer.

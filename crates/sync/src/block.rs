@@ -52,8 +52,9 @@ impl Block {
         self.updater.status()
     }
 
-    /// Waits for the next change, and applies it. The status then says how that went.
-    pub async fn update(&mut self) {
+    /// Waits for the next change, and applies it. The status then says how that went. True if it
+    /// has other files or another error than before.
+    pub async fn update(&mut self) -> bool {
         if let Some(next_at) = self.next_at {
             sleep_until(next_at).await;
             let pause = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
@@ -65,13 +66,8 @@ impl Block {
             Err((version, why)) => self.updater.fail(version, &why),
         }
         self.next_at = Some(Instant::now() + self.settings.interval.to_std());
-        let SyncStatus { name: path, applied, hash, error, .. } = self.status();
-        if !error.is_empty() && *error != before.error {
-            tracing::warn!(path, error, "cannot update files from keys");
-        } else if error.is_empty() && (*hash != before.hash || !before.error.is_empty()) {
-            let index = applied.as_ref().map(|version| version.index);
-            tracing::info!(path, index, "files are up to date");
-        }
+        let SyncStatus { hash, error, .. } = self.status();
+        *error != before.error || error.is_empty() && *hash != before.hash
     }
 
     /// The files that the newest data means.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use tribune_api::push::SyncStatus;
 use tribune_sync::{Block, SyncSettings};
 
 use crate::listeners::ApiHandle;
@@ -51,12 +52,23 @@ impl Syncs {
             reports.iter().for_each(|reports| reports.add_block(block.status()));
             let run = self.ending.clone().run_until_cancelled_owned(async move {
                 loop {
-                    block.update().await;
+                    if block.update().await {
+                        log(block.status());
+                    }
                     reports.iter().for_each(|reports| reports.set_block(block.status()));
                 }
             });
             let task = tokio::spawn(run.map(drop::<Option<()>>));
             self.running.push((settings.clone(), AbortOnDropHandle::new(task)));
         }
+    }
+}
+
+fn log(SyncStatus { name: path, applied, error, .. }: &SyncStatus) {
+    if error.is_empty() {
+        let index = applied.as_ref().map(|version| version.index);
+        tracing::info!(path, index, "files are up to date");
+    } else {
+        tracing::warn!(path, error, "cannot update files from keys: the agent tries again");
     }
 }

@@ -78,7 +78,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     kv::push::PUSH_COMMAND,
     kv::put::COMMAND,
     kv::steps::COMMAND,
-    kv::history::UNDO,
+    kv::undo::COMMAND,
     lb::COMMAND,
     leave::COMMAND,
     lock::COMMAND,

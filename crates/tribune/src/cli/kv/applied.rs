@@ -1,6 +1,7 @@
 //! `kv applied`: which nodes have the keys of a prefix. Pushes wait for the same.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -56,8 +57,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         true => settle(console, &requests, prefix, None, timeout(flags)?)?,
         false => read(&requests, prefix, ("applied", String::new()))?,
     };
-    output::show(console, as_json, &applied, |Applied { nodes, listeners, .. }| {
-        let tables = [nodes_table(nodes), listeners_table(listeners), summary(nodes) + "\n"];
+    output::show(console, as_json, &applied, |Applied { nodes, listeners, incomplete }| {
+        let summary =
+            if *incomplete && nodes.is_empty() { String::new() } else { summary(nodes) + "\n" };
+        let tables = [nodes_table(nodes), listeners_table(listeners), summary];
         Vec::from_iter(tables.into_iter().filter(|table| !table.is_empty())).join("\n")
     });
     verdict(&applied, flags.bool("wait"))
@@ -69,7 +72,10 @@ pub(super) fn read(
     prefix: &str,
     goal: (&'static str, String),
 ) -> Result<Applied, Failure> {
-    requests.get((KV, prefix), &vec![goal, ("applied", String::new()), ("recurse", String::new())])
+    let mut params = vec![("recurse", String::new())];
+    params.extend((goal.0 != "applied").then(|| ("applied", String::new())));
+    params.push(goal);
+    requests.get((KV, prefix), &params)
 }
 
 /// Waits until all nodes have the changes up to an index, or cannot, and says which.
@@ -102,7 +108,7 @@ fn settle(
     index: Option<u64>,
     timeout: Duration,
 ) -> Result<Applied, Failure> {
-    let began = Instant::now();
+    let (began, mut known) = (Instant::now(), Vec::new());
     let goal = ("applied", index.map(|index| index.to_string()).unwrap_or_default());
     loop {
         let is_late = began.elapsed() >= timeout;
@@ -111,7 +117,9 @@ fn settle(
             Err(failure) if is_late || !requests.may_pass() => return Err(failure),
             applied => applied.ok(),
         };
-        if let Some(applied) = applied {
+        if let Some(mut applied) = applied {
+            keep_vanished(&mut applied.nodes, known);
+            known = applied.nodes.clone();
             let mut states = applied.nodes.iter().map(|node| node.state);
             let is_open = states
                 .any(|state| matches!(state, NodeState::Behind | NodeState::Silent))
@@ -124,6 +132,16 @@ fn settle(
         }
         sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
     }
+}
+
+/// A node whose program has ended is no longer listed. That must not turn a wait into a success.
+fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
+    let listed = BTreeSet::from_iter(nodes.iter().map(|node| &node.node));
+    known.retain(|node| !listed.contains(&node.node));
+    for node in known.iter_mut().filter(|node| node.state == NodeState::Behind) {
+        (node.state, node.error) = (NodeState::Silent, "it no longer reports".to_owned());
+    }
+    nodes.append(&mut known);
 }
 
 /// Whoever waits wants a proof, and no node is none.

@@ -49,6 +49,12 @@ fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
     let (Some(old), Some(new)) = (text(before), text(after)) else {
         return vec![format!("(no text: {} bytes before, {} after)", before.len(), after.len())];
     };
+    if [(old, new), (new, old)]
+        .iter()
+        .any(|(one, other)| one.strip_prefix('\u{feff}') == Some(other))
+    {
+        return vec!["(only the byte-order mark differs)".to_owned()];
+    }
     if old != new && old.lines().eq(new.lines()) && !old.is_empty() && !new.is_empty() {
         return vec!["(only the line ends differ)".to_owned()];
     }

@@ -1,6 +1,7 @@
 //! Reads the files of a folder for a push or a pull. Hidden files, such as `.git`, are left out.
 //! Links are refused: one in a repository could point at any file of the machine.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -16,7 +17,9 @@ pub(super) fn is_hidden(name: &str) -> bool {
     name.split('/').any(|part| part.starts_with('.') && part != "." && part != "..")
 }
 
-pub(super) fn read(root: &Path) -> Result<Files, String> {
+/// Also returns the hidden names, but for those of Git and Tribune: nobody expects keys of these.
+pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), String> {
+    let mut hidden = BTreeSet::new();
     let (mut files, mut bytes, mut folders) = (Files::new(), 0, vec![String::new()]);
     while let Some(folder) = folders.pop() {
         let failed = |name: &str, why: &str| format!("{}: {why}", root.join(name).display());
@@ -25,6 +28,8 @@ pub(super) fn read(root: &Path) -> Result<Files, String> {
         for entry in entries.map_err(|error| failed(&folder, &io_text(&error)))? {
             let name = format!("{folder}{}", entry.file_name().to_string_lossy());
             if is_hidden(&name) {
+                let is_own = |tool| name[folder.len()..].starts_with(tool);
+                hidden.extend((!is_own(".git") && !is_own(".tribune-")).then(|| name.clone()));
                 continue;
             }
             let found = entry.metadata().map_err(|error| failed(&name, &io_text(&error)))?;
@@ -47,5 +52,5 @@ pub(super) fn read(root: &Path) -> Result<Files, String> {
             }
         }
     }
-    Ok(files)
+    Ok((files, hidden))
 }

@@ -1,14 +1,9 @@
-//! `kv history`, `kv diff` and `kv undo`: the past of keys.
+//! `kv history` and `kv diff`: the past of keys.
 
-use serde_json::Value;
 use tribune_api::history::{KeyDiff, KeyVersion};
-use tribune_api::push::{Rollout, RolloutState, Written};
 
-use super::applied::{self, TIMEOUT, WAIT};
-use super::difference::{self, SHORT};
-use super::requests::{
-    KV, PUSH, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, params, target,
-};
+use super::difference;
+use super::requests::{KV, RECURSE, Requests, all_flags, failure, params, target};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
@@ -52,31 +47,7 @@ Shows the last change of a key or a prefix, or all changes since an index.
     run: Run::Flags(diff),
 };
 
-pub(crate) const UNDO: Command = Command {
-    name: "kv undo",
-    synopsis: "Takes keys back to an earlier state",
-    arguments: "[options] KEY_OR_PREFIX",
-    help: "
-Undoes the last change of a key or a prefix, or all changes after an index.
-It shows the difference and asks. If somebody changes the keys meanwhile,
-nothing is written. An undo is a change like any other: you can undo it.
-
-    $ {program} kv undo app/
-    $ {program} kv undo -index=120 -wait app/
-",
-    flags: &[
-        Flag::count("index", "Go back to the keys as they were at this index."),
-        REASON,
-        RECURSE,
-        TIMEOUT,
-        WAIT,
-        YES,
-    ],
-    api: Api::Servers,
-    run: Run::Flags(undo),
-};
-
-/// A table has only the beginning of each value.
+/// Of a longer value, a table shows only the size.
 const VALUE_CHARS_MAX: usize = 40;
 
 fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -129,48 +100,4 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         false => difference::show(console, &difference::of_keys(&keys), usize::MAX),
     }
     Ok(())
-}
-
-fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let flags = &all_flags(&UNDO, flags)?;
-    let ((key, of_target), timeout) = (target(flags)?, applied::timeout(flags)?);
-    let requests = Requests::new(console, flags)?;
-    requests.require_history()?;
-    let pushes: Vec<Rollout> = requests.get((PUSH, key), &Vec::new())?;
-    if let Some(push) = pushes.iter().find(|push| push.state == RolloutState::Running) {
-        let stop = format!("tribune kv steps -stop {}", push.prefix);
-        return Err(failure(format!("a push in steps runs. To undo it: {stop}")));
-    }
-    let last = [of_target.clone(), vec![("history", String::new()), ("limit", "1".to_owned())]];
-    let last: Vec<KeyVersion> = requests.get((KV, key), &last.concat())?;
-    let mut read = requests.client.kv().get(key).option("history", "").option("limit", 1);
-    read = of_target.iter().fold(read, |read, (name, value)| read.option(name, value));
-    // Nothing may change after this index, which is before the difference is read.
-    let cas = requests.wait(read.answer())?.meta.index;
-    match last.first() {
-        Some(KeyVersion { index, author, reason, .. }) => {
-            console.line(&format!("The last change is at index {index}, by {author}: {reason:?}"));
-        }
-        None if !key.ends_with('/') && of_target.is_empty() => {
-            return Err(failure(format!("No history of: {key}. A prefix needs a final slash")));
-        }
-        None => {}
-    }
-    let query = [of_target.clone(), vec![("diff", flags.text_or("index", "").to_owned())]].concat();
-    let keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;
-    if keys.is_empty() {
-        console.line("No differences");
-        return Ok(());
-    }
-    let back = difference::of_keys(&keys).into_iter().map(|(key, old, new)| (key, new, old));
-    difference::show(console, &Vec::from_iter(back), SHORT);
-    confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
-    let query = [of_target, params(flags, &["index", "reason"]), vec![("cas", cas.to_string())]];
-    let written: Written =
-        requests.send("PUT", ("/v1/kv-undo/", key), &query.concat(), &Value::Null)?;
-    console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
-    match flags.bool("wait") {
-        true => applied::wait(console, &requests, key, Some(written.index), timeout),
-        false => Ok(()),
-    }
 }

@@ -84,6 +84,10 @@ fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     confirm(console, flags, &format!("Remove the old values of {key:?} for good?"))?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
+    if purged.keys == 0 && query.is_empty() && !key.ends_with('/') {
+        console.line(&format!("{key} has no old values. A prefix needs a final slash"));
+        return Ok(());
+    }
     console.line(&format!("Purged the old values of {}", count(purged.keys, "key")));
     Ok(())
 }

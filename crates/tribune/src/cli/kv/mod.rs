@@ -14,6 +14,7 @@ pub(crate) mod push;
 pub(crate) mod put;
 mod requests;
 pub(crate) mod steps;
+pub(crate) mod undo;
 
 use super::base::{Command, Console, Failure};
 

@@ -13,11 +13,11 @@ use tribune_sync::folder_prefix;
 use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, Difference, SHORT};
 use super::folder::{self, is_hidden};
-use super::requests::{PUSH, REASON, Requests, YES, all_flags, confirm, count, failure, params};
+use super::requests::{
+    DRY_RUN, PUSH, REASON, Requests, YES, all_flags, confirm, count, failure, left_out, params,
+};
 use super::{formats, steps};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
-
-const DRY_RUN: Flag = Flag::bool("dry-run", "Only show the difference.");
 
 pub(crate) const PUSH_COMMAND: Command = Command {
     name: "kv push",
@@ -84,12 +84,12 @@ fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
 
 /// The keys that can be files, by their names after the prefix.
 fn read_keys(requests: &Requests, prefix: &str) -> Result<BTreeMap<String, KvPair>, Failure> {
-    let answer = requests.wait(requests.client.kv().list(prefix).answer())?;
-    if answer.meta.filtered_by_acl {
-        return Err(failure(format!("the token may not read all keys below {prefix:?}")));
-    }
     let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
-    let keys = answer.value.into_iter().filter(|pair| !pair.key.ends_with('/')).filter_map(named);
+    let keys = requests
+        .list(prefix)?
+        .into_iter()
+        .filter(|pair| !pair.key.ends_with('/'))
+        .filter_map(named);
     Ok(keys.filter(|(name, _)| !is_hidden(name)).collect())
 }
 
@@ -97,10 +97,15 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&PUSH_COMMAND, flags)?;
     let ((prefix, root), timeout) = (arguments(flags)?, applied::timeout(flags)?);
     let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
-    let values =
-        values(flags, root).map_err(|why| failure(format!("{why}\nNothing was written")))?;
+    let refused = |why| failure(format!("{why}\nNothing was written"));
+    let (files, hidden) = folder::read(root).map_err(refused)?;
+    let values = values(flags, root, files).map_err(refused)?;
     let requests = Requests::new(console, flags)?;
     let keys = read_keys(&requests, &prefix)?;
+    if !flags.bool("dry-run") {
+        requests.ended_pushes(&prefix)?;
+    }
+    left_out(console, "Hidden", hidden);
     let edits = edits(&prefix, &values, &keys, flags.bool("delete"));
     let value = |edit: &KeyEdit| keys.get(&edit.key[prefix.len()..]).map(|pair| &*pair.value.0);
     let shown = edits.iter().map(|it| (&*it.key, value(it), (!it.delete).then_some(&*it.value.0)));
@@ -137,10 +142,10 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// The values of a folder by their names.
-fn values(flags: &Parsed, root: &Path) -> Result<Files, String> {
+fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, String> {
     let checks = flags.text("check").is_none() || flags.bool("check");
     let (mut values, mut bytes, mut errors) = (Files::new(), 0, Vec::new());
-    for (name, content) in folder::read(root)? {
+    for (name, content) in files {
         let found = match formats::Format::of(&name) {
             Some((stem, format)) if flags.bool("spread") => format.spread(stem, &content),
             Some((_, format)) if checks => {
@@ -189,13 +194,17 @@ fn edits(
 fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&PULL_COMMAND, flags)?;
     let (prefix, root) = arguments(flags)?;
-    let keys = read_keys(&Requests::new(console, flags)?, &prefix)?;
+    let requests = Requests::new(console, flags)?;
+    let keys = read_keys(&requests, &prefix)?;
     if keys.is_empty() {
         return Err(failure(format!("No key exists below: {prefix}")));
     }
+    if flags.bool("delete") {
+        requests.require_read(&prefix)?;
+    }
     let values: Files = keys.into_iter().map(|(name, pair)| (name, pair.value.0)).collect();
     tribune_sync::folder::check_names(&values).map_err(failure)?;
-    let files = if root.exists() { folder::read(root).map_err(failure)? } else { Files::new() };
+    let files = if root.exists() { folder::read(root).map_err(failure)?.0 } else { Files::new() };
     let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();
     let names: BTreeSet<&String> = values.keys().chain(&old).collect();
     let shown = names.into_iter().map(|name| {

@@ -4,6 +4,8 @@ use std::cell::Cell;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tribune_api::kv::KvPair;
+use tribune_api::push::{Rollout, RolloutState};
 use tribune_client::{Client, Write, raw};
 
 use super::{missing_key, one_word, without_slash};
@@ -13,6 +15,7 @@ use crate::cli::base::{Command, Console, Failure, Flag, Parsed};
 pub(super) const KV: &str = "/v1/kv/";
 pub(super) const PUSH: &str = "/v1/kv-push/";
 
+pub(super) const DRY_RUN: Flag = Flag::bool("dry-run", "Only show the difference.");
 pub(super) const REASON: Flag = Flag::text("reason", "Why you do it, for the history.");
 pub(super) const RECURSE: Flag =
     Flag::bool("recurse", "Take the key as a prefix, as a final slash does.");
@@ -53,10 +56,51 @@ impl Requests {
 
     pub fn get<T: DeserializeOwned>(
         &self,
-        (route, name): (&str, &str),
+        path: (&str, &str),
         params: &Params,
     ) -> Result<T, Failure> {
-        decode(self.wait(raw::get(&self.client, route, name, &borrowed(params)))?)
+        Ok(self.get_with_index(path, params)?.0)
+    }
+
+    pub fn get_with_index<T: DeserializeOwned>(
+        &self,
+        path: (&str, &str),
+        params: &Params,
+    ) -> Result<(T, u64), Failure> {
+        let answer = self.wait(raw::read(&self.client, path, &borrowed(params)).answer())?;
+        Ok((decode(answer.value)?, answer.meta.index))
+    }
+
+    /// The pushes in steps that overlap a prefix, the newest first. One that runs is an error: it
+    /// would write its keys after this command.
+    pub fn ended_pushes(&self, prefix: &str) -> Result<Vec<Rollout>, Failure> {
+        let pushes: Vec<Rollout> = self.get((PUSH, prefix), &Vec::new())?;
+        match pushes.iter().find(|push| push.state == RolloutState::Running) {
+            Some(Rollout { prefix, .. }) => Err(failure(format!(
+                "a push in steps runs. Wait for it, or undo it: tribune kv steps -stop {prefix}"
+            ))),
+            None => Ok(pushes),
+        }
+    }
+
+    /// All keys of a prefix; an error if the token may not read some.
+    pub fn list(&self, prefix: &str) -> Result<Vec<KvPair>, Failure> {
+        let answer = self.wait(self.client.kv().list(prefix).answer())?;
+        if answer.meta.filtered_by_acl {
+            return Err(failure(format!("the token may not read all keys below {prefix:?}")));
+        }
+        if answer.value.is_empty() {
+            self.require_read(prefix)?;
+        }
+        Ok(answer.value)
+    }
+
+    /// A list of keys does not tell a client without a token that it lacks some. This route does.
+    pub fn require_read(&self, prefix: &str) -> Result<(), Failure> {
+        match self.runtime.block_on(raw::get(&self.client, "/v1/agent/kv/", prefix, &[])) {
+            Err(error) if error.status() == Some(403) => Err(failure(error)),
+            _ => Ok(()),
+        }
     }
 
     pub fn send<T: DeserializeOwned>(
@@ -128,6 +172,16 @@ pub(super) fn confirm(
         true => Ok(()),
         false => Err(Failure::text("Nothing was changed. Answer yes, or give -yes.")),
     }
+}
+
+/// Names the first of the keys or files that a command leaves out, if there are any.
+pub(super) fn left_out(console: &mut Console, why: &str, names: impl IntoIterator<Item = String>) {
+    let mut names = names.into_iter();
+    let Some(first) = names.next() else { return };
+    console.line(&match names.count() {
+        0 => format!("{why}, and left out: {first}"),
+        more => format!("{why}, and left out: {first} and {more} more"),
+    });
 }
 
 /// `1 key`, `2 keys`.

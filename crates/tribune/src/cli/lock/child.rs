@@ -8,13 +8,13 @@ use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
+use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tribune_client::io_text;
 
-use super::processes::Processes;
+use super::processes::{GROUP_INTERVAL, Processes};
 use crate::cli::base::signals::Signals;
 use crate::cli::base::{Console, Parsed};
 
@@ -24,8 +24,6 @@ use crate::cli::base::{Console, Parsed};
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The same after a loss. A holder that is cut off notices it 1.5 s before another may begin.
 const LOST_TIME_MAX: Duration = Duration::from_secs(1);
-/// How often to check whether the rest of a group has ended.
-const GROUP_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum End {
@@ -47,16 +45,12 @@ pub(super) fn start(
     command.args(&words[1..]).env("CONSUL_LOCK_HELD", "true");
     let reads = flags.bool("pass-stdin");
     command.stdin(if reads { Stdio::inherit() } else { Stdio::null() });
-    // Only the group in the foreground may read from a terminal.
-    if reads && io::stdin().is_terminal() {
-        set_child_subreaper(Some(getpid()))?;
-        return Ok((command.spawn()?, Processes::Descendants));
+    let reads_terminal = reads && io::stdin().is_terminal();
+    if !reads_terminal {
+        // Ctrl-Z would stop only this process, and the program would run on without the lock.
+        drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
     }
-    // Ctrl-Z would stop only this process, and the program would run on without the lock.
-    drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
-    let child = command.process_group(0).spawn()?;
-    let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    Ok((child, id.map_or(Processes::Descendants, Processes::Group)))
+    Processes::spawn(&mut command, reads_terminal)
 }
 
 pub(super) async fn run(
@@ -75,8 +69,8 @@ pub(super) async fn run(
     };
     let mut ended = pin!(async {
         let status = child.wait().await;
-        while has_signal.get() && !processes.running().is_empty() {
-            sleep(GROUP_INTERVAL).await;
+        if has_signal.get() {
+            processes.ended().await;
         }
         status
     });

@@ -1,9 +1,12 @@
 //! A program with all that it has started. A shell ends before those, and passes no signals on.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::time::Duration;
+use std::{fs, io};
 
-use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, set_child_subreaper};
+use tokio::process::{Child, Command};
+use tokio::time::sleep;
 
 pub(crate) enum Processes {
     Group(Pid),
@@ -11,7 +14,29 @@ pub(crate) enum Processes {
     Descendants,
 }
 
+/// How often to check whether the rest of the processes has ended.
+pub(crate) const GROUP_INTERVAL: Duration = Duration::from_millis(50);
+
 impl Processes {
+    /// Starts a program in a group of its own, unless it reads from a terminal: only the group in
+    /// the foreground may do that.
+    pub fn spawn(command: &mut Command, reads_terminal: bool) -> io::Result<(Child, Processes)> {
+        if reads_terminal {
+            set_child_subreaper(Some(getpid()))?;
+            return Ok((command.spawn()?, Processes::Descendants));
+        }
+        let child = command.process_group(0).spawn()?;
+        let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        Ok((child, id.map_or(Processes::Descendants, Processes::Group)))
+    }
+
+    /// Waits until none runs.
+    pub async fn ended(&self) {
+        while !self.running().is_empty() {
+            sleep(GROUP_INTERVAL).await;
+        }
+    }
+
     /// Some may have ended already.
     pub fn send(&self, signal: Signal) {
         match self {
@@ -22,7 +47,7 @@ impl Processes {
         }
     }
 
-    pub fn running(&self) -> Vec<Pid> {
+    fn running(&self) -> Vec<Pid> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let all: BTreeMap<i32, _> =

@@ -8,6 +8,7 @@ use std::path::absolute;
 use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 use tribune_api::push::SyncStatus;
+use tribune_sync::folder::Files;
 use tribune_sync::{Block, SyncSettings};
 
 use self::report::{Reporter, fetch};
@@ -59,18 +60,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let reporter = Reporter::start(&client);
         let updates = async {
             loop {
-                let before = block.status().clone();
-                reporter.set(has_report.then(|| before.clone()));
-                block.update().await;
-                let SyncStatus { name, hash, error, .. } = block.status();
+                reporter.set(has_report.then(|| block.status().clone()));
+                let is_news = block.update().await;
+                let SyncStatus { name, prefix, hash, error, .. } = block.status();
                 match error.as_str() {
-                    "" if *hash != before.hash || !before.error.is_empty() => {
-                        console.line(&format!("{name} is up to date"));
+                    _ if !is_news => {}
+                    "" if *hash == tribune_sync::hash(&Files::new()) => {
+                        console.line(&format!("{name} is up to date: no key is below {prefix:?}"));
                     }
-                    "" => {}
+                    "" => console.line(&format!("{name} is up to date")),
                     _ if is_once => return Err(Failure::text(format!("Error! {error}"))),
-                    _ if *error != before.error => console.error(&format!("Error! {error}")),
-                    _ => {}
+                    _ => console.error(&format!("Error! {error}")),
                 }
                 if is_once {
                     return Ok(());

@@ -9,9 +9,9 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
+use rustix::process::Signal;
 use tokio::process::Child;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tribune_api::push::SyncStatus;
 use tribune_client::io_text;
 use tribune_sync::folder::Files;
@@ -52,13 +52,10 @@ again. It passes signals on, and ends with the program and its exit code.
 /// Source: the manual page execve(2).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
 const VARIABLES_BYTES_MAX: usize = 1 << 20;
-/// How often to check whether the rest of the processes has ended.
-const GROUP_INTERVAL: Duration = Duration::from_millis(20);
 const ENDING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 
 struct Runner<'a> {
     flags: &'a Parsed,
-    prefixes: Vec<String>,
     inputs: Inputs,
     /// One for each prefix.
     statuses: Vec<SyncStatus>,
@@ -83,11 +80,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let status =
         |it: &String| SyncStatus { name: name.clone(), prefix: it.clone(), ..Default::default() };
     let (statuses, inputs) =
-        (prefixes.iter().map(status).collect(), Inputs::new(fetch(&client), prefixes.clone()));
+        (prefixes.iter().map(status).collect(), Inputs::new(fetch(&client), prefixes));
     let (program, variables) = (None, Files::new());
     let mut runner = Runner {
         flags,
-        prefixes,
         inputs,
         statuses,
         signal,
@@ -238,7 +234,7 @@ impl Runner<'_> {
 
     fn wanted(&self, console: &mut Console) -> Result<Files, String> {
         let mut variables = Files::new();
-        for prefix in &self.prefixes {
+        for SyncStatus { prefix, .. } in &self.statuses {
             let mut keys = BTreeMap::new();
             for (rest, value) in self.inputs.keys.get(prefix).iter().flat_map(|keys| &keys.values) {
                 let (name, key) = (variable_name(rest), format!("{prefix}{rest}"));
@@ -250,11 +246,12 @@ impl Runner<'_> {
                 } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
                     return Err(format!("{other:?} and {key:?} are both the variable {name}"));
                 } else {
-                    // Files end with a line end, and a variable should not.
-                    let text = value.strip_suffix(b"\r\n").or(value.strip_suffix(b"\n"));
-                    variables.insert(name, value.slice_ref(text.unwrap_or(value)));
+                    variables.insert(name, value.slice_ref(without_file_marks(value)));
                 }
             }
+        }
+        if variables.is_empty() && self.program.is_none() {
+            console.error("No key gives a variable: check -prefix");
         }
         let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
         match bytes > VARIABLES_BYTES_MAX {
@@ -269,15 +266,19 @@ impl Runner<'_> {
         processes.send(Signal::TERM);
         let ended = async {
             let _ = child.wait().await;
-            while !processes.running().is_empty() {
-                sleep(GROUP_INTERVAL).await;
-            }
+            processes.ended().await;
         };
         if timeout(self.stop_time, ended).await.is_err() {
             processes.send(Signal::KILL);
             let _ = child.wait().await;
         }
     }
+}
+
+/// Files may begin with a byte-order mark and end with a line end. A variable should not.
+fn without_file_marks(value: &[u8]) -> &[u8] {
+    let text = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+    text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n")).unwrap_or(text)
 }
 
 fn variable_name(key: &str) -> String {
@@ -291,14 +292,7 @@ fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> 
     command
         .args(&words[1..])
         .envs(variables.iter().map(|(name, it)| (name, OsStr::from_bytes(it))));
-    // Only the group in the foreground may read from a terminal.
-    if io::stdin().is_terminal() {
-        set_child_subreaper(Some(getpid()))?;
-        return Ok((command.spawn()?, Processes::Descendants));
-    }
-    let child = command.process_group(0).spawn()?;
-    let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    Ok((child, id.map_or(Processes::Descendants, Processes::Group)))
+    Processes::spawn(&mut command, io::stdin().is_terminal())
 }
 
 /// As a shell reports it.

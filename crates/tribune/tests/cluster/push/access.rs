@@ -14,11 +14,14 @@ const ROOT: &str = "token=root";
 
 /// A token that may read all nodes, and the keys of a prefix. Returns its accessor and its secret.
 fn reader(http: SocketAddr, prefix: &str) -> (String, String) {
+    let nodes = r#"node_prefix "" { policy = "read" }"#;
+    token(http, &format!(r#"key_prefix "{prefix}" {{ policy = "read" }} {nodes}"#))
+}
+
+fn token(http: SocketAddr, rules: &str) -> (String, String) {
     let write = |what, body: Value| {
         send(http, "PUT", &format!("/v1/acl/{what}?{ROOT}"), &body.to_string()).expect("a write")
     };
-    let rules = format!(r#"key_prefix "{prefix}" {{ policy = "read" }}"#)
-        + r#" node_prefix "" { policy = "read" }"#;
     let policy = write("policy", json!({ "Name": uuid::Uuid::new_v4(), "Rules": rules }));
     let token = write("token", json!({ "Policies": [{ "ID": policy["ID"] }] }));
     let text = |field: &str| token[field].as_str().expect("a text").to_owned();
@@ -51,6 +54,35 @@ fn a_block_whose_token_loses_its_rights_says_so_and_keeps_its_files() {
     assert_has(&run(http, 1, &["sync", &token, "-once", "-prefix=app/", &folder]), "denied");
     assert_has(&run(http, 1, &["run", &token, "-prefix=app/", "--", "true"]), "denied");
     assert_eq!(read(&fleet.path("losing/one")), "old");
+    for command in ["kv push", "kv pull"] {
+        assert_has(&run(http, 1, &[command, "-dry-run", "app/", &source]), "denied");
+    }
+}
+
+#[test]
+fn a_hidden_node_is_no_proof_and_only_a_writer_may_report() {
+    let mut fleet = Fleet::start(1, CLOSED);
+    let http = fleet.add(&[fleet.syncing("a", "token = \"root\"").config(CLOSED)]);
+    await_states(http, ROOT, &["current"]);
+    let keys = r#"key_prefix "app/" { policy = "write" }"#;
+    let with = |rule: &str| token(http, &format!("{keys} {rule}")).1;
+
+    let blind = format!("-token={}", with(r#"node "other" { policy = "read" }"#));
+    let source = fleet.source(&[("one", "1")]);
+    let words = ["kv push", &blind, "-yes", "-percent=50", "app/", &source];
+    assert_has(&run(http, 1, &words), "needs to read all nodes");
+    let words = ["kv push", &blind, "-yes", "-wait", "app/", &source];
+    assert_has(&run(http, 2, &words), "may not read all nodes");
+
+    for (rule, status) in [
+        (r#"node "a" { policy = "read" }"#, 403),
+        (r#"node "a" { policy = "write" }"#, 200),
+        (r#"service "web" { policy = "write" }"#, 200),
+    ] {
+        let path = format!("/v1/agent/sync?token={}", with(rule));
+        let report = Some(r#"{"Name":"program","Prefix":"app/"}"#);
+        assert_eq!(request(http, "PUT", &path, &[], report).expect(rule).status, status, "{rule}");
+    }
 }
 
 #[test]

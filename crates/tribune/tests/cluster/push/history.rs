@@ -40,6 +40,43 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
 }
 
 #[test]
+fn the_undo_of_a_prefix_names_the_keys_that_it_leaves_alone() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    let lock = |key: &str| {
+        let session = send(http, "PUT", "/v1/session/create", r#"{"Behavior":"delete"}"#);
+        let id = session.expect("a session")["ID"].as_str().expect("an id").to_owned();
+        send(http, "PUT", &format!("/v1/kv/app/{key}?acquire={id}"), "1").expect("a lock");
+        id
+    };
+    let ended = lock("ended");
+    let index = push(http, "", &[("one", "1")]).expect("a push");
+    send(http, "PUT", &format!("/v1/session/destroy/{ended}"), "").expect("its end");
+    lock("leader");
+    send(http, "PUT", "/v1/kv-limits/app/secret?history=0", "").expect("limits");
+    push(http, "", &[("one", "2"), ("secret", "2")]).expect("a push");
+    let index = format!("-index={index}");
+    let output = run(http, 0, &["kv undo", "-dry-run", &index, "app/"]);
+    assert_has(&output, "Of a session, and left out: app/ended and 1 more\n");
+    assert_has(&output, "Without history, and left out: app/secret\n");
+    assert_eq!(get(http, "/v1/kv/app/one?raw"), 2);
+    run(http, 0, &["kv undo", "-yes", &index, "app/"]);
+    assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/leader", "app/one", "app/secret"]));
+    assert_eq!(get(http, "/v1/kv/app/one?raw"), 1);
+}
+
+#[test]
+fn a_push_names_hidden_files_and_refuses_a_key_that_no_request_could_read() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    let source = fleet.source(&[(".env", "1"), (".gitignore", "1"), ("one", "1")]);
+    assert_has(&run(http, 0, &["kv push", "-yes", "app/", &source]), "left out: .env\n");
+    let refusal = push(http, "", &[(&"k".repeat(200_000), "1")]).expect_err("a refusal");
+    assert_has(&refusal.to_string(), "more than 4 KiB");
+    assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
+}
+
+#[test]
 fn a_dry_run_names_the_change_the_nodes_and_the_listeners_and_writes_nothing() {
     let mut fleet = Fleet::start(1, "");
     let http = fleet.add(&[fleet.syncing("a", "")]);

@@ -1,6 +1,7 @@
 //! `tribune run` and `tribune sync`.
 
 use tribune_testkit::Signal;
+use tribune_testkit::http::request;
 
 use super::{Fleet, assert_has, await_file, await_states, finish, push, read, run, spawn};
 
@@ -8,7 +9,7 @@ use super::{Fleet, assert_has, await_file, await_states, finish, push, read, run
 fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
-    let keys = [("db-host", "one"), ("path", "/nowhere"), ("ld_example", "/nowhere")];
+    let keys = [("db-host", "\u{feff}one\r\n"), ("path", "/nowhere"), ("ld_example", "/nowhere")];
     push(http, "", &keys).expect("a push");
     // The program ends with the command, even if that is killed.
     let script = r#"trap 'echo "$DB_HOST ends"; exit 7' TERM
@@ -23,7 +24,7 @@ fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
     let source = fleet.source(&[("db-host", "two")]);
     assert_has(&run(http, 0, &["kv push", "-yes", "-wait", "app/", &source]), "1 of 1 node");
     command.wait_for_log("two begins").expect("a restart");
-    assert_has(&command.log(), "one ends");
+    assert_has(&command.log(), "\none ends");
 
     fleet.source(&[("db-host", "a\0b")]);
     assert_has(&run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]), "a zero byte");
@@ -31,6 +32,42 @@ fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
     command.signal(Signal::TERM).expect("it runs");
     assert_has(&finish(command, 7), "two ends");
     await_states(http, "", &[]);
+}
+
+#[test]
+fn run_signals_a_change_and_passes_signals_on() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    let script = r#"trap 'echo got HUP' HUP; trap 'echo got USR1' USR1; trap 'exit 0' TERM
+        echo begins; while kill -0 $PPID; do sleep 0.05; done"#;
+    let words = ["run", "-prefix=app/", "-interval=10ms", "-signal=HUP", "--", "sh", "-c", script];
+    let mut command = spawn(http, &words);
+    command.wait_for_log("begins").expect("a start");
+    assert_has(&command.log(), "No key gives a variable");
+    push(http, "", &[("port", "80")]).expect("a push");
+    command.wait_for_log("got HUP").expect("the signal of the change");
+    command.signal(Signal::USR1).expect("it runs");
+    command.wait_for_log("got USR1").expect("the signal");
+    command.signal(Signal::TERM).expect("it runs");
+    assert_eq!(finish(command, 0).matches("begins").count(), 1);
+}
+
+#[test]
+fn a_wait_names_a_node_whose_report_ends_meanwhile() {
+    let mut fleet = Fleet::start(1, "");
+    let server = fleet.servers[0].http;
+    let http = fleet.add(&[fleet.syncing("a", "")]);
+    let report = |ttl: &str| {
+        let path = format!("/v1/agent/sync?ttl={ttl}");
+        let status = Some(r#"{"Name":"program","Prefix":"app/"}"#);
+        request(server, "PUT", &path, &[], status).and_then(|it| it.good()).expect("a report");
+    };
+    report("30s");
+    await_states(http, "", &["current", "behind"]);
+    report("10s");
+    let source = fleet.source(&[("port", "80")]);
+    let output = run(http, 2, &["kv push", "-yes", "-wait", "-timeout=12s", "app/", &source]);
+    assert_has(&output, "1 of 2 nodes have it");
 }
 
 #[test]

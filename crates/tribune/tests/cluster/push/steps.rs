@@ -5,9 +5,10 @@ use std::fs;
 use std::net::SocketAddr;
 
 use anyhow::ensure;
+use serde_json::json;
 use tribune_testkit::{wait_until, wait_until_equal};
 
-use super::{Fleet, assert_has, await_file, await_states, finish, get, push, run, spawn};
+use super::{Fleet, assert_has, await_file, await_states, finish, get, push, run, send, spawn};
 
 /// The nodes `a`, `b` and `c` with the value `old`. Node `a` is held at its next update.
 fn prepare(servers: usize) -> (Fleet, SocketAddr) {
@@ -48,6 +49,20 @@ fn a_service_that_turns_critical_undoes_the_push_before_other_nodes_see_it() {
     await_file(&fleet.path("a.seen"), "old\nnew\nold\n");
     assert_eq!([fleet.seen("b"), fleet.seen("c")], [["old"]; 2]);
     assert_eq!(get(http, "/v1/kv/app/mode?history").as_array().map(Vec::len), Some(1));
+    assert_has(&run(http, 1, &["kv undo", "-yes", "app/"]), "has undone itself already");
+
+    // While the check is critical, its node cannot show that a push is bad.
+    assert_has(
+        &run(http, 1, &["kv push", "-yes", to, "app/", &source]),
+        "a critical check already",
+    );
+    push(http, "percent=1&hold=1h", &[("mode", "new")]).expect("a push");
+    assert_eq!(get(http, "/v1/kv-push/app/")[0]["Steps"], json!([["b"]]));
+    // The old files differ from no key, but the steps would go on.
+    fleet.source(&[("mode", "old")]);
+    assert_has(&run(http, 1, &["kv push", "-yes", "app/", &source]), "a push in steps runs");
+    let unstoppable = send(http, "PUT", "/v1/kv-push/other?percent=1", "[]");
+    assert_has(&unstoppable.expect_err("a refusal").to_string(), "must end with a slash");
 }
 
 #[test]

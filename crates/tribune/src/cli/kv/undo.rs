@@ -1,0 +1,126 @@
+//! `kv undo`: takes keys back to an earlier state, and names those that stay as they are.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use tribune_api::history::{KeyDiff, KeyVersion};
+use tribune_api::push::{Rollout, RolloutState, Written};
+
+use super::applied::{self, TIMEOUT, WAIT};
+use super::difference::{self, SHORT};
+use super::requests::{
+    DRY_RUN, KV, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, left_out,
+    params, target,
+};
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+
+pub(crate) const COMMAND: Command = Command {
+    name: "kv undo",
+    synopsis: "Takes keys back to an earlier state",
+    arguments: "[options] KEY_OR_PREFIX",
+    help: "
+Undoes the last change of a key or a prefix, or all changes after an index.
+It shows the difference and asks. If somebody changes the keys meanwhile,
+nothing is written. An undo is a change like any other: you can undo it.
+
+    $ {program} kv undo app/
+    $ {program} kv undo -index=120 -wait app/
+",
+    flags: &[
+        DRY_RUN,
+        Flag::count("index", "Go back to the keys as they were at this index."),
+        REASON,
+        RECURSE,
+        TIMEOUT,
+        WAIT,
+        YES,
+    ],
+    api: Api::Servers,
+    run: Run::Flags(undo),
+};
+
+fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &all_flags(&COMMAND, flags)?;
+    let ((key, of_target), timeout) = (target(flags)?, applied::timeout(flags)?);
+    let is_prefix = key.ends_with('/') || !of_target.is_empty();
+    let requests = Requests::new(console, flags)?;
+    let pushes = requests.ended_pushes(key)?;
+    let last = [of_target.clone(), vec![("history", String::new()), ("limit", "1".to_owned())]];
+    // Nothing may change after this index, which is before the difference is read.
+    let (last, cas) = requests.get_with_index::<Vec<KeyVersion>>((KV, key), &last.concat())?;
+    match last.first() {
+        Some(KeyVersion { time: None, .. }) => {
+            let why = "see `tribune kv limits`";
+            return Err(failure(format!("The history has no change of {key}: {why}")));
+        }
+        Some(last @ KeyVersion { index, author, reason, .. }) => {
+            console.line(&format!("The last change is at index {index}, by {author}: {reason:?}"));
+            if flags.text("index").is_none() {
+                refuse_after_failed_push(pushes.first(), last)?;
+            }
+        }
+        None if is_prefix => {}
+        None => return Err(failure(format!("No history of: {key}. A prefix needs a final slash"))),
+    }
+    let query = [of_target.clone(), vec![("diff", flags.text_or("index", "").to_owned())]].concat();
+    let mut keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;
+    if is_prefix {
+        let index = flags.text("index").and_then(|index| index.parse().ok());
+        let index = index.or(last.first().map(|last| last.index - 1)).unwrap_or(cas);
+        left_out(console, "Without history", without_history(&requests, key, index, &keys)?);
+        let is_held =
+            |it: &mut KeyDiff| it.before.iter().chain(&it.after).any(|it| !it.session.is_empty());
+        left_out(console, "Of a session", keys.extract_if(.., is_held).map(|it| it.key));
+    }
+    if keys.is_empty() {
+        console.line("No differences");
+        return Ok(());
+    }
+    let back = difference::of_keys(&keys).into_iter().map(|(key, old, new)| (key, new, old));
+    difference::show(console, &Vec::from_iter(back), SHORT);
+    if flags.bool("dry-run") {
+        return Ok(());
+    }
+    confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
+    let query = [of_target, params(flags, &["index", "reason"]), vec![("cas", cas.to_string())]];
+    let written: Written =
+        requests.send("PUT", ("/v1/kv-undo/", key), &query.concat(), &Value::Null)?;
+    console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
+    match flags.bool("wait") {
+        true => applied::wait(console, &requests, key, Some(written.index), timeout),
+        false => Ok(()),
+    }
+}
+
+/// `kv push || kv undo` must neither take back the last good change, nor bring the bad one back.
+fn refuse_after_failed_push(push: Option<&Rollout>, last: &KeyVersion) -> Result<(), Failure> {
+    match push {
+        Some(Rollout { id, state: RolloutState::Undone, .. })
+            if last.index < *id || last.reason == format!("undo of push {id}") =>
+        {
+            Err(failure(format!(
+                "push {id} in steps has undone itself already. To undo the last change \
+                 all the same, give -index={}",
+                last.index - 1
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The keys that were written after an index, and that the history knows nothing of.
+fn without_history(
+    requests: &Requests,
+    prefix: &str,
+    index: u64,
+    differences: &[KeyDiff],
+) -> Result<BTreeSet<String>, Failure> {
+    let written = requests.list(prefix)?.into_iter().filter(|pair| pair.modify_index > index);
+    let mut keys = BTreeSet::from_iter(written.map(|pair| pair.key));
+    differences.iter().for_each(|known| _ = keys.remove(&known.key));
+    if !keys.is_empty() {
+        let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
+        earlier.iter().for_each(|known| _ = keys.remove(&known.key));
+    }
+    Ok(keys)
+}
