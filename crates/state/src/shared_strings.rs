@@ -50,7 +50,8 @@ impl OtherFields {
         }
         let members: Map<String, Value> = self.read();
         let members = members.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value));
-        serde_json::from_value(members.collect()).unwrap_or_default()
+        // Through a string, since `from_value` compiles a second decoder for every nested type.
+        serde_json::from_str(&members.collect::<Value>().to_string()).unwrap_or_default()
     }
 }
 

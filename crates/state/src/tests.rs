@@ -400,22 +400,24 @@ proptest! {
         let queries = queries();
         let mut store = fresh();
         let recovered_before = recovered_before.index(60);
+        let answers = |store: &Store| queries.iter().map(|query| answer(store, query)).collect();
+        let mut newest: Vec<_> = answers(&store);
         for (number, command) in commands.into_iter().enumerate() {
             if number == recovered_before {
                 // Its clients may have seen the indexes of a server that was far ahead.
                 let shown = store.at().0 + RECOVERY_GAP - 1;
                 store.recover(uuid::Uuid::from_u128(1)).expect("a position is left");
-                let is_higher = |query: &Query| answer(&store, query).0.0 > shown;
-                prop_assert!(queries.iter().all(is_higher));
+                newest = answers(&store);
+                prop_assert!(newest.iter().all(|(index, _)| index.0 > shown));
             }
             let view = store.view();
-            let before = queries.iter().map(|query| (answer(&store, query), view.topics(query)));
-            let before: Vec<_> = before.collect();
             let events = apply(&mut store, command.clone());
-            for (query, ((index, body), topics)) in queries.iter().zip(before) {
-                let (new_index, new_body) = answer(&store, query);
+            let before = std::mem::replace(&mut newest, answers(&store));
+            for ((query, (index, body)), new) in queries.iter().zip(before).zip(&newest) {
+                let (new_index, new_body) = (new.0, &new.1);
                 prop_assert!(new_index >= index, "{query:?} fell after {command:?}");
-                if new_body != body {
+                if *new_body != body {
+                    let topics = view.topics(query);
                     prop_assert!(new_index > index, "{query:?} stood still after {command:?}");
                     prop_assert!(wakes(&events, &topics), "{query:?} missed {command:?}");
                     let at = store.view().indexes(query).map(|indexes| indexes.change);

@@ -181,8 +181,6 @@ fn result_bytes(outcome: &Outcome) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -260,13 +258,13 @@ mod tests {
         #[test]
         fn dropped_results_are_recognised(sequences in vec(0..400_u64, 0..400)) {
             let mut process = Process::default();
-            let mut model = BTreeSet::from([0]);
+            let mut model = [false; 400];
             for sequence in sequences {
                 process.mark_dropped(sequence);
-                model.insert(sequence);
+                model[usize::try_from(sequence).unwrap()] = true;
                 prop_assert!(process.dropped.len() <= RANGES_MAX);
-                for sequence in 0..400 {
-                    let is_known = model.contains(&sequence) || sequence <= process.answered;
+                for (sequence, is_dropped) in (0..).zip(model) {
+                    let is_known = is_dropped || sequence <= process.answered;
                     prop_assert_eq!(process.contains(sequence), is_known);
                 }
             }

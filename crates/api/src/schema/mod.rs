@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::iter::once;
 
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
+use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, MapAccess, Visitor};
 
 /// A type and all types within it.
 #[derive(Debug, Default)]
@@ -65,6 +65,34 @@ impl Schema {
 struct Walk<'w> {
     found: &'w Cell<Type>,
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
+}
+
+/// The names of a field, and its type once the walk has found it.
+type OpenField = (Vec<&'static str>, Cell<Type>);
+
+// These are not generic over the visitor, so they compile once instead of once for each object.
+impl<'w> Walk<'w> {
+    /// The fields to visit; none if the object is known, since an object may contain itself.
+    fn enter(self, name: &'static str, names: &'static [&'static str]) -> Option<Vec<OpenField>> {
+        self.found.set(Type::Object(name));
+        if self.objects.borrow().contains_key(name) {
+            return None;
+        }
+        self.objects.borrow_mut().insert(name, Vec::new());
+        Some(by_field(names).into_iter().map(|names| (names, Cell::default())).collect())
+    }
+
+    fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
+        MapDeserializer::new(fields.iter().map(move |(names, found)| {
+            (names.first().copied().unwrap_or_default(), Walk { found, ..self })
+        }))
+    }
+
+    fn leave(self, name: &'static str, fields: Option<Vec<OpenField>>) {
+        let Some(fields) = fields else { return };
+        let field = |(names, holds): OpenField| Field { names, holds: holds.take() };
+        self.objects.borrow_mut().insert(name, fields.into_iter().map(field).collect());
+    }
 }
 
 impl<'de> IntoDeserializer<'de, Error> for Walk<'_> {
@@ -153,19 +181,9 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.found.set(Type::Object(name));
-        if self.objects.borrow().contains_key(name) {
-            return visitor.visit_map(MapDeserializer::new(std::iter::empty::<(&str, Self)>()));
-        }
-        // Known from here on, since an object may contain itself.
-        self.objects.borrow_mut().insert(name, Vec::new());
-        let fields: Vec<_> = by_field(names).into_iter().map(|n| (n, Cell::default())).collect();
-        let values = fields.iter().map(|(names, found)| {
-            (names.first().copied().unwrap_or_default(), Walk { found, ..self })
-        });
-        let read = visitor.visit_map(MapDeserializer::new(values))?;
-        let field = |(names, holds): (_, Cell<Type>)| Field { names, holds: holds.take() };
-        self.objects.borrow_mut().insert(name, fields.into_iter().map(field).collect());
+        let fields = self.enter(name, names);
+        let read = visitor.visit_map(self.values(fields.as_deref().unwrap_or_default()))?;
+        self.leave(name, fields);
         Ok(read)
     }
 }

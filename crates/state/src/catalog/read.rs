@@ -370,7 +370,7 @@ impl Reading<'_> {
         node.is_some_and(|node| self.passes(&WithoutChecks { node, service }))
     }
 
-    fn sort<T>(&self, rows: &mut [T], node_of: impl Fn(&T) -> &NodeName) {
+    fn sort<T>(&self, rows: &mut [T], node_of: fn(&T) -> &NodeName) {
         if let Some(from) = &self.query.near {
             sort_near(self.coordinates, from, rows, node_of);
         }

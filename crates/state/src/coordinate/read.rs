@@ -39,7 +39,7 @@ pub fn sort_near<T>(
     tables: &CoordinateTables,
     from: &NodeName,
     rows: &mut [T],
-    node_of: impl Fn(&T) -> &NodeName,
+    node_of: fn(&T) -> &NodeName,
 ) {
     let origins: Vec<&Arc<CoordinateRow>> = tables.of(from).collect();
     if origins.is_empty() {

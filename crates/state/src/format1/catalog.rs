@@ -142,6 +142,6 @@ fn read_proxy<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError
         if let Some(extensions) = proxy.get_mut("EnvoyExtensions").and_then(Value::as_array_mut) {
             extensions.retain(Value::is_object);
         }
-        serde_json::from_value(proxy).map_err(|_| CodecError::Bytes)
+        read(&proxy.to_string())
     })
 }

@@ -74,7 +74,7 @@ impl File {
     }
 
     pub fn resize(&mut self, len: usize) {
-        self.live.resize(len, 0);
+        resize(&mut self.live, len);
         self.unsynced.push(Change::Resize(len));
     }
 
@@ -156,7 +156,7 @@ impl Change {
     fn apply(self, to: &mut Vec<u8>) {
         match self {
             Change::Write { offset, bytes } => write(to, offset, &bytes),
-            Change::Resize(len) => to.resize(len, 0),
+            Change::Resize(len) => resize(to, len),
         }
     }
 
@@ -190,10 +190,16 @@ impl Change {
     }
 }
 
+/// `Vec::resize` writes one byte at a time in a debug build.
+fn resize(file: &mut Vec<u8>, len: usize) {
+    file.truncate(len);
+    file.extend_from_slice(&vec![0; len - file.len()]);
+}
+
 fn write(to: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if to.len() < end {
-        to.resize(end, 0);
+        resize(to, end);
     }
     if let Some(place) = to.get_mut(offset..end) {
         place.copy_from_slice(bytes);
