@@ -1,9 +1,12 @@
-//! `demo`: an agent in memory with three services to try it out. Everything ends with the command.
+//! `demo`: an agent in memory with three services and a few keys. Everything ends with the command.
 //! Consul has no such command.
 
 mod sample;
 
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -24,8 +27,8 @@ pub(crate) const COMMAND: Command = Command {
     arguments: "[options]",
     help: "
 Runs an agent in memory with three small web servers, one of which fails now
-and then, and prints commands to try. Everything stops when you interrupt it.
-The options are those of the agent.
+and then, and a few keys. It prints the address of the web UI and commands to
+try. Everything stops when you interrupt it. It takes the options of the agent.
 
     $ {program} demo
     $ {program} demo -http-port=18500 -dns-port=18600 -server-port=18300 \\
@@ -35,6 +38,14 @@ The options are those of the agent.
     api: Api::None,
     run: Run::Agent(run),
 };
+
+/// In this order, so that the first key has a history.
+const KEYS: [(&str, &str); 4] = [
+    ("demo/web/greeting", "Hello"),
+    ("demo/web/greeting", "Hello, world"),
+    ("demo/api/timeout", "2s"),
+    ("demo/api/features.json", r#"{"search": true}"#),
+];
 
 /// The limit for the start of an agent in memory; a busy machine needs seconds.
 const START_TIME_MAX: Duration = Duration::from_secs(30);
@@ -51,11 +62,27 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     let network = &loaded.config.network;
     let http = network.http.first().map(ToString::to_string).unwrap_or_default();
     let dns = network.dns.first().copied();
+    // Otherwise the samples could reach that agent before this one has failed to start.
+    if is_taken(&http) {
+        let program = console.program();
+        return Err(Failure::text(format!(
+            "Another program listens at {http}. Stop it, or choose other ports: see \
+             `{program} demo -help`."
+        )));
+    }
     let (end, ended) = oneshot::channel();
     let agent = std::thread::Builder::new().name("agent".to_owned());
     let started = agent.spawn(move || end.send(tribune_agent::run(&words) == ExitCode::SUCCESS));
     started.map_err(|error| Failure::text(format!("cannot start: {error}")))?;
     runtime()?.block_on(play(console, &http, dns, ended))
+}
+
+/// True if something listens at this address of the HTTP API.
+fn is_taken(http: &str) -> bool {
+    match http.strip_prefix("unix://") {
+        Some(path) => UnixStream::connect(path).is_ok(),
+        None => TcpListener::bind(http).is_err_and(|error| error.kind() == ErrorKind::AddrInUse),
+    }
 }
 
 /// Serves until the agent ends. The agent logs the reason.
@@ -77,7 +104,8 @@ async fn play(
     };
     let ended_well = tokio::select! {
         samples = opening => {
-            console.print(&text(console.program(), http, dns, &samples?));
+            let called = std::env::args_os().next().unwrap_or_default();
+            console.print(&text(&invocation(called.as_ref()), http, dns, &samples?));
             ended.await
         }
         ended_well = &mut ended => ended_well,
@@ -85,7 +113,7 @@ async fn play(
     if ended_well == Ok(true) { Ok(()) } else { Err(Failure::code(1)) }
 }
 
-/// Waits for the agent and registers the services.
+/// Waits for the agent, registers the services and writes the keys.
 async fn register(http: &str, samples: &[Sample]) -> Result<(), Failure> {
     let failed = |error| Failure::text(format!("the agent at {http}: {error}"));
     let client = Client::new(Config::new(http)).map_err(failed)?;
@@ -105,11 +133,26 @@ async fn register(http: &str, samples: &[Sample]) -> Result<(), Failure> {
         });
         client.put("/v1/agent/service/register", body.to_string()).await.map_err(failed)?;
     }
+    for (key, value) in KEYS {
+        client.put(&format!("/v1/kv/{key}"), value).await.map_err(failed)?;
+    }
     Ok(())
 }
 
+/// How another shell starts this program. After `cargo run` it is not on the path.
+fn invocation(called: &Path) -> String {
+    let is_on_path = called.parent() == Some(Path::new(""));
+    let absolute = std::path::absolute(called).ok().filter(|_| !is_on_path);
+    let word = absolute.as_deref().unwrap_or(called).to_string_lossy();
+    if word.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign)) {
+        return word.into_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 fn text(program: &str, http: &str, dns: Option<SocketAddr>, samples: &[Sample]) -> String {
-    let mut text = String::from("\nAn agent in memory, and three services:\n\n");
+    let mut text =
+        String::from("\nAn agent in memory, with keys under demo/ and three services:\n\n");
     for sample in samples {
         let fails = match sample.fails {
             true => format!(", fails for {FAILS_FOR_S} s of {PERIOD_S}"),
@@ -117,26 +160,34 @@ fn text(program: &str, http: &str, dns: Option<SocketAddr>, samples: &[Sample]) 
         };
         text.push_str(&format!("  {:<6} http://{}/{fails}\n", sample.name, sample.address));
     }
+    text.push_str(&format!("\nWeb UI:   http://{http}/ui/\n"));
+    text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
+    if let Some(dns) = dns {
+        let (address, port) = (dns.ip(), dns.port());
+        text.push_str(&format!("DNS:      dig @{address} -p {port} web.service.consul SRV\n"));
+    }
     text.push_str("\nTry, in another shell:\n\n");
     if http != ADDRESS_DEFAULT {
         text.push_str(&format!("  export CONSUL_HTTP_ADDR={http}\n"));
     }
-    text.push_str(&format!("  curl 'http://{http}/v1/health/service/web?passing'\n"));
-    if let Some(dns) = dns {
-        let (address, port) = (dns.ip(), dns.port());
-        text.push_str(&format!("  dig @{address} -p {port} web.service.consul SRV\n"));
+    for command in ["catalog services -tags", "why service flaky", "kv get -recurse demo/"] {
+        text.push_str(&format!("  {program} {command}\n"));
     }
-    text.push_str(&format!(
-        "  {program} catalog services -tags\n  {program} why service flaky\n  \
-         {program} watch -type=checks -service=flaky 'grep -o \"\\\"Output\\\":[^,]*\"'\n  \
-         open http://{http}/ui/ in a browser\n\nCtrl-C ends everything.\n"
-    ));
+    text.push_str("\nCtrl-C ends everything.\n");
     text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_program_is_named_so_that_any_shell_finds_it() {
+        assert_eq!(invocation("tribune".as_ref()), "tribune");
+        assert_eq!(invocation("/Ann's code/tribune".as_ref()), r"'/Ann'\''s code/tribune'");
+        let absolute = std::env::current_dir().unwrap().join("debug/tribune");
+        assert_eq!(invocation("debug/tribune".as_ref()), invocation(&absolute));
+    }
 
     #[test]
     fn the_suggested_commands_use_the_address_of_the_agent() {
@@ -149,7 +200,7 @@ mod tests {
             "{shown}"
         );
         assert!(!shown.contains("export") && !shown.contains("dig"), "{shown}");
-        assert!(shown.contains(r#"flaky 'grep -o "\"Output\":[^,]*"'"#), "{shown}");
+        assert!(shown.contains("\nWeb UI:   http://127.0.0.1:8500/ui/\n"), "{shown}");
         let dns = Some("127.0.0.2:53".parse().unwrap());
         let shown = text("tribune", "127.0.0.2:80", dns, &samples);
         assert!(shown.contains("  export CONSUL_HTTP_ADDR=127.0.0.2:80\n"), "{shown}");
