@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tries the packages of a folder: packaging/test.sh DIST [ROOT]
 #
-# It runs the blocks of the pages that name this script, and checks their results. Each kind of package
+# It runs the blocks of install.md that name this script, and checks their results. Each kind of package
 # gets a temporary copy of ROOT, a Debian system with rpm and unzip; by default this one. It needs root.
 set -euo pipefail
 if [ $$ != 1 ]; then
@@ -36,10 +36,10 @@ inside() { # commands
         bash -ec "sudo() { \"\$@\"; }; cd /download; $1"
 }
 
-block() { # name, page
+block() { # name
     local text
     text=$(sed -n "\|^\`\`\`sh no-run packaging/test.sh runs it: $1\$|,/^\`\`\`\$/{/^\`\`\`/!p}" \
-        "$project/${2:-docs/user/install.md}")
+        "$project/docs/user/install.md")
     [ -n "$text" ]
     inside "$text" >>"$work/log" 2>&1
 }
@@ -98,10 +98,8 @@ try_package() { # kind, the command for an upgrade
 
 new_root zip
 block checksums
-for page in docs/user/install.md README.md docs/zh/README.md; do
-    inside 'rm -f /usr/local/bin/tribune LICENSES.txt'
-    block 'install zip' "$page"
-done
+inside 'rm -f /usr/local/bin/tribune'
+block 'install zip'
 start 65534:65534 /usr/local/bin/tribune agent -dev
 register web localhost
 is_found web

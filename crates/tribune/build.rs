@@ -14,6 +14,16 @@ fn main() {
             println!("cargo::rustc-env={variable}={}", value.trim());
         }
     }
+    // A commit alone must not rebuild the program and its tests, so a debug build names the commit
+    // that was current when its sources last changed.
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        let crates = std::fs::read_dir("..").into_iter().flatten().flatten();
+        let shipped = crates.filter(|entry| TOOLS.iter().all(|tool| entry.file_name() != *tool));
+        for sources in shipped.map(|entry| entry.path().join("src")).filter(|path| path.is_dir()) {
+            println!("cargo::rerun-if-changed={}", sources.display());
+        }
+        return;
+    }
     // Of each commit and each change of the branch.
     for file in ["HEAD", "logs/HEAD"] {
         let path = read(&["rev-parse", "--git-path", file]);
@@ -22,6 +32,9 @@ fn main() {
         }
     }
 }
+
+/// The crates that the program is not built from.
+const TOOLS: [&str; 4] = ["bench", "sim", "testkit", "xtask"];
 
 const REVISION: &[&str] = &["rev-parse", "--short=8", "HEAD"];
 /// The date of the commit and not of the build, so that two builds are equal.

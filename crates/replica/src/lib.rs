@@ -12,8 +12,6 @@
 pub mod agents;
 mod apply;
 mod clock;
-#[cfg(test)]
-mod cluster_tests;
 pub mod clusters;
 mod config;
 mod consensus;

@@ -166,7 +166,10 @@ impl ServerMessage {
 
     /// The bytes of this message.
     pub fn encode(&self) -> Vec<u8> {
-        tribune_state::codec::append(self, vec![FORMAT])
+        // Heartbeats and their responses fit, so most messages need one allocation.
+        let mut bytes = Vec::with_capacity(96);
+        bytes.push(FORMAT);
+        tribune_state::codec::append(self, bytes)
     }
 
     /// Reads a message back. It allocates little more than the length of `bytes`.

@@ -1,8 +1,9 @@
 //! The part of a simulated process in the gossip pool, which runs the production code. The worlds
 //! carry out its effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_gossip::{
@@ -30,6 +31,8 @@ pub struct Node {
     updates: bool,
     /// True once it knows all members.
     pub knows_pool: bool,
+    /// The addresses of the servers, until a member changes.
+    servers: Option<Arc<BTreeSet<String>>>,
 }
 
 /// What the pool knows of a process.
@@ -67,13 +70,21 @@ impl Node {
         let config =
             PoolConfig { name, address, tags, label, keyring, tag_rules, allowed_networks, timing };
         let pool = Pool::new(config, clock, seed).ok()?;
-        Some(Node { pool, since: now, tick_at: None, updates: false, knows_pool: false })
+        Some(Node {
+            pool,
+            since: now,
+            tick_at: None,
+            updates: false,
+            knows_pool: false,
+            servers: None,
+        })
     }
 
     /// Passes an input to the pool.
     pub fn step(&mut self, clock: Duration, input: Input) -> Vec<Effect> {
         let effects = self.pool.step(clock, input);
         self.knows_pool |= effects.contains(&Effect::KnowsPool);
+        self.servers.take_if(|_| effects.iter().any(|effect| matches!(effect, Effect::Member(..))));
         effects
     }
 
@@ -126,6 +137,15 @@ impl Node {
     pub fn begin_update(&mut self) -> Members {
         self.updates = false;
         self.members()
+    }
+
+    /// The addresses of all servers in the pool, as this process knows them.
+    pub fn servers(&mut self) -> Arc<BTreeSet<String>> {
+        let servers = self.servers.take().unwrap_or_else(|| {
+            let servers = agents::servers(&self.members(), DATACENTER);
+            Arc::new(servers.iter().map(ToString::to_string).collect())
+        });
+        self.servers.insert(servers).clone()
     }
 
     /// The members, as this process knows them.

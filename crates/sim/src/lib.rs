@@ -11,19 +11,17 @@
 pub mod agent;
 pub mod feed;
 pub mod gossip_node;
-pub mod planted;
 pub mod pool;
 pub mod push;
 pub mod queue;
 pub mod report;
 pub mod rng;
 pub mod run;
+pub mod scenario;
 pub mod seeds;
 pub mod server;
 pub mod stats;
 pub mod stepped_disk;
-#[cfg(test)]
-mod tests;
 pub mod trace;
 pub mod violation;
 pub mod workload;

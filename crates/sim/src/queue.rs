@@ -1,6 +1,7 @@
 //! A queue of events in order of virtual time. Events with equal times keep their order.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::time::Duration;
 
 /// A queue of events.
@@ -8,12 +9,21 @@ use std::time::Duration;
 pub struct Queue<E> {
     now: Duration,
     next: u64,
-    events: BTreeMap<(Duration, u64), E>,
+    /// The time, number and slot of each event. Events are large, so they stay in their slots.
+    order: BinaryHeap<Reverse<(Duration, u64, usize)>>,
+    slots: Vec<Option<E>>,
+    free_slots: Vec<usize>,
 }
 
 impl<E> Default for Queue<E> {
     fn default() -> Queue<E> {
-        Queue { now: Duration::ZERO, next: 0, events: BTreeMap::new() }
+        Queue {
+            now: Duration::ZERO,
+            next: 0,
+            order: BinaryHeap::new(),
+            slots: Vec::new(),
+            free_slots: Vec::new(),
+        }
     }
 }
 
@@ -31,13 +41,19 @@ impl<E> Queue<E> {
     /// Adds an event at a time, or now if that time has passed.
     pub fn at(&mut self, time: Duration, event: E) {
         self.next += 1;
-        self.events.insert((time.max(self.now), self.next), event);
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[slot] = Some(event);
+        self.order.push(Reverse((time.max(self.now), self.next, slot)));
     }
 
     /// Removes the next event and advances the time to it.
     pub fn pop(&mut self) -> Option<E> {
-        let ((time, _), event) = self.events.pop_first()?;
+        let Reverse((time, _, slot)) = self.order.pop()?;
         self.now = time;
-        Some(event)
+        self.free_slots.push(slot);
+        self.slots[slot].take()
     }
 }

@@ -46,7 +46,9 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
         }
         WorldName::Datacenter => {
             let setup = server::setup::Setup::new(seed, scale).with_agents();
-            finish(server::world::World::new(setup), seed, print_from)
+            let mut world = server::world::World::new(setup);
+            world.trouble = scale.scenario.trouble;
+            finish(world, seed, print_from)
         }
         WorldName::Restore => {
             let setup = server::setup::Setup {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::scenario::Scenario;
 use crate::workload::{Scale, WorldName};
 
 /// A seed that once failed.
@@ -21,7 +22,7 @@ impl FailedSeed {
         Scale {
             duration: Duration::from_secs(self.minutes * 60),
             operations: self.operations,
-            servers: self.servers,
+            scenario: Scenario { servers: self.servers, ..Scenario::default() },
         }
     }
 }

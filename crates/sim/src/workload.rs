@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::scenario::Scenario;
+
 /// A kind of world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorldName {
@@ -39,8 +41,7 @@ pub struct Scale {
     pub duration: Duration,
     /// The approximate number of operations.
     pub operations: u64,
-    /// The number of servers; none if the seed decides.
-    pub servers: Option<usize>,
+    pub scenario: Scenario,
 }
 
 /// The size of all worlds of one kind together.
@@ -52,8 +53,7 @@ pub struct Workload {
     pub duration: Duration,
     /// The number of operations in total.
     pub operations: u64,
-    /// The number of servers in each world; none if the seed decides.
-    pub servers: Option<usize>,
+    pub scenario: Scenario,
 }
 
 impl WorldName {
@@ -87,7 +87,7 @@ impl WorldName {
             WorldName::Push => (12, 1, 60_000),
         };
         let duration = Duration::from_secs(hours * 3600);
-        Workload { worlds, duration, operations, servers: None }
+        Workload { worlds, duration, operations, scenario: Scenario::default() }
     }
 }
 
@@ -98,7 +98,7 @@ impl Workload {
         Scale {
             duration: self.duration / worlds,
             operations: self.operations / u64::from(worlds),
-            servers: self.servers,
+            scenario: self.scenario,
         }
     }
 }

@@ -1,18 +1,26 @@
 //! The project's tasks behind `cargo xtask`: one subcommand each, run from anywhere inside.
-//! Not shipped. `verify` never writes to the tree; only `fix` and the `--update` flags do.
+//! Not shipped. No check writes to the tree; only `fix` and the `--update` flags do.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 
+mod check;
 mod compat;
 mod conformance;
 mod dist;
+mod frozen;
 mod isolate;
+mod parallel;
 mod programs;
 mod quickstart;
+mod sim;
 mod steps;
+mod supply;
+#[cfg(test)]
+mod tests;
 mod tidy;
 mod workspace;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -26,7 +34,9 @@ struct Xtask {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run all checks that a change must pass; writes nothing
+    /// Check the format and the lints, and run the tests that your change can affect
+    Check(check::Options),
+    /// Run all lints, `cargo test` and a minute of simulation
     Verify {
         /// Skip the minute of simulation, if the whole simulation runs anyway
         #[arg(long)]
@@ -36,6 +46,12 @@ enum Task {
     Fix,
     /// Check the rules of the project's style
     Tidy,
+    /// Check the format and the style, and run clippy and rustdoc
+    Lint,
+    /// Check the licences and advisories of the dependencies
+    Supply,
+    /// Run the programs that were written for an earlier version
+    Frozen(frozen::Options),
     /// Play the recordings of a real Consul and compare
     Compat(compat::Options),
     /// Run the official Go client's tests against the program
@@ -45,14 +61,15 @@ enum Task {
     /// Test the program with others that people use with Consul
     Programs(programs::Options),
     /// Check the web UI, and test it in Chromium
-    Ui,
+    Ui {
+        /// Test this program instead of building one
+        #[arg(long)]
+        program: Option<PathBuf>,
+    },
     /// Build the packages and container images, into dist/
     Dist(dist::Options),
     /// Run the seeded simulation
-    Sim {
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
+    Sim(sim::Options),
     /// Run the benchmarks; `--smoke` for a quick test of them
     Bench {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -63,16 +80,20 @@ enum Task {
 fn main() -> ExitCode {
     let task = Xtask::parse().task;
     let done = match task {
+        Task::Check(options) => check::run(&options),
         Task::Verify { without_simulation } => steps::verify(!without_simulation),
         Task::Fix => steps::fix(),
         Task::Tidy => tidy::run(),
+        Task::Lint => steps::lint(),
+        Task::Supply => supply::run(),
+        Task::Frozen(options) => frozen::run(&options),
         Task::Compat(options) => compat::run(&options),
         Task::Conformance(options) => conformance::run(&options),
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Programs(options) => programs::run(&options),
-        Task::Ui => steps::ui(),
+        Task::Ui { program } => steps::ui(program.as_deref()),
         Task::Dist(options) => dist::run(&options),
-        Task::Sim { args } => steps::sim(&args),
+        Task::Sim(options) => sim::run(&options),
         Task::Bench { args } => steps::bench(&args),
     };
     match done {

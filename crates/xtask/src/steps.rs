@@ -1,32 +1,22 @@
-//! The tasks that only start other programs: verify, fix, sim, ui, bench.
+//! The tasks that only start other programs: verify, lint, fix, ui, bench.
 //! Invariant: verify does not change the working tree, and reports an error if it does.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
-use crate::{tidy, workspace};
+use crate::{sim, tidy, workspace};
 
-/// The first part of CI, and the checks before a review. CI runs longer simulations in a separate
-/// part.
+/// The lints and tests of the whole workspace, and a minute of simulation.
 pub fn verify(simulate: bool) -> Result<()> {
     let before = tree_state();
-    workspace::step("format", formatter().arg("--check"))?;
-    println!("== tidy");
-    tidy::run()?;
-    let mut clippy = workspace::cargo();
-    clippy.args(["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"]);
-    workspace::step("clippy", &mut clippy)?;
-    // Without `--all-targets`, which would skip documentation tests.
+    lint()?;
     let mut tests = workspace::cargo();
-    tests.args(["test", "--quiet", "--workspace", "--no-fail-fast"]).env("INSTA_UPDATE", "no");
+    tests.args(["test", "--quiet", "--no-fail-fast"]).env("INSTA_UPDATE", "no");
     workspace::step("tests", &mut tests)?;
-    let mut docs = workspace::cargo();
-    docs.args(["doc", "--quiet", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
-    workspace::step("rustdoc", &mut docs)?;
     if simulate {
-        workspace::step("simulation", simulator()?.args(["--seconds", "60"]))?;
+        sim::run(&sim::Options::for_one_minute())?;
     }
     let after = tree_state();
     if before != after {
@@ -34,6 +24,26 @@ pub fn verify(simulate: bool) -> Result<()> {
     }
     println!("verify: everything passes");
     Ok(())
+}
+
+/// All checks that run no code. Rustdoc uses the libraries that clippy has checked.
+pub fn lint() -> Result<()> {
+    check_format()?;
+    tidy::run()?;
+    workspace::step("clippy", &mut clippy())?;
+    let mut docs = workspace::cargo();
+    docs.args(["doc", "--quiet", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+    workspace::step("rustdoc", &mut docs)
+}
+
+pub fn check_format() -> Result<()> {
+    workspace::step("format", formatter().arg("--check")).context("run `cargo xtask fix`")
+}
+
+pub fn clippy() -> Command {
+    let mut clippy = workspace::cargo();
+    clippy.args(["clippy", "--quiet", "--all-targets", "--", "-D", "warnings"]);
+    clippy
 }
 
 /// Fixes the findings of `verify` that a tool can fix.
@@ -55,14 +65,9 @@ fn formatter() -> Command {
     format
 }
 
-/// Runs the simulator with these arguments.
-pub fn sim(args: &[String]) -> Result<()> {
-    workspace::step("sim", simulator()?.args(args))
-}
-
-/// Checks the web UI's types and style, and tests it in a browser with the program of the tests.
-pub fn ui() -> Result<()> {
-    let program = workspace::program("tribune")?;
+/// Checks the web UI's types and style, and tests it in a browser.
+pub fn ui(program: Option<&Path>) -> Result<()> {
+    let program = workspace::program_or(program)?;
     for args in [&["ci", "--no-audit", "--no-fund"][..], &["run", "check"], &["test"]] {
         let mut npm = Command::new("npm");
         npm.current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
@@ -79,7 +84,8 @@ pub fn bench(args: &[String]) -> Result<()> {
     let mut run = Command::new(&bench);
     run.arg("run").args(args);
     if !args.iter().any(|arg| arg.starts_with("--program")) {
-        run.arg("--program").arg(bench.with_file_name("tribune"));
+        let built = || Ok(bench.with_file_name("tribune"));
+        run.arg("--program").arg(if is_smoke { workspace::program("tribune") } else { built() }?);
     }
     workspace::step("bench", &mut run)
 }
@@ -92,15 +98,7 @@ fn optimised() -> Result<PathBuf> {
     Ok(workspace::target().join("dist").join("tribune-bench"))
 }
 
-fn simulator() -> Result<Command> {
-    let mut command = Command::new(workspace::program("tribune-sim")?);
-    command.current_dir(workspace::root());
-    Ok(command)
-}
-
 /// Git's status of the working tree; empty without git.
 fn tree_state() -> String {
-    let mut git = Command::new("git");
-    git.current_dir(workspace::root()).args(["status", "--porcelain"]);
-    workspace::output(&mut git).unwrap_or_default()
+    workspace::git(&["status", "--porcelain"]).unwrap_or_default()
 }

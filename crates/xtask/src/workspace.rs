@@ -16,17 +16,47 @@ pub fn root() -> PathBuf {
 
 /// The folder of cargo's output.
 pub fn target() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
+    let given = std::env::var_os("CARGO_TARGET_DIR").map(std::path::absolute);
+    given.and_then(Result::ok).unwrap_or_else(|| root().join("target"))
 }
 
-/// Builds the programs of the workspace and returns the path of one.
+/// The workspace or a copy of it, and the folder of its builds.
+pub struct Tree {
+    pub root: PathBuf,
+    pub target: PathBuf,
+}
+
+impl Tree {
+    pub fn own() -> Self {
+        Self { root: root(), target: target() }
+    }
+
+    pub fn cargo(&self) -> Command {
+        let mut cargo = cargo();
+        cargo.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
+        cargo
+    }
+}
+
+/// The files that git knows or would add, relative to the root.
+pub fn files() -> Result<Vec<String>> {
+    let listed = git(&["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
+    // git still lists a deleted file until the commit.
+    let files = listed.split_terminator('\0').filter(|path| root().join(path).is_file());
+    Ok(files.map(str::to_owned).collect())
+}
+
+/// What git prints in the workspace.
+pub fn git(arguments: &[&str]) -> Result<String> {
+    output(Command::new("git").current_dir(root()).args(arguments))
+}
+
+/// Builds a program of the workspace and returns its path.
 ///
-/// It builds the whole workspace: a package alone needs fewer features of the libraries, so that
-/// cargo would build them again.
+/// It names no package: a package alone needs fewer features of the libraries, so that cargo would
+/// build them again.
 pub fn program(name: &str) -> Result<PathBuf> {
-    let mut build = cargo();
-    build.args(["build", "--quiet", "--workspace", "--bins", "--tests"]);
-    step("build", &mut build)?;
+    step(&format!("build {name}"), cargo().args(["build", "--quiet", "--bin", name]))?;
     Ok(target().join("debug").join(name))
 }
 

@@ -18,8 +18,8 @@ struct Serf {
 }
 
 impl Serf {
-    /// Starts an agent on 127.0.7.`host`. None if the program is not installed: in CI it must be.
-    fn start(host: u8, arguments: &[&str]) -> Option<Serf> {
+    /// Starts an agent on 127.0.7.`host`.
+    fn start(host: u8, arguments: &[&str]) -> Serf {
         let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 7, host], 0))).unwrap();
         let address = sockets.address().unwrap();
         drop(sockets);
@@ -27,11 +27,8 @@ impl Serf {
         let mut command = Command::new("serf");
         command.args(["agent", "-node=serf", "-tag=role=peer", "-log-level=debug"]);
         command.args([format!("-bind={address}"), format!("-rpc-addr={rpc}")]).args(arguments);
-        let Ok(mut process) = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {
-            assert!(std::env::var_os("CI").is_none(), "a test cannot run: serf is not installed");
-            println!("skipped: serf is not installed (apt-get install serf)");
-            return None;
-        };
+        command.stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut process = command.spawn().expect("serf is installed");
         let output = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || {
@@ -39,7 +36,7 @@ impl Serf {
         });
         let serf = Serf { process, rpc, address: address.to_string(), lines };
         serf.wait_for("serf", "alive");
-        Some(serf)
+        serf
     }
 
     /// Runs a command of serf and returns its output.
@@ -84,8 +81,9 @@ fn start(name: &str, host: u8, key: Option<GossipKey>) -> (Gossip, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs serf"]
 async fn agents_of_serf_and_tribune_share_a_pool() {
-    let Some(serf) = Serf::start(1, &[]) else { return };
+    let serf = Serf::start(1, &[]);
     let ((one, at_one), (two, at_two)) = (start("one", 2, None), start("two", 3, None));
     // Both ways of joining.
     let joined = one.join(std::slice::from_ref(&serf.address)).await.unwrap();
@@ -134,9 +132,10 @@ async fn agents_of_serf_and_tribune_share_a_pool() {
 }
 
 #[tokio::test]
+#[ignore = "needs serf"]
 async fn agents_of_serf_fail_leave_and_encrypt() {
     let key = "AAECAwQFBgcICQoLDA0ODw==";
-    let Some(serf) = Serf::start(11, &[&format!("-encrypt={key}")]) else { return };
+    let serf = Serf::start(11, &[&format!("-encrypt={key}")]);
     let bytes: Vec<u8> = (0..16).collect();
     let (one, at_one) = start("one", 12, GossipKey::new(&bytes));
     let (outsider, _) = start("outsider", 13, None);
@@ -162,7 +161,7 @@ async fn agents_of_serf_fail_leave_and_encrypt() {
     serf.run(&["leave"]);
     wait_for(&one, "serf", Some(MemberStatus::Left)).await;
 
-    let serf = Serf::start(11, &[&format!("-encrypt={key}"), &format!("-join={at_one}")]).unwrap();
+    let serf = Serf::start(11, &[&format!("-encrypt={key}"), &format!("-join={at_one}")]);
     wait_for(&one, "serf", Some(MemberStatus::Alive)).await;
     drop(serf);
     wait_for(&one, "serf", Some(MemberStatus::Failed)).await;

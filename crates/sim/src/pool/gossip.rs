@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Members, Tags};
+use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Tags};
 use tribune_replica::clusters::CLUSTER;
 use tribune_replica::{Input as ReplicaInput, agents};
 
@@ -178,14 +179,9 @@ pub fn describe(world: &mut World, machine: usize) -> RuleResult {
     advance(world, machine, Input::SetTags(tags))
 }
 
-fn members(world: &mut World, machine: usize) -> Members {
-    node(world, machine).map(|node| node.members()).unwrap_or_default()
-}
-
 /// The addresses of all servers in the pool, as a process knows them.
-pub fn servers(world: &mut World, machine: usize) -> BTreeSet<String> {
-    let members = members(world, machine);
-    agents::servers(&members, DATACENTER).iter().map(ToString::to_string).collect()
+pub fn servers(world: &mut World, machine: usize) -> Arc<BTreeSet<String>> {
+    node(world, machine).map(Node::servers).unwrap_or_default()
 }
 
 /// Passes the members to the replica or the client agent.

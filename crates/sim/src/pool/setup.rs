@@ -34,7 +34,7 @@ impl Setup {
     pub fn new(seed: u64, scale: Scale) -> Setup {
         let mut rng = Rng::new(seed, Stream::Setup);
         let drawn = rng.pick(&SERVERS).copied().unwrap_or(3);
-        let servers = scale.servers.unwrap_or(drawn);
+        let servers = scale.scenario.servers.unwrap_or(drawn);
         let all = u32::try_from(servers).unwrap_or(1);
         let begins_alone = rng.chance(300);
         let expected = |number| match number {

@@ -172,8 +172,8 @@ impl World {
 impl Simulated for World {
     fn run(&mut self) -> RuleResult {
         self.begin();
-        self.run_until(self.setup.duration)?;
-        self.run_until(self.setup.duration + SETTLE)?;
+        // Even in a short world, all machines have started before the rules are checked.
+        self.run_until(self.setup.duration.max(LATER) + SETTLE)?;
         rules::works(self)?;
         if self.setup.moves_all {
             let time = nemesis::move_all(self);

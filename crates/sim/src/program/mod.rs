@@ -1,18 +1,15 @@
-//! The command line. The module `simulate` runs worlds, and `plants` looks for planted bugs.
+//! The command line. The module `simulate` runs many worlds, and this one runs single ones.
 
-mod guards;
 mod parallel;
-mod planted_build;
-mod plants;
 mod simulate;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tribune_sim::planted::{Bug, VARIABLE};
 use tribune_sim::report;
 use tribune_sim::run::{WorldResult, run};
+use tribune_sim::scenario::Scenario;
 use tribune_sim::workload::{Scale, WORLDS, Workload, WorldName};
 
 /// Simulates servers and agents under faults and checks what must hold
@@ -34,24 +31,17 @@ pub struct Options {
     /// Acknowledged operations, in all; 2.5 million of servers and 1 million of agents
     #[arg(long)]
     ops: Option<u64>,
-    /// How many servers each cluster has, from 1 to 5; the seed decides if this is left out
-    #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u8).range(1..=5))]
-    servers: Option<u8>,
+    #[command(flatten)]
+    scenario: Scenario,
     /// Real minutes after which no further world begins
     #[arg(long)]
     budget_minutes: Option<f64>,
     /// The same in seconds
     #[arg(long)]
     seconds: Option<f64>,
-    /// Plant a bug and stop when it is found
-    #[arg(long, value_name = "NAME")]
-    bug: Option<String>,
-    /// Tell how often each planted bug is found, from so many base seeds
-    #[arg(long, value_name = "BASE_SEEDS", num_args = 0..=1, default_missing_value = "20")]
-    plant_rate: Option<u64>,
-    /// Switch off each guard of access control, and expect its test to fail.
+    /// Run the base seed's world alone, and print only the hash of its trace or the broken rule
     #[arg(long)]
-    guards: bool,
+    one: bool,
     /// Go on where the last part in this file ended, and append this part
     #[arg(long, value_name = "FILE")]
     resume: Option<PathBuf>,
@@ -85,7 +75,7 @@ impl Options {
                 None => usual.duration,
             },
             operations: self.ops.unwrap_or(usual.operations),
-            servers: self.servers.map(usize::from),
+            scenario: self.scenario,
         })
     }
 
@@ -104,25 +94,13 @@ impl Options {
 /// # Errors
 /// If the options or the file to resume are invalid.
 pub fn run_program(options: &Options) -> Result<bool> {
-    if let Ok(name) = std::env::var(VARIABLE) {
-        let bug = Bug::named(&name)?;
-        return match options.trace {
-            Some(second) => trace(options, Some(&bug), seconds(second)?),
-            None => plants::find_one(options, &bug),
-        };
-    }
-    if options.guards {
-        return guards::run();
+    if options.one {
+        return one(options);
     }
     println!("SEED={}", options.seed);
-    let bug = options.bug.as_deref().map(Bug::named).transpose()?;
-    match (options.trace, options.plant_rate, bug) {
-        (None, Some(bases), _) => plants::rate(options, bases),
-        (_, _, Some(bug)) => {
-            Ok(plants::with_bug(&planted_build::build()?, &bug).status()?.success())
-        }
-        (Some(second), ..) => trace(options, None, seconds(second)?),
-        _ => simulate::simulate(options),
+    match options.trace {
+        Some(second) => trace(options, seconds(second)?),
+        None => simulate::simulate(options),
     }
 }
 
@@ -131,29 +109,35 @@ fn seconds(seconds: f64) -> Result<Duration> {
 }
 
 /// Prints the broken rule, the command to replay the world, and its last events.
-fn tell(world: WorldName, finished: &WorldResult, scale: Scale, plant: Option<&Bug>) {
-    let bug = plant.map(|plant| format!(" --bug {}", plant.name)).unwrap_or_default();
-    let servers = scale.servers.map(|servers| format!(" --servers {servers}")).unwrap_or_default();
+fn tell(world: WorldName, finished: &WorldResult, scale: Scale) {
     let replay = format!(
-        "cargo run -p tribune-sim -- --world {} --seed {} --seeds 1 --hours {} --ops {} --trace \
-         0{servers}{bug}",
+        "cargo xtask sim --world {} --seed {} --seeds 1 --hours {} --ops {} --trace 0{}",
         world.name(),
         finished.seed,
         scale.duration.as_secs_f64() / 3600.0,
         scale.operations,
+        scale.scenario,
     );
     let (text, from) = report::failure(finished, &replay);
     print!("{text}");
-    if plant.is_none() {
-        println!("the last events:");
-        run(world, finished.seed, scale, Some(from));
+    println!("the last events:");
+    run(world, finished.seed, scale, Some(from));
+}
+
+/// Runs one world and prints one line.
+fn one(options: &Options) -> Result<bool> {
+    let world = options.world.context("name the world with --world")?;
+    let finished = run(world, options.seed, options.workload(world)?.scale(), None);
+    match &finished.violation {
+        Some((_, violation)) => println!("broken: {}", violation.rule),
+        None => println!("trace {:016x}", finished.trace),
     }
+    Ok(finished.violation.is_none())
 }
 
 /// Runs one world and prints its events.
-fn trace(options: &Options, plant: Option<&Bug>, from: Duration) -> Result<bool> {
-    let named = options.world.or(plant.map(|bug| bug.world));
-    let world = named.context("a trace is of one world: name it with --world")?;
+fn trace(options: &Options, from: Duration) -> Result<bool> {
+    let world = options.world.context("a trace is of one world: name it with --world")?;
     let scale = options.workload(world)?.scale();
     let finished = run(world, options.seed, scale, Some(from));
     let failed = u64::from(finished.violation.is_some());

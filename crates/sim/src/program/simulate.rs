@@ -99,7 +99,7 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
     let next = |finished: Option<WorldResult>| {
         if let Some(finished) = finished {
             if finished.violation.is_some() {
-                tell(world, &finished, scale, None);
+                tell(world, &finished, scale);
             }
             part.take(options, &finished);
         }
@@ -140,7 +140,7 @@ fn stories(options: &Options, world: WorldName) -> Part {
         if let Some((story, finished)) = finished {
             if finished.violation.is_some() {
                 println!("again: {}", story.story);
-                tell(world, &finished, story.scale(), None);
+                tell(world, &finished, story.scale());
             }
             part.take(options, &finished);
         }

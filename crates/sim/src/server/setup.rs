@@ -71,7 +71,7 @@ pub const FAULTS: [Fault; 13] = [
 ];
 
 /// The faults of a cluster of several servers.
-const CLUSTER_FAULTS: [Fault; 11] = [
+pub const CLUSTER_FAULTS: [Fault; 11] = [
     Fault::ClockRate,
     Fault::StalledDisk,
     Fault::EndOfAll,
@@ -184,7 +184,7 @@ impl Setup {
             faults,
         };
         setup.servers = rng.pick(&SERVERS).copied().unwrap_or(1);
-        setup.servers = scale.servers.unwrap_or(setup.servers);
+        setup.servers = scale.scenario.servers.unwrap_or(setup.servers);
         setup.network_delay = rng.pick(&NETWORK_DELAYS).copied().unwrap_or_default();
         if setup.servers > 1 {
             if rng.chance(QUIET_PER_MILLE) {
@@ -198,6 +198,10 @@ impl Setup {
                 true => all,
                 false => all.min(3),
             };
+        }
+        let can_happen = |fault: &Fault| setup.servers > 1 || FAULTS.contains(fault);
+        if let Some(fault) = scale.scenario.fault.filter(can_happen) {
+            setup.faults = vec![fault];
         }
         setup
     }

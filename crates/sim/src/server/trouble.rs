@@ -9,7 +9,7 @@ use super::world::World;
 
 /// The troubles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub enum TroubleKind {
     /// The process hangs.
     Hangs,
     /// The machine loses its power, so that no connection ends.
@@ -26,14 +26,14 @@ enum Kind {
     CutLink,
 }
 
-const KINDS: [Kind; 7] = [
-    Kind::Hangs,
-    Kind::IsOff,
-    Kind::FullDisk,
-    Kind::StalledDisk,
-    Kind::Isolated,
-    Kind::Mute,
-    Kind::CutLink,
+pub const TROUBLES: [TroubleKind; 7] = [
+    TroubleKind::Hangs,
+    TroubleKind::IsOff,
+    TroubleKind::FullDisk,
+    TroubleKind::StalledDisk,
+    TroubleKind::Isolated,
+    TroubleKind::Mute,
+    TroubleKind::CutLink,
 ];
 
 /// A disk that finishes nothing needs this time for each call.
@@ -43,26 +43,27 @@ const STALLED_CALL: Duration = Duration::from_secs(60);
 pub fn begin(world: &mut World, time: Duration) {
     let servers = world.servers.len();
     let mut server = world.rng.nemesis.place(servers);
-    let kind = world.rng.nemesis.pick(&KINDS).copied().unwrap_or(Kind::Hangs);
+    let kind = world.rng.nemesis.pick(&TROUBLES).copied().unwrap_or(TroubleKind::Hangs);
+    let kind = world.trouble.unwrap_or(kind);
     let (now, machines) = (world.now(), world.nodes.len());
     world.note("trouble", server as u64, format_args!("{kind:?}"));
     match kind {
-        Kind::Hangs => world.servers[server].host.pause(now, now + time),
-        Kind::IsOff => {
+        TroubleKind::Hangs => world.servers[server].host.pause(now, now + time),
+        TroubleKind::IsOff => {
             world.servers[server].host.down_until = now + time;
             life::crash(world, server, End::PowerLoss, "in trouble");
         }
-        Kind::FullDisk => {
+        TroubleKind::FullDisk => {
             let mut disk = world.servers[server].disk.state();
             disk.faults.capacity_bytes = Some(disk.used_bytes());
         }
-        Kind::StalledDisk => world.servers[server].host.slow_disk = Some(STALLED_CALL),
-        Kind::Isolated => {
+        TroubleKind::StalledDisk => world.servers[server].host.slow_disk = Some(STALLED_CALL),
+        TroubleKind::Isolated => {
             let pairs = (0..machines).flat_map(|peer| [(server, peer), (peer, server)]);
             world.network.cut(pairs);
         }
-        Kind::Mute => world.network.cut((0..machines).map(|peer| (server, peer))),
-        Kind::CutLink => {
+        TroubleKind::Mute => world.network.cut((0..machines).map(|peer| (server, peer))),
+        TroubleKind::CutLink => {
             let leader = world.leader();
             let to = leader.filter(|leader| *leader != server).unwrap_or((server + 1) % servers);
             world.network.cut([(server, to)]);
@@ -72,6 +73,6 @@ pub fn begin(world: &mut World, time: Duration) {
             }
         }
     }
-    let serves = matches!(kind, Kind::FullDisk | Kind::StalledDisk);
+    let serves = matches!(kind, TroubleKind::FullDisk | TroubleKind::StalledDisk);
     world.rules.answered.begin(Trouble { since: now, server, serves });
 }

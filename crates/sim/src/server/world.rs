@@ -116,6 +116,8 @@ pub struct World {
     pub network: Network,
     /// True while faults may occur.
     pub faults_enabled: bool,
+    /// What happens to one server after the faults; none if the seed decides.
+    pub trouble: Option<trouble::TroubleKind>,
     pub clients: Clients,
     pub oracle: Oracle,
     pub rules: Rules,
@@ -200,6 +202,7 @@ impl World {
             nodes: (0..setup.servers + setup.agents).map(|_| None).collect(),
             network: Network::new(&setup),
             faults_enabled: false,
+            trouble: None,
             clients: Clients::new(&setup),
             oracle: Oracle::new(setup.servers),
             rules: Rules::default(),

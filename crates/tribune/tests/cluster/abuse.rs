@@ -40,6 +40,7 @@ fn sizes() -> Sizes {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn bad_input_is_refused_and_does_not_slow_down_others() {
     let sizes = sizes();
     let files = raise_open_files();

@@ -133,6 +133,7 @@ fn reads(tree: &str, count: usize, write: Option<usize>) -> String {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_transaction_that_reads_a_large_tree_again_and_again_is_refused() {
     let prepare = |address| fill(address, 40, 500_000);
     survives("transactions", prepare, |address| {
@@ -167,6 +168,7 @@ fn a_transaction_that_reads_a_large_tree_again_and_again_is_refused() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn costly_expressions_do_not_delay_other_clients() {
     let rows = size(1_500, 300);
     let prepare = |address| {
@@ -205,6 +207,7 @@ fn costly_expressions_do_not_delay_other_clients() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn long_unknown_names_are_not_kept_in_memory() {
     let mib = survives(
         "long-names",
@@ -223,6 +226,7 @@ fn long_unknown_names_are_not_kept_in_memory() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn queries_that_wait_hold_no_long_heads() {
     raise_open_files();
     let headers: String = (0..15).map(|n| format!("H{n}: {}\r\n", "x".repeat(8_000))).collect();
@@ -253,6 +257,7 @@ fn queries_that_wait_hold_no_long_heads() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn stalled_uploads_do_not_block_others() {
     const VALUE_BYTES: usize = 512 << 10;
     let head =
@@ -280,6 +285,7 @@ fn stalled_uploads_do_not_block_others() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_restart_needs_no_memory_for_reads_in_transactions() {
     let prepare = |address| fill(address, size(1_000, 200), 1);
     survives("reads-in-the-log", prepare, |address| {
@@ -291,6 +297,7 @@ fn a_restart_needs_no_memory_for_reads_in_transactions() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_restart_needs_no_memory_for_updates_of_checks() {
     let check = |status: &str| {
         format!(
@@ -320,6 +327,7 @@ fn a_restart_needs_no_memory_for_updates_of_checks() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn the_start_reads_little_log_however_much_was_written() {
     survives(
         "one-key",

@@ -7,10 +7,13 @@ use std::process::Command;
 use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
 
 use crate::commands::output;
-use crate::{PROGRAM, is_root, start, temp_dir};
+use crate::{program_path, start, temp_dir};
 
 fn agent(settings: &str) -> Agent {
-    start(&AgentCommand::dev(PROGRAM).config(&format!("backup {{ interval = \"1s\" {settings} }}")))
+    start(
+        &AgentCommand::dev(program_path())
+            .config(&format!("backup {{ interval = \"1s\" {settings} }}")),
+    )
 }
 
 fn with_script(script: &str) -> Agent {
@@ -43,15 +46,13 @@ fn a_directory_that_disappears_is_reported_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_disk_that_fills_up_keeps_no_incomplete_file() {
     struct Mount<'a>(&'a Path);
     impl Drop for Mount<'_> {
         fn drop(&mut self) {
             let _ = Command::new("umount").arg("-l").arg(self.0).status();
         }
-    }
-    if !is_root() {
-        return;
     }
     let folder = temp_dir();
     let (disk, mut mount) = (Mount(folder.path()), Command::new("mount"));
@@ -66,7 +67,7 @@ fn a_disk_that_fills_up_keeps_no_incomplete_file() {
 
 #[test]
 fn a_command_counts_only_if_it_reads_everything_and_succeeds() {
-    let whole = format!("{PROGRAM} snapshot inspect /dev/stdin");
+    let whole = format!("{} snapshot inspect /dev/stdin", program_path().display());
     for (script, status) in
         [(whole.as_str(), ".snap"), ("exit 3", "exit status: 3"), ("true", "before it read")]
     {

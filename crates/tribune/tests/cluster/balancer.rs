@@ -7,7 +7,7 @@ use std::thread::scope;
 use tribune_testkit::http::Connection;
 use tribune_testkit::{AgentCommand, free_port, wait_until_equal};
 
-use crate::{PROGRAM, start, stop, temp_dir};
+use crate::{program_path, start, stop, temp_dir};
 
 /// Another agent is the instance, and answers this.
 const PATH: &str = "/v1/status/leader";
@@ -45,7 +45,7 @@ async fn ask_by_http2(address: SocketAddr, answered: &AtomicUsize) {
 
 #[test]
 fn no_request_fails_while_the_agent_of_a_balancer_is_reloaded_and_stopped() {
-    let (dir, instance) = (temp_dir(), start(&AgentCommand::dev(PROGRAM)));
+    let (dir, instance) = (temp_dir(), start(&AgentCommand::dev(program_path())));
     let (address, port) = (SocketAddr::from(([127, 0, 0, 1], free_port())), instance.http.port());
     let file = dir.path().join("balancer.hcl");
     let configure = |retries: u32| {
@@ -56,7 +56,8 @@ fn no_request_fails_while_the_agent_of_a_balancer_is_reloaded_and_stopped() {
         std::fs::write(&file, text).expect("a file");
     };
     configure(0);
-    let agent = start(&AgentCommand::dev(PROGRAM).arg(format!("-config-file={}", file.display())));
+    let agent =
+        start(&AgentCommand::dev(program_path()).arg(format!("-config-file={}", file.display())));
     let status = || Ok(Connection::open(address)?.send("GET", PATH, b"")?.status);
     wait_until_equal("an instance", &200, status).expect("the balancer works");
     let answered: [AtomicUsize; 8] = Default::default();

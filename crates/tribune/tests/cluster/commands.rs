@@ -91,8 +91,12 @@ fn bash_completes_commands_and_flags() {
         [("sn", "snapshot"), ("kv e", "export"), ("snapshot save -stale -f", "-format")]
     {
         let mut bash = std::process::Command::new("bash");
-        let done =
-            bash.args(["-c", script, crate::PROGRAM]).args(line.split(' ')).output().unwrap();
+        let done = bash
+            .args(["-c", script])
+            .arg(crate::program_path())
+            .args(line.split(' '))
+            .output()
+            .unwrap();
         assert_eq!(String::from_utf8_lossy(&done.stdout).trim(), next);
     }
 }

@@ -154,6 +154,12 @@ fn the_demonstration_has_services_one_of_which_fails_now_and_then() {
     let said = demo.log();
     assert!(said.contains(&format!("CONSUL_HTTP_ADDR=127.0.0.1:{http}")), "{said}");
     assert!(said.contains(&format!("dig @127.0.0.1 -p {dns} web.service.consul SRV")), "{said}");
+    let (_, commands) = said.split_once("another shell:\n\n").expect("commands");
+    let mut shell = tribune_testkit::command("sh");
+    shell.arg("-c").arg(commands.split("\n\n").next().expect("commands"));
+    let tried = Process::spawn("sh", &mut shell, None).and_then(|mut shell| shell.finish());
+    let tried = tried.expect("the suggested commands work");
+    assert!(tried.contains("flaky") && tried.contains("demo/web/greeting:Hello, world"), "{tried}");
 
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
     let mut client = Connection::open(address).expect("a connection");
@@ -172,4 +178,15 @@ fn the_demonstration_has_services_one_of_which_fails_now_and_then() {
     demo.signal(Signal::INT).expect("it runs");
     assert_eq!(demo.wait().expect("its end").code(), Some(0));
     TcpListener::bind(address).expect("its port is free");
+}
+
+#[test]
+fn the_demonstration_writes_nothing_to_an_agent_that_has_its_port() {
+    let agent = start(&tribune_testkit::AgentCommand::dev(crate::program_path()));
+    let mut command = program(&["demo", &format!("-http-port={}", agent.http.port())]);
+    let mut demo = Process::spawn("demo", &mut command, None).expect("it starts");
+    assert_eq!(demo.wait().expect("its end").code(), Some(1));
+    assert!(demo.log().contains("Another program listens at"), "{}", demo.log());
+    assert!(!agent.get("/v1/kv/?keys").expect("the keys").contains("demo"));
+    assert!(!agent.get("/v1/agent/services").expect("the services").contains("demo"));
 }

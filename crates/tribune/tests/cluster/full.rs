@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tribune_testkit::Agent;
 use tribune_testkit::http::Answer;
 
-use crate::{is_good, is_root, server, skip, start};
+use crate::{is_good, server, start};
 
 /// Space for the first segments, the ballast and little more.
 const DISK_MIB: u64 = 24;
@@ -142,13 +142,9 @@ fn filled_up(disk: &SmallDisk, data: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_refuses_writes_and_loses_nothing() {
-    if !is_root() {
-        return;
-    }
     let mount = std::env::temp_dir().join(format!("tribune-full-{}", std::process::id()));
-    let Some(disk) = SmallDisk::make(mount.clone()) else {
-        return skip("this system mounts no file system in memory");
-    };
+    let disk = SmallDisk::make(mount.clone()).expect("root may mount a tmpfs");
     filled_up(&disk, &mount.join("data"));
 }

@@ -17,6 +17,7 @@ const KEYS: usize = 2_000;
 const TXN_OPS: usize = 128;
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn kills_under_load_lose_no_acknowledged_write() {
     let seed = env_number("SEED", 1);
     let kills = env_number("TRIBUNE_KILLS", KILLS);

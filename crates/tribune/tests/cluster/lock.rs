@@ -3,12 +3,12 @@
 use tribune_testkit::{Agent, AgentCommand, Process, Signal, command};
 
 use crate::commands::output;
-use crate::{PROGRAM, start};
+use crate::{program_path, start};
 
 fn hold(agent: &Agent, limit: usize) -> Process {
     let script = "trap 'echo ended; exit' TERM; trap 'echo reloads' USR1; echo holds; \
         for _ in $(seq 600); do sleep 0.1; done";
-    let mut lock = command(PROGRAM);
+    let mut lock = command(program_path());
     lock.args([
         "lock",
         &format!("-n={limit}"),
@@ -23,7 +23,7 @@ fn hold(agent: &Agent, limit: usize) -> Process {
 
 #[test]
 fn holders_are_limited_get_signals_and_leave_nothing_behind() {
-    let agent = start(&AgentCommand::dev(PROGRAM));
+    let agent = start(&AgentCommand::dev(program_path()));
     for limit in [1, 2] {
         let holders: Vec<_> = (0..limit).map(|_| hold(&agent, limit)).collect();
         let another = format!("lock -n={limit} -timeout=1s job echo -h");
@@ -43,7 +43,7 @@ fn holders_are_limited_get_signals_and_leave_nothing_behind() {
 
 #[test]
 fn a_lost_lock_ends_the_program() {
-    let agent = start(&AgentCommand::dev(PROGRAM));
+    let agent = start(&AgentCommand::dev(program_path()));
     for limit in [1, 2] {
         let mut holder = hold(&agent, limit);
         output(&agent, "kv delete job/.lock").unwrap();

@@ -1,4 +1,5 @@
-//! Real processes: agents that are killed, disks that lose power, data of earlier releases.
+//! Real processes: agents that are killed, disks that lose power, data of earlier releases, and
+//! the commands of the manual. They are one test program, so that they all wait side by side.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 #![expect(
@@ -23,8 +24,10 @@ mod kill;
 mod lock;
 mod lost;
 mod operate;
+mod pages;
 mod power;
 mod push;
+mod recorded;
 mod servers;
 mod starts;
 
@@ -35,26 +38,13 @@ use tempfile::TempDir;
 use tribune_testkit::http::Answer;
 use tribune_testkit::{Agent, AgentCommand, Signal, command};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_tribune");
-
-/// The program that the servers of a cluster run: `TRIBUNE_PROGRAM`, or this build.
-fn server_program() -> PathBuf {
-    std::env::var_os("TRIBUNE_PROGRAM").map_or(PROGRAM.into(), PathBuf::from)
-}
-
-/// Reports that a test cannot run on this system. In CI, every test must run.
-fn skip(reason: &str) {
-    assert!(std::env::var_os("CI").is_none(), "a test cannot run: {reason}");
-    println!("skipped: {reason}");
-}
-
-/// True if the tests may mount file systems and create networks. Otherwise the test is skipped.
-fn is_root() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        skip("this test needs root");
-    }
-    is_root
+/// The program under test: `TRIBUNE_PROGRAM`, or this build.
+fn program_path() -> PathBuf {
+    let Some(path) = std::env::var_os("TRIBUNE_PROGRAM") else {
+        return env!("CARGO_BIN_EXE_tribune").into();
+    };
+    // Cargo starts tests in their crate, and users name the program from the workspace.
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
 
 /// A number that the environment may set.
@@ -68,7 +58,7 @@ fn temp_dir() -> TempDir {
 
 /// A server with its data in a directory.
 fn server(data: &Path) -> AgentCommand {
-    AgentCommand::server(PROGRAM, data)
+    AgentCommand::server(program_path(), data)
 }
 
 /// Starts a server and waits for its first write.
@@ -86,7 +76,7 @@ fn stop(mut agent: Agent) {
 
 /// The program with these arguments, with its output captured.
 fn program(words: &[&str]) -> Command {
-    let mut command = command(PROGRAM);
+    let mut command = command(program_path());
     command.args(words).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     command
 }

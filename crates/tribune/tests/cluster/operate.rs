@@ -135,6 +135,7 @@ fn rows(agent: &Agent) -> Vec<serde_json::Value> {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_service_of_a_file_never_leaves_the_catalog_at_a_reload_or_a_restart() {
     const SERVICES: usize = 1000;
     let folder = Folder::new();

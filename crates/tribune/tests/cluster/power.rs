@@ -7,7 +7,7 @@ use tribune_testkit::AgentCommand;
 
 use super::history::{History, load_until};
 use crate::disk::LoopDisk;
-use crate::{PROGRAM, env_number, is_root, skip, start, temp_dir};
+use crate::{env_number, program_path, start, temp_dir};
 
 /// The number of power cuts; `TRIBUNE_POWER_CUTS` overrides it.
 const CUTS: u64 = 3;
@@ -43,14 +43,10 @@ fn cuts(program: &Path, cuts: u64) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4"]
 fn power_cuts_lose_no_acknowledged_write() {
-    if !is_root() {
-        return;
-    }
     let count = env_number("TRIBUNE_POWER_CUTS", CUTS);
-    let Some(lost) = cuts(Path::new(PROGRAM), count) else {
-        return skip("this system has no loop devices, or no mkfs.ext4");
-    };
+    let lost = cuts(&program_path(), count).expect("a disk on a loop device");
     println!("{count} power cuts, {lost} acknowledged writes lost");
     assert_eq!(lost, 0);
 }

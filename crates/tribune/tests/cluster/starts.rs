@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tribune_testkit::{Agent, AgentCommand, Signal, wait_until_equal};
 
-use crate::{PROGRAM, server, start, stop, temp_dir};
+use crate::{program_path, server, start, stop, temp_dir};
 
 fn get(agent: &Agent, path: &str) -> String {
     agent.get(path).unwrap_or_else(|error| format!("{error:#}"))
@@ -28,7 +28,8 @@ fn an_agent_starts_while_the_killed_one_still_ends() {
 fn a_client_agent_is_ready_once_it_uses_a_server() {
     let (dir, data) = (temp_dir(), temp_dir());
     let command = server(dir.path());
-    let client = AgentCommand::client(PROGRAM, "c1", data.path(), std::slice::from_ref(&command));
+    let client =
+        AgentCommand::client(program_path(), "c1", data.path(), std::slice::from_ref(&command));
     let mut client = client.config("retry_interval = \"1s\"").spawn().expect("the agent starts");
     let waits = client.next_notice().expect("a notice");
     assert!(waits.starts_with("STATUS=waits for a server"), "{waits}");
@@ -50,7 +51,7 @@ fn the_end_of_a_duplicate_leaves_the_first_agent_alone() {
     let server = start(&command);
     let client = |data| {
         let command = std::slice::from_ref(&command);
-        AgentCommand::client(PROGRAM, "c1", data, command).start().expect("an agent")
+        AgentCommand::client(program_path(), "c1", data, command).start().expect("an agent")
     };
     let first = client(first.path());
     first.put("/v1/agent/service/register", r#"{"Name": "web"}"#).expect("registered");
@@ -91,7 +92,7 @@ fn a_server_without_its_data_directory_refuses_writes() {
 #[test]
 fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
     let dir = temp_dir();
-    let commands = AgentCommand::cluster(PROGRAM.as_ref(), dir.path(), 2);
+    let commands = AgentCommand::cluster(&program_path(), dir.path(), 2);
     let mut others: Vec<_> = commands.iter().map(|one| one.spawn().expect("a server")).collect();
     others[0].first_write().expect("a write");
     let lost = server(&dir.path().join("lost")).arg("-node=lost");

@@ -6,8 +6,6 @@ mod play;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Mutex;
-use std::thread;
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -15,7 +13,7 @@ use tribune_testkit::recording::Transcript;
 
 use self::corpus::Numbers;
 use self::play::Outcome;
-use crate::workspace;
+use crate::{parallel, workspace};
 
 #[derive(Args)]
 pub struct Options {
@@ -67,7 +65,8 @@ pub fn run(options: &Options) -> Result<()> {
         outcomes.retain(|outcome| judged[&transcript.name].contains(&outcome.number));
         outcomes
     };
-    let mut played = play_all(&transcripts, options.jobs, play);
+    let names = transcripts.iter().map(|transcript| transcript.name.clone());
+    let mut played: Played = names.zip(parallel::map(&transcripts, options.jobs, play)).collect();
     let promised = corpus::passing()?;
     for _ in 0..REPETITIONS {
         let broken = broken_promises(&played, &promised);
@@ -92,24 +91,6 @@ pub fn run(options: &Options) -> Result<()> {
         (true, "random") => check_floor(&played, &RANDOM_FLOOR),
         (true, _) => check_floor(&played, &CHOSEN_FLOOR),
     }
-}
-
-/// Plays every file, a few agents at a time.
-fn play_all(
-    transcripts: &[Transcript],
-    jobs: usize,
-    play: impl Fn(&Transcript) -> Vec<Outcome> + Sync,
-) -> Played {
-    let queue = Mutex::new(transcripts.iter());
-    let next = || queue.lock().ok()?.next();
-    let work = || {
-        let outcomes = |transcript: &Transcript| (transcript.name.clone(), play(transcript));
-        std::iter::from_fn(next).map(outcomes).collect::<Vec<_>>()
-    };
-    thread::scope(|scope| {
-        let workers: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().unwrap_or_default()).collect()
-    })
 }
 
 /// Prints the results of exchanges, and those of a second run without other load.

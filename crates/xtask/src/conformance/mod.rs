@@ -41,6 +41,9 @@ pub struct Options {
     /// Put no program into PATH, which shows the tests that need none
     #[arg(long)]
     no_program: bool,
+    /// Only fetch and build the tests
+    #[arg(long)]
+    prepare: bool,
 }
 
 pub fn run(options: &Options) -> Result<()> {
@@ -48,12 +51,15 @@ pub fn run(options: &Options) -> Result<()> {
     if let Some(only) = &options.only {
         tests.retain(|test| test.name.contains(only));
     }
-    let program = match options.no_program {
+    let program = match options.no_program || options.prepare {
         true => None,
         false => Some(workspace::program_or(options.program.as_deref())?),
     };
     let module = if options.v2 { client::V2 } else { client::NEWEST };
     let client = Client::prepare(module, program.as_deref())?;
+    if options.prepare {
+        return Ok(());
+    }
     if options.v2 {
         // It is older, and lacks the tests of Consul 2.1.
         let known = client.tests()?;

@@ -93,7 +93,7 @@ pub fn run(options: &Options) -> Result<()> {
             ensure!(program.ends_with("tribune"), "the program must have the name tribune");
             vec![std::path::absolute(program)?]
         }
-        None => architectures.iter().copied().map(program::build).collect::<Result<_>>()?,
+        None => program::build_all(&architectures)?,
     };
     let out = &workspace::root().join("dist");
     workspace::empty_folder(out)?;

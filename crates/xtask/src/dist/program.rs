@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 use super::{Architecture, tool};
-use crate::workspace;
+use crate::{parallel, workspace};
 
 /// The first glibc that resolves names without loading a module.
 const GLIBC_MIN: (u32, u32) = (2, 34);
@@ -23,16 +23,26 @@ const TRAINING: [&[&str]; 2] = [
     &["--smoke", "--only=start,memory,feed-readers,checks,backup,views,mixed"],
 ];
 
-pub fn build(architecture: Architecture) -> Result<PathBuf> {
+/// The programs in the order of the architectures. The link-time optimisation of one uses a single
+/// core, so the others are built meanwhile. They give way to the training.
+pub fn build_all(architectures: &[Architecture]) -> Result<Vec<PathBuf>> {
     ensure!(glibc_version()? >= GLIBC_MIN, "the build needs glibc 2.34 or later, as in Debian 12");
-    let folder = std::path::absolute(workspace::target())?;
-    if !architecture.is_native() {
-        return compile(architecture, &folder, None);
-    }
-    let counting = folder.join("instrumented");
-    let program = compile(architecture, &counting, Some("profile-generate"))?;
-    let profile = train(&program, &counting.join("counts"))?;
-    compile(architecture, &folder, Some(&format!("profile-use={}", profile.display())))
+    let build = |architecture: &Architecture| {
+        let folder = workspace::target().join(format!("dist-{}", architecture.name));
+        if architecture.is_native() {
+            return with_profile(*architecture, &folder);
+        }
+        parallel::in_background(|| compile(*architecture, &folder, &[]))
+    };
+    parallel::map(architectures, architectures.len(), build).into_iter().collect()
+}
+
+fn with_profile(architecture: Architecture, folder: &Path) -> Result<PathBuf> {
+    // The counters are added before the link-time optimisation, so this build does without it.
+    // Another profile would not do: it gives the functions other names.
+    let counting = ["profile-generate", "lto=off", "linker-plugin-lto=no"];
+    let profile = train(&compile(architecture, folder, &counting)?, &folder.join("counts"))?;
+    compile(architecture, folder, &[&format!("profile-use={}", profile.display())])
 }
 
 /// The tool that merges the counts. It must be that of the compiler's LLVM.
@@ -47,12 +57,12 @@ pub fn glibc_version() -> Result<(u32, u32)> {
     numbers.next().zip(numbers.next()).context("cannot read the version of glibc")
 }
 
-fn compile(architecture: Architecture, folder: &Path, option: Option<&str>) -> Result<PathBuf> {
+fn compile(architecture: Architecture, folder: &Path, options: &[&str]) -> Result<PathBuf> {
     let (target, mut build) = (architecture.target(), workspace::cargo());
     build.args(["build", "--quiet", "--locked", "--profile", "dist", "--target", &target]);
-    build.arg("--target-dir").arg(folder);
+    build.args(["--package=tribune", "--target-dir"]).arg(folder);
     // This form of the flags allows a space in a path.
-    let options = ["target-feature=+crt-static"].into_iter().chain(option);
+    let options = ["target-feature=+crt-static"].iter().chain(options);
     let flags: Vec<&str> = options.flat_map(|option| ["-C", option]).collect();
     build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     if !architecture.is_native() {

@@ -57,8 +57,13 @@ pub fn run(module: &Path, arguments: &[&str]) -> Result<String> {
 /// `go` in a folder. An installed Go fetches the version that the official client needs.
 pub fn command(folder: &Path) -> Command {
     let mut go = Command::new("go");
-    go.current_dir(folder).env("GOTOOLCHAIN", TOOLCHAIN);
+    go.current_dir(folder).envs(ENVIRONMENT);
     go
 }
 
-const TOOLCHAIN: &str = "go1.27.3";
+/// The programs run for seconds, so they are built without optimisation and debug information.
+pub const ENVIRONMENT: [(&str, &str); 3] = [
+    ("GOTOOLCHAIN", "go1.27.3"),
+    ("GOFLAGS", "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false"),
+    ("GOGC", "400"),
+];

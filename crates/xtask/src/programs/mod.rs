@@ -1,6 +1,7 @@
 //! Tests the agent with programs that people use with Consul. Each comes from its package, is built
 //! if necessary, and runs against a new agent in separate namespaces. The run skips a program that
-//! is not available, with a message, and fails if a program does not work as documented.
+//! is not available, with a message; in CI that is a failure. So is a program that does not work as
+//! documented.
 
 mod acl;
 mod ansible;
@@ -29,7 +30,9 @@ use std::{fmt, fs};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-pub use self::golang::{command as go, fetch as fetch_go, run as run_go};
+pub use self::golang::{
+    ENVIRONMENT as GO_ENVIRONMENT, command as go, fetch as fetch_go, run as run_go,
+};
 use self::stage::Stage;
 use self::third_party::ThirdParty;
 use crate::{isolate, workspace};
@@ -88,6 +91,7 @@ pub fn run(options: &Options) -> Result<()> {
     }
     println!("{passed} passed, {failed} failed, {skipped} skipped");
     ensure!(failed == 0, "a program does not find what it is promised");
+    ensure!(skipped == 0 || std::env::var_os("CI").is_none(), "in CI, every program must run");
     ensure!(passed > 0, "no program was tried");
     Ok(())
 }

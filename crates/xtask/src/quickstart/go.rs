@@ -38,6 +38,8 @@ pub fn balances_at_two_agents(program: &Path) -> Result<()> {
     let path = std::env::join_paths([folder].into_iter().chain(std::env::split_paths(&path)))?;
     let mut script = command("./two-agents.sh");
     script.current_dir(workspace::root().join("examples/go/balanced")).env("PATH", path);
+    // Its build then comes from the cache.
+    script.envs(crate::programs::GO_ENVIRONMENT);
     let answers = Process::spawn("two-agents.sh", &mut script, None)?.finish()?;
     for port in ["9081", "9082"] {
         let count = answers.lines().filter(|line| line.ends_with(port)).count();

@@ -33,9 +33,10 @@ pub fn run(options: &Options) -> Result<()> {
         let program = options.program.as_deref().context("--inside needs --program")?;
         return play(program, &folder);
     }
-    // This builds all programs of the workspace, including the Rust examples.
-    let built = workspace::program("tribune")?;
-    let program = options.program.as_ref().map_or(Ok(built), std::path::absolute)?;
+    let program = workspace::program_or(options.program.as_deref())?;
+    let examples = ["--bin=register", "--bin=discover", "--bin=config", "--bin=balanced"];
+    let mut build = workspace::cargo();
+    workspace::step("build the Rust examples", build.args(["build", "--quiet"]).args(examples))?;
     build_go(&folder)?;
     if !isolate::is_possible() {
         println!("no namespaces here: the examples use the ports of this machine");

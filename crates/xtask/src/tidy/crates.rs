@@ -14,6 +14,7 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
         };
         let Some((folder, name)) = crate_of(&file.path) else { continue };
         if name == "Cargo.toml" {
+            complaints.extend(untested_examples(file, folder, files));
             complaints.extend(needs("[lints]\nworkspace = true\n"));
             complaints.extend(dependencies(file, folder));
         } else if name == "src/lib.rs" {
@@ -35,6 +36,17 @@ pub fn is_core(path: &str) -> bool {
 
 fn crate_of(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix("crates/")?.split_once('/')
+}
+
+/// Starting rustdoc takes seconds, so crates without examples turn their tests off.
+fn untested_examples(manifest: &Source, folder: &str, files: &[Source]) -> Option<Complaint> {
+    let is_own = |file: &&Source| crate_of(&file.path).is_some_and(|(own, _)| own == folder);
+    let has_example =
+        |file: &Source| file.text.contains("/// ```") || file.text.contains("//! ```");
+    let is_off = manifest.text.contains("doctest = false");
+    (is_off && files.iter().filter(is_own).any(has_example)).then(|| {
+        Complaint::new(&manifest.path, 1, "no test runs its examples", "remove `doctest = false`")
+    })
 }
 
 fn dependencies(manifest: &Source, folder: &str) -> Vec<Complaint> {

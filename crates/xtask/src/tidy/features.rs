@@ -1,17 +1,36 @@
-//! What the Rust client brings into the programs that use it. Cargo joins the features of all
-//! crates of a program, so a feature that changes a library changes it for the whole program.
+//! The features of libraries. Cargo joins those of all crates of a build, so a feature that one
+//! crate turns on changes the library for all of them.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 
 use crate::workspace;
 
-/// Checks the libraries of the client alone, as a program outside this workspace gets them.
 pub fn check() -> Result<()> {
+    check_client()?;
+    let (built, tested) = (tree(&["--edges=normal,build"])?, tree(&[])?);
+    let tested: BTreeSet<&str> = tested.lines().collect();
+    let rebuilt: BTreeSet<&str> = built.lines().filter(|line| !tested.contains(line)).collect();
+    ensure!(
+        rebuilt.is_empty(),
+        "tests turn on more features of {rebuilt:?}, so `cargo test` repeats the build of \
+         `cargo run`: turn them on in crates/testkit/Cargo.toml too"
+    );
+    Ok(())
+}
+
+/// A line for each library, with its features.
+fn tree(arguments: &[&str]) -> Result<String> {
     let mut tree = workspace::cargo();
-    tree.args(["tree", "--quiet", "--package", "tribune-client", "--edges", "normal"]);
-    tree.args(["--prefix", "none", "--format", "{p} {f}"]);
+    tree.args(["tree", "--quiet", "--prefix", "none", "--format", "{p} {f}"]).args(arguments);
     tree.env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION");
-    let tree = workspace::output(&mut tree)?;
+    Ok(workspace::output(&mut tree)?.replace(" (*)", ""))
+}
+
+/// Checks the libraries of the client alone, as a program outside this workspace gets them.
+fn check_client() -> Result<()> {
+    let tree = tree(&["--package=tribune-client", "--edges=normal"])?;
     ensure!(tree.contains("rustls v"), "cargo tree shows no library: {tree}");
     let found = intrusions(&tree);
     ensure!(found.is_empty(), "the client changes the programs that use it: {}", found.join(", "));

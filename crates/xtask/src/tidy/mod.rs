@@ -6,12 +6,11 @@ mod features;
 mod source;
 
 use std::fmt;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
 use self::source::Source;
-use crate::workspace;
+use crate::{frozen, workspace};
 
 /// One violation of a rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,8 +45,8 @@ pub fn run() -> Result<()> {
     }
     ensure!(complaints.is_empty(), "tidy: {} complaints", complaints.len());
     println!("tidy: {} files, no complaint", files.len());
-    features::check()?;
-    check_supply()
+    frozen::check_unchanged()?;
+    features::check()
 }
 
 /// The complaints about some files, in the order of paths and lines.
@@ -61,31 +60,14 @@ fn judge(files: &[Source]) -> Vec<Complaint> {
 /// The files that git knows or would add. Only files with rules for their text have one.
 fn files() -> Result<Vec<Source>> {
     let root = workspace::root();
-    let mut git = Command::new("git");
-    git.current_dir(&root).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let mut files = Vec::new();
-    for path in workspace::output(&mut git)?.lines() {
+    for path in &workspace::files()? {
         let full = root.join(path);
-        // git still lists a deleted file until the commit.
-        if !full.is_file() {
-            continue;
-        }
         let is_read = path.ends_with(".rs") || path.ends_with("Cargo.toml");
         let text = if is_read { std::fs::read_to_string(&full) } else { Ok(String::new()) };
         files.push(Source::new(path, &text.with_context(|| path.to_owned())?));
     }
     Ok(files)
-}
-
-/// Licences, sources and banned crates, as deny.toml has them.
-fn check_supply() -> Result<()> {
-    if workspace::output(Command::new("cargo-deny").arg("--version")).is_err() {
-        println!("tidy: licences and banned crates are not checked: cargo-deny is not installed");
-        return Ok(());
-    }
-    let mut deny = workspace::cargo();
-    deny.args(["deny", "--log-level", "error", "check", "licenses", "bans", "sources"]);
-    workspace::step("cargo-deny", &mut deny)
 }
 
 #[cfg(test)]
@@ -105,6 +87,8 @@ mod tests {
         text.push_str(&format!("=== crates/agent/src/long.rs\n//! x\n{long}"));
         text.push_str(&format!("=== crates/agent/src/fine.rs\n//! x\n{}", &long[17..]));
         text.push_str("#[cfg(test)]\nmod tests {\n    const B: u8 = 1;\n}\n");
+        text.push_str("=== crates/docs/Cargo.toml\ndoctest = false\n[lints]\nworkspace = true\n");
+        text.push_str("=== crates/docs/src/lib.rs\n//! ```\n");
         for number in 0..21 {
             text.push_str(&format!("=== docs/many/{number}.md\n"));
         }

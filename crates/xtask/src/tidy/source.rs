@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 use super::Complaint;
 use super::crates::is_core;
@@ -90,6 +90,8 @@ fn head_and_length(source: &Source) -> Vec<Complaint> {
 
 /// A text that is forbidden in some lines.
 struct Banned {
+    /// A part of every match. Expressions are slow in a debug build.
+    clue: &'static str,
     text: Regex,
     /// Whether it is forbidden in this file, or in its tests.
     holds: fn(&Source, is_test: bool) -> bool,
@@ -98,35 +100,50 @@ struct Banned {
 
 #[expect(clippy::expect_used, reason = "a test reads all of them")]
 static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
-    let banned = |text: &str, holds, instead| {
+    let banned = |clue, text: &str, holds, instead| {
         // Code ends where a comment or a string begins.
         let text = text.replace("CODE", r#"^[^/"]*"#);
-        Banned { text: Regex::new(&text).expect("an expression"), holds, instead }
+        Banned { clue, text: Regex::new(&text).expect("an expression"), holds, instead }
     };
     vec![
-        banned(r"^\s*// (?:use|let|mod|return|break|continue)\b.*;$", |_, _| true, DEAD_CODE),
-        banned(r"^\s*// (?:\S*[(!].*;|[\w.]+ \S?= .*;|.*=>.*,|.*[^,] \{)$", |_, _| true, DEAD_CODE),
         banned(
+            "// ",
+            r"^\s*// (?:use|let|mod|return|break|continue)\b.*;$",
+            |_, _| true,
+            DEAD_CODE,
+        ),
+        banned(
+            "// ",
+            r"^\s*// (?:\S*[(!].*;|[\w.]+ \S?= .*;|.*=>.*,|.*[^,] \{)$",
+            |_, _| true,
+            DEAD_CODE,
+        ),
+        banned(
+            "//",
             r"//.*\b(?:TO[D]O|FIXM[E]|XX[X])\b",
             |_, _| true,
             "do it now, or leave the mark out",
         ),
         banned(
+            "sleep",
             r"CODE\bsleep(?:_until)?\(",
             |_, is_test| is_test,
             "advance `now`, pause tokio's clock, or wait for an event with a deadline",
         ),
         banned(
+            "clippy::",
             r"clippy::(?:print_std|dbg_macro)",
             |source, _| is_core(&source.path),
             "return a fact; whoever handles it outside of the core says so",
         ),
         banned(
+            "imbl::",
             r"CODE\bimbl::",
             |source, _| !source.path.starts_with("crates/state/src/table"),
             "use `Table` of crates/state/src/table.rs",
         ),
         banned(
+            "raft:",
             r"CODE(?:^|[^:\w])raft::",
             |source, _| !source.path.starts_with("crates/replica/src/consensus"),
             "use the message types of crates/replica/src/consensus",
@@ -136,6 +153,7 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
 
 fn lines(source: &Source) -> Vec<Complaint> {
     let mut complaints = Vec::new();
+    let possible: Vec<_> = BANNED.iter().filter(|it| source.text.contains(it.clue)).collect();
     for (number, line) in source.text.lines().enumerate() {
         let width = line.chars().count();
         if width > LINE_CHARS_MAX {
@@ -143,8 +161,8 @@ fn lines(source: &Source) -> Vec<Complaint> {
             complaints.push(source.complain(number + 1, found, "break the line"));
         }
         let is_test = number >= source.own_lines;
-        for banned in BANNED.iter().filter(|banned| (banned.holds)(source, is_test)) {
-            if banned.text.is_match(line) {
+        for banned in possible.iter().filter(|banned| (banned.holds)(source, is_test)) {
+            if line.contains(banned.clue) && banned.text.is_match(line) {
                 complaints.push(source.complain(number + 1, line.trim(), banned.instead));
             }
         }
@@ -161,7 +179,7 @@ fn struct_sizes(source: &Source) -> Vec<Complaint> {
     }
     let lines: Vec<&str> = source.text.lines().take(source.own_lines).collect();
     for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.ends_with('{')) {
-        let Some(found) = STRUCT.captures(line) else { continue };
+        let Some(found) = declaration(line) else { continue };
         let attributes = lines[..at].iter().rev().take_while(|line| !line.is_empty());
         if attributes.into_iter().any(|line| WIRE.is_match(line)) {
             continue;
@@ -183,7 +201,7 @@ fn split_impls(files: &[Source]) -> Vec<Complaint> {
     let crate_of = |source: &Source| source.path.split('/').nth(1).unwrap_or_default().to_owned();
     let mut homes: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
     for source in files {
-        for found in source.own().filter_map(|(_, line)| STRUCT.captures(line)) {
+        for found in source.own().filter_map(|(_, line)| declaration(line)) {
             let key = (crate_of(source), found[1].to_owned());
             homes.entry(key).or_default().insert(&source.path);
         }
@@ -202,6 +220,11 @@ fn split_impls(files: &[Source]) -> Vec<Complaint> {
         }
     }
     complaints
+}
+
+/// The start of a struct or an enum, with its name.
+fn declaration(line: &str) -> Option<Captures<'_>> {
+    line.starts_with(['p', 's', 'e']).then(|| STRUCT.captures(line))?
 }
 
 /// The type of `impl<T> Type<T> {`; none for the impl of a trait.

@@ -7,7 +7,7 @@ use crate::agent::cluster::Cluster;
 use crate::agent::desired::{Desired, Kind};
 use crate::agent::model::{Item, Model};
 
-const RULE: &str = "is_current before it is answered";
+const RULE: &str = "in the catalog before it is answered";
 
 /// A request was answered, and no write has failed since it arrived.
 pub fn answered(

@@ -10,10 +10,9 @@ use crate::{program, stop, temp_dir};
 #[test]
 fn a_client_agent_keeps_only_what_each_token_may_see() {
     let dir = temp_dir();
-    let servers =
-        [AgentCommand::server(server_program(), &dir.path().join("server")).config(CLOSED)];
+    let servers = [AgentCommand::server(program_path(), &dir.path().join("server")).config(CLOSED)];
     let client = |name: &str, config| {
-        AgentCommand::client(server_program(), name, &dir.path().join(name), &servers)
+        AgentCommand::client(program_path(), name, &dir.path().join(name), &servers)
             .config(CLOSED)
             .config(config)
     };
@@ -142,7 +141,7 @@ fn archives_have_the_tokens_in_both_formats() {
         assert_eq!(other.put("/v1/acl/bootstrap", &json!({})), 403);
     }
     // A cluster without access control does not hand them out.
-    let open = AgentCommand::dev(server_program()).start().unwrap();
+    let open = AgentCommand::dev(program_path()).start().unwrap();
     snapshot(&User::of(&open, ""), &["restore"]);
     snapshot(&User::of(&open, ""), &["save"]);
     let rows = program(&["snapshot", "inspect", "file"]).current_dir(&dir).output().unwrap().stdout;
@@ -167,7 +166,7 @@ fn a_service_whose_token_is_gone_is_named() {
 #[test]
 fn dns_and_load_balancers_follow_their_token_at_once() {
     let (instance, address) = (closed("").0, SocketAddr::from(([127, 0, 0, 1], free_port())));
-    let command = AgentCommand::dev(server_program())
+    let command = AgentCommand::dev(program_path())
         .config(CLOSED)
         .config(&format!(r#"load_balancer {{ service = "web", listen = "{address}" }}"#));
     let agent = command.start().unwrap();

@@ -27,8 +27,7 @@ fn a_reader_gets_only_its_rows_and_loses_them_with_its_right() {
 #[test]
 fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
     let dir = temp_dir();
-    let servers =
-        [AgentCommand::server(server_program(), &dir.path().join("server")).config(CLOSED)];
+    let servers = [AgentCommand::server(program_path(), &dir.path().join("server")).config(CLOSED)];
     let server = servers[0].start().unwrap();
     let root = User::of(&server, ROOT);
     let reads =
@@ -36,8 +35,7 @@ fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
     let [all, web, revoked, unused] = ["", "web", "web", "web"].map(reads);
     let client = |name: &str, token: &User, config| {
         let tokens = format!("acl {{ tokens {{ agent = {:?} }} }} {config}", token.secret);
-        let command =
-            AgentCommand::client(server_program(), name, &dir.path().join(name), &servers);
+        let command = AgentCommand::client(program_path(), name, &dir.path().join(name), &servers);
         command.config(CLOSED).config(&tokens).start().unwrap()
     };
     for service in ["web", "web-seen", "db"] {

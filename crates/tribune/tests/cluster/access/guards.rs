@@ -230,7 +230,7 @@ fn a_long_body_is_refused_before_it_is_read() {
 #[test]
 fn the_file_of_tokens_is_a_plain_file_and_in_no_error() {
     let dir = crate::temp_dir();
-    let command = AgentCommand::server(server_program(), dir.path())
+    let command = AgentCommand::server(program_path(), dir.path())
         .config("acl { enable_token_persistence = true }");
     crate::stop(command.start().unwrap());
     for (script, why) in [
@@ -260,7 +260,7 @@ fn a_file_for_tls_is_a_plain_file_and_in_no_error() {
     let dir = crate::temp_dir();
     let file = dir.path().join("ca.pem");
     let config = format!("enable_agent_tls_for_checks = true\nca_file = {file:?}");
-    let command = AgentCommand::dev(server_program()).config(&config);
+    let command = AgentCommand::dev(program_path()).config(&config);
     for (script, why) in [
         ("echo '-----BEGIN PRIVATE KEY----- hunter2' > $0", "not in PEM form"),
         ("rm $0; mkfifo $0", "not a plain file"),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Agent, AgentCommand, wait_until_equal};
 
-use crate::server_program;
+use crate::program_path;
 
 const ROOT: &str = "secret-of-root";
 const RECOVERY: &str = "secret-of-recovery";
@@ -22,11 +22,8 @@ const CLOSED: &str = r#"acl { enabled = true default_policy = "deny" token_ttl =
 
 /// A dev agent that denies by default, and its management token.
 fn closed(config: &str) -> (Agent, User) {
-    let agent = AgentCommand::dev(server_program())
-        .config(CLOSED)
-        .config(config)
-        .start()
-        .expect("an agent");
+    let agent =
+        AgentCommand::dev(program_path()).config(CLOSED).config(config).start().expect("an agent");
     let root = User::of(&agent, ROOT);
     (agent, root)
 }

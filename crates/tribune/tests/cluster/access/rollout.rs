@@ -49,8 +49,9 @@ impl Machine {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_cluster_under_load_closes_without_a_failed_request() {
-    let (dir, program, ends) = (crate::temp_dir(), server_program(), AtomicBool::new(false));
+    let (dir, program, ends) = (crate::temp_dir(), program_path(), AtomicBool::new(false));
     let servers = AgentCommand::cluster(&program, dir.path(), 3);
     let clients = ["a", "b"]
         .map(|name| AgentCommand::client(&program, name, &dir.path().join(name), &servers));

@@ -8,7 +8,7 @@ use crate::disk::LoopDisk;
 
 fn audited(file: &Path, guarantee: &str) -> Agent {
     let sink = format!("sink \"a\" {{ path = {file:?} delivery_guarantee = {guarantee:?} }}");
-    let agent = AgentCommand::dev(server_program()).config(CLOSED);
+    let agent = AgentCommand::dev(program_path()).config(CLOSED);
     agent.config(&format!("audit {{ enabled = true {sink} }}")).start().expect("an agent")
 }
 
@@ -78,11 +78,10 @@ fn each_change_and_refusal_has_one_line_in_any_spelling_and_no_secret() {
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4"]
 fn a_full_disk_refuses_requests_or_delays_lines_as_configured() {
     let dir = temp_dir();
-    let Some(disk) = crate::is_root().then(|| LoopDisk::make(dir.path(), 16)).flatten() else {
-        return crate::skip("this system has no loop devices");
-    };
+    let disk = LoopDisk::make(dir.path(), 16).expect("a disk on a loop device");
     let files = ["enforced", "best-effort"].map(|name| (name, disk.mount.join(name)));
     let agents = files.each_ref().map(|(guarantee, file)| audited(file, guarantee));
     let put = |agent: usize| {
@@ -122,7 +121,7 @@ fn a_hardened_agent_refuses_what_another_one_names_as_open() {
     for (flag, output, status) in
         [("-hardened", "follows no redirect", 403), ("-hardened=false", "200 OK", 200)]
     {
-        let command = AgentCommand::dev(server_program()).arg(flag).arg("-enable-script-checks");
+        let command = AgentCommand::dev(program_path()).arg(flag).arg("-enable-script-checks");
         let mut agent = command.config(CLOSED).start().unwrap();
         let register = |check: Value| {
             send(agent.http, "root", "PUT", "/v1/agent/check/register", &check.to_string())
@@ -155,7 +154,7 @@ fn a_hardened_agent_refuses_what_another_one_names_as_open() {
 #[test]
 fn a_token_that_floods_leaves_room_for_another_one_and_unknown_tokens_gain_nothing() {
     let limits = "limits { request_limits { mode = \"enforcing\" read_rate = 10 } }";
-    let agent = AgentCommand::dev(server_program()).config(CLOSED).config(limits).start().unwrap();
+    let agent = AgentCommand::dev(program_path()).config(CLOSED).config(limits).start().unwrap();
     let read = |token: &str| send(agent.http, token, "GET", "/v1/kv/a", "").unwrap().status;
     eventually(agent.http, "root", "PUT", "/v1/kv/a", "1");
     let mut unknown = (0..10_000).map(|number| read(&format!("unknown-{number}")));

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Agent, AgentCommand, command, wait_until, wait_until_equal};
 
-use crate::{server_program, temp_dir};
+use crate::{program_path, temp_dir};
 
 const OLD_KEY: &str = "AAAAAAAAAAAAAAAAAAAAAA==";
 const NEW_KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQ==";
@@ -25,7 +25,7 @@ const CLOSED: &str =
 /// Runs a command in a folder. Returns both streams; they are the error if it fails.
 fn try_run(folder: &Path, words: &str) -> Result<String, String> {
     std::fs::create_dir_all(folder).expect("a folder");
-    let mut run = command(server_program());
+    let mut run = command(program_path());
     let output = run.args(words.split(' ')).current_dir(folder).output().expect("it runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() { Ok(text) } else { Err(text) }

@@ -22,10 +22,11 @@ fn make_expired(folder: &Path) {
 
 fn server(folder: &Path, more: &str) -> AgentCommand {
     let config = format!("{}{STRICT}\nencrypt = {NEW_KEY:?}\n{more}", trust(folder));
-    AgentCommand::server(server_program(), &folder.join("server")).config(&config)
+    AgentCommand::server(program_path(), &folder.join("server")).config(&config)
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn both_sides_log_why_a_peer_is_refused() {
     let dir = temp_dir();
     let (ca, other) = (dir.path(), &dir.path().join("other"));
@@ -58,7 +59,7 @@ fn both_sides_log_why_a_peer_is_refused() {
     for (number, (config, [own_cause, servers_cause])) in cases.into_iter().enumerate() {
         let name = format!("peer{number}");
         let peer = AgentCommand::client(
-            server_program(),
+            program_path(),
             &name,
             &ca.join(&name),
             std::slice::from_ref(&first),
@@ -86,7 +87,7 @@ fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rota
     let token = eventually(first.http(), "root", "PUT", "/v1/acl/token", &token.to_string());
     let client = |name: &str, more: &str| {
         let client = AgentCommand::client(
-            server_program(),
+            program_path(),
             name,
             &temp_dir().path().join(name),
             std::slice::from_ref(&first),
@@ -124,6 +125,7 @@ fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rota
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_certificate_that_ends_soon_is_shown_everywhere_until_it_is_replaced() {
     let dir = temp_dir();
     let ca = dir.path();

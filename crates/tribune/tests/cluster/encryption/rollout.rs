@@ -63,7 +63,7 @@ impl Machine {
 }
 
 fn start(folder: &Path) -> Vec<Machine> {
-    let program = server_program();
+    let program = program_path();
     let servers = AgentCommand::cluster(&program, folder, 3);
     let clients =
         ["a", "b"].map(|name| AgentCommand::client(&program, name, &folder.join(name), &servers));
@@ -87,6 +87,7 @@ fn start(folder: &Path) -> Vec<Machine> {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_cluster_under_load_is_encrypted_and_changes_its_keys_without_a_failed_request() {
     let (dir, ends) = (temp_dir(), AtomicBool::new(false));
     let [old, new, both] = ["old", "new", "both"].map(|name| dir.path().join(name));

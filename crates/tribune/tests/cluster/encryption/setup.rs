@@ -24,7 +24,7 @@ fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
 
 /// `before` is a program that starts the agent, with its arguments.
 fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Agent {
-    let program = server_program();
+    let program = program_path();
     let mut run = command(before.first().map_or(program.as_path(), Path::new));
     run.args(before.iter().skip(1)).args(before.first().map(|_| &program));
     run.arg("agent").arg(format!("-config-dir={}", folder.display())).args(more);
@@ -122,12 +122,9 @@ fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
 }
 
 #[test]
+#[ignore = "needs root, ip, nft and tcpdump"]
 fn a_recording_of_the_network_has_no_planted_text() {
-    let has_tcpdump = command("tcpdump").arg("--version").output().is_ok();
-    let Some(network) = (crate::is_root() && has_tcpdump).then(|| Network::make(4)).flatten()
-    else {
-        return crate::skip("this system has no network namespaces, or no tcpdump");
-    };
+    let network = Network::make(4).expect("network namespaces with nft");
     let (dir, ips) = (temp_dir(), [0, 1, 2, 3].map(|host| network.address(host)));
     let (root, hosts) = (setup(dir.path(), &ips[..3], "").unwrap(), 0..4);
     let enter = |host| format!("--net={}", network.namespace(host));

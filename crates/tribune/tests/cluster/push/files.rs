@@ -12,7 +12,6 @@ use tribune_testkit::{Agent, wait_until};
 
 use super::{Fleet, assert_has, await_states, column, get, push, read, run};
 use crate::history::StopOnDrop;
-use crate::{is_root, skip};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
@@ -79,14 +78,10 @@ impl Drop for TinyDisk {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nodes_that_refuse_are_named_with_their_reasons_and_keep_their_files() {
-    if !is_root() {
-        return;
-    }
     let mut fleet = Fleet::start(1, "");
-    let Some(_disk) = TinyDisk::mount(fleet.path("full")) else {
-        return skip("this system mounts no file system in memory");
-    };
+    let _disk = TinyDisk::mount(fleet.path("full")).expect("root may mount a tmpfs");
     let script = r#"if grep -q new "$0/one"; then echo "line 1 is wrong"; exit 3; fi"#;
     let http = fleet.add(&[
         fleet.syncing("good", ""),
@@ -121,6 +116,7 @@ fn nodes_that_refuse_are_named_with_their_reasons_and_keep_their_files() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_push_of_several_mib_through_a_client_agent_has_one_index() {
     let mut fleet = Fleet::start(1, "");
     let http = fleet.add(&[fleet.syncing("a", "")]);

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use tribune_testkit::http::request;
 use tribune_testkit::{Agent, AgentCommand, Process, command, wait_until, wait_until_equal};
 
-use crate::{server_program, temp_dir};
+use crate::{program_path, temp_dir};
 
 /// Servers and client agents. Dropping it ends them.
 struct Fleet {
@@ -32,7 +32,7 @@ impl Fleet {
     /// Starts the servers, and waits until they are ready.
     fn start(servers: usize, config: &str) -> Fleet {
         let data = temp_dir();
-        let commands = AgentCommand::cluster(&server_program(), data.path(), servers);
+        let commands = AgentCommand::cluster(&program_path(), data.path(), servers);
         let commands = Vec::from_iter(commands.into_iter().map(|server| server.config(config)));
         let mut servers = Vec::from_iter(commands.iter().map(|it| it.spawn().expect("it starts")));
         servers.iter_mut().for_each(|server| server.wait_until_ready().expect("ready"));
@@ -45,7 +45,7 @@ impl Fleet {
 
     fn node(&self, name: &str) -> AgentCommand {
         let data = self.path(&format!("{name}.data"));
-        AgentCommand::client(server_program(), name, &data, &self.commands)
+        AgentCommand::client(program_path(), name, &data, &self.commands)
     }
 
     /// A client agent that keeps the folder of its name equal to `app/`.
@@ -90,7 +90,7 @@ impl Fleet {
 
 /// Starts a command of the program. Its first word may have a blank, as in `kv push`.
 fn spawn(http: SocketAddr, words: &[&str]) -> Process {
-    let mut run = command(server_program());
+    let mut run = command(program_path());
     run.args(words[0].split(' ')).arg(format!("-http-addr={http}")).args(&words[1..]);
     Process::spawn(words[0], &mut run, None).expect("it starts")
 }

@@ -10,6 +10,7 @@ use super::{Fleet, assert_has, await_file, await_states, push, read, run};
 use crate::history::StopOnDrop;
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_bad_template_is_named_and_the_old_file_stays() {
     let fleet = Fleet::start(1, "");
     let (http, template, file) = (fleet.servers[0].http, fleet.path("in.j2"), fleet.path("out"));

@@ -36,8 +36,9 @@ const VALUE_BYTES: usize = 64 << 10;
 const MEMORY_MIB_MAX: u64 = 128;
 
 #[test]
+#[ignore = "needs root, ip, nft, loop devices and mkfs.ext4"]
 fn a_follower_with_a_slow_disk_ends_with_the_log_of_the_leader() {
-    let Some(mut hosts) = Hosts::start("") else { return };
+    let mut hosts = Hosts::start("");
     let slow = (hosts.cluster.leader(&[0, 1, 2]) + 1) % 3;
     let disk = hosts.disks[slow].clone();
     let (stop, stopped) = channel::<()>();
@@ -65,9 +66,10 @@ fn a_follower_with_a_slow_disk_ends_with_the_log_of_the_leader() {
 }
 
 #[test]
+#[ignore = "needs root, ip, nft, loop devices and mkfs.ext4"]
 fn a_follower_that_was_cut_off_past_two_snapshots_catches_up_under_load() {
     let config = format!("raft_snapshot_threshold = {SNAPSHOT_ENTRIES}");
-    let Some(mut hosts) = Hosts::start(&config) else { return };
+    let mut hosts = Hosts::start(&config);
     let leader = hosts.cluster.leader(&[0, 1, 2]);
     let (follower, server) = ((leader + 1) % 3, hosts.cluster.commands[leader].http());
     let snapshots = |hosts: &Hosts| {

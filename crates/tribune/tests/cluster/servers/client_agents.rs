@@ -11,7 +11,7 @@ use tribune_testkit::{Agent, AgentCommand, Signal, wait_until, wait_until_equal}
 
 use super::Cluster;
 use crate::history::StopOnDrop;
-use crate::{env_number, server_program, stop, temp_dir};
+use crate::{env_number, program_path, stop, temp_dir};
 
 /// The number of queries that wait while their server is killed; `TRIBUNE_WAITING` overrides it.
 const WAITING: u64 = 20;
@@ -41,7 +41,7 @@ impl Clients {
         let client = |number: usize| {
             let name = format!("client{number}");
             let data = data.path().join(&name);
-            AgentCommand::client(server_program(), &name, &data, &cluster.commands)
+            AgentCommand::client(program_path(), &name, &data, &cluster.commands)
                 .config("limits { http_max_conns_per_client = 10000 }")
         };
         let commands = (1..=count).map(client).collect();
@@ -164,7 +164,7 @@ fn the_services_of_a_killed_client_agent_are_soon_found_nowhere() {
 #[test]
 fn an_agent_that_joined_by_hand_joins_again_after_a_crash() {
     let (cluster, data) = (Cluster::start(""), temp_dir());
-    let command = AgentCommand::client(server_program(), "client1", &data.path().join("a"), &[]);
+    let command = AgentCommand::client(program_path(), "client1", &data.path().join("a"), &[]);
     let agent = command.spawn().expect("it starts");
     let path = format!("/v1/agent/join/{}", cluster.commands[0].gossip());
     let joined = wait_until("it joins", || agent.put(&path, "").map(drop));
@@ -206,7 +206,7 @@ fn a_second_agent_with_the_same_name_does_not_remove_the_services_of_the_first()
     let clients = Clients::start(1);
     clients.agents[0].put("/v1/agent/service/register", WEB).expect("registered");
     let (servers, data) = (&clients.cluster.commands, temp_dir());
-    let second = AgentCommand::client(server_program(), "client1", data.path(), servers);
+    let second = AgentCommand::client(program_path(), "client1", data.path(), servers);
     let mut second = second.spawn().expect("it starts");
     let warned = second.process.wait_for_log("another agent has the name of this one");
     warned.expect("it says why its services are missing");

@@ -29,6 +29,7 @@ const HOLD_TIME: Duration = Duration::from_secs(7);
 const CONTACT_ERROR_MAX: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_killed_leader_is_replaced_without_loss() {
     let mut cluster = Cluster::start("");
     let (mut history, mut times, mut lost) = (History::default(), Vec::new(), 0);
@@ -129,8 +130,9 @@ fn a_server_without_a_majority_answers_only_stale_reads() {
 }
 
 #[test]
+#[ignore = "needs root, ip, nft, loop devices and mkfs.ext4"]
 fn the_smaller_side_of_a_split_says_how_old_its_state_is() {
-    let Some(mut hosts) = Hosts::start("") else { return };
+    let mut hosts = Hosts::start("");
     for leads in [false, true] {
         let leader = hosts.cluster.leader(&[0, 1, 2]);
         let alone = if leads { leader } else { (leader + 1) % 3 };

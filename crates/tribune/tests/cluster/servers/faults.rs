@@ -37,8 +37,9 @@ const FAULTS: [Fault; 8] = [
 ];
 
 #[test]
+#[ignore = "needs root, ip, nft, loop devices and mkfs.ext4"]
 fn clients_see_one_history_through_all_faults() {
-    let Some(mut hosts) = Hosts::start("") else { return };
+    let mut hosts = Hosts::start("");
     let rounds = env_number("TRIBUNE_FAULTS", ROUNDS);
     let servers: Vec<SocketAddr> = hosts.cluster.agents.iter().map(|agent| agent.http).collect();
     for register in 0..REGISTERS {

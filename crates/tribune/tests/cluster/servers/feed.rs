@@ -116,7 +116,7 @@ fn a_reader_gets_each_change_once_while_servers_are_killed() {
 
 #[test]
 fn a_reader_that_does_not_read_is_reset() {
-    let agent = AgentCommand::dev(crate::PROGRAM).start().expect("an agent");
+    let agent = AgentCommand::dev(crate::program_path()).start().expect("an agent");
     let mut reader = Reader::new(agent.http, "", &["kv:"]);
     assert_eq!(reader.next(2), "reset start, ready");
     for round in 0..120 {
@@ -129,7 +129,7 @@ fn a_reader_that_does_not_read_is_reset() {
 
 #[test]
 fn a_reader_with_a_later_position_keeps_no_change_from_others() {
-    let agent = AgentCommand::dev(crate::PROGRAM).start().expect("an agent");
+    let agent = AgentCommand::dev(crate::program_path()).start().expect("an agent");
     let mut other = Reader::new(agent.http, "", &["nodes"]);
     while other.event().0 != "ready" {}
     let id = format!("999999{}", other.1.last_id());

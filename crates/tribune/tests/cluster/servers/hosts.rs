@@ -9,7 +9,7 @@ use tribune_testkit::{AgentCommand, Signal};
 use super::Cluster;
 use super::network::Network;
 use crate::disk::LoopDisk;
-use crate::{is_root, server_program, skip, stop, temp_dir};
+use crate::{program_path, stop, temp_dir};
 
 /// The size of each disk in MiB: space for a few segments of the log.
 const DISK_MIB: u64 = 192;
@@ -42,27 +42,21 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Starts the servers. None if this system cannot have such hosts: then the test is skipped.
-    pub fn start(config: &str) -> Option<Hosts> {
-        if !is_root() {
-            return None;
-        }
+    /// Starts the servers.
+    pub fn start(config: &str) -> Hosts {
         let data = temp_dir();
         let disk =
             |host| LoopDisk::make(&data.path().join(format!("{host}")), DISK_MIB).map(Arc::new);
-        let made = Network::make(3).zip((0..3).map(disk).collect::<Option<Vec<_>>>());
-        let Some((network, disks)) = made else {
-            skip("this system has no network namespaces, no nft, no loop devices or no mkfs.ext4");
-            return None;
-        };
+        let network = Network::make(3).expect("network namespaces with nft");
+        let disks: Vec<_> = (0..3).map(disk).collect::<Option<_>>().expect("disks on loop devices");
         let server = |host: usize| {
-            let server = AgentCommand::server(server_program(), &disks[host].mount.join("data"));
+            let server = AgentCommand::server(program_path(), &disks[host].mount.join("data"));
             let server = server.arg(format!("-node=node{}", host + 1)).config(config);
             server.on_host(&network.namespace(host), network.address(host))
         };
         let commands = AgentCommand::form_cluster((0..3).map(server).collect());
         let cluster = Cluster::start_all(commands, temp_dir());
-        Some(Hosts { cluster, network, disks, _data: data })
+        Hosts { cluster, network, disks, _data: data }
     }
 
     /// Causes a fault at a host, and ends it after `during`.

@@ -73,6 +73,7 @@ impl Increments {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn increments_count_once_while_servers_are_killed() {
     let mut cluster = Cluster::start("");
     let servers: Vec<SocketAddr> = cluster.agents.iter().map(|agent| agent.http).collect();
@@ -80,6 +81,7 @@ fn increments_count_once_while_servers_are_killed() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn increments_through_client_agents_count_once_too() {
     let mut clients = Clients::start(2);
     let agents: Vec<SocketAddr> = clients.agents.iter().map(|agent| agent.http).collect();

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 use tribune_testkit::{Agent, AgentCommand, wait_until};
 
-use crate::{server_program, temp_dir};
+use crate::{program_path, temp_dir};
 
 /// Three servers that form a cluster. Dropping it ends them.
 pub struct Cluster {
@@ -36,7 +36,7 @@ impl Cluster {
     /// Starts the servers, and waits until each of them accepts writes.
     fn start(config: &str) -> Cluster {
         let data = temp_dir();
-        let commands = AgentCommand::cluster(&server_program(), data.path(), 3);
+        let commands = AgentCommand::cluster(&program_path(), data.path(), 3);
         let commands = commands.into_iter().map(|server| server.config(config)).collect();
         Cluster::start_all(commands, data)
     }

@@ -4,13 +4,13 @@ use tribune_testkit::{AgentCommand, wait_until, wait_until_equal};
 
 use super::Cluster;
 use crate::commands::output;
-use crate::{server_program, start, temp_dir};
+use crate::{program_path, start, temp_dir};
 
 #[test]
 fn a_restore_reaches_waiting_queries_and_a_server_that_was_away() {
     let mut cluster = Cluster::start("");
     let (data, file) = (cluster.data.path().join("c"), cluster.data.path().join("backup.snap"));
-    let client = start(&AgentCommand::client(server_program(), "c", &data, &cluster.commands));
+    let client = start(&AgentCommand::client(program_path(), "c", &data, &cluster.commands));
     // Rows that are longer than a part, and more than fit into memory.
     for key in 0..8 {
         client.put(&format!("/v1/kv/long/{key}"), &key.to_string().repeat(400_000)).unwrap();

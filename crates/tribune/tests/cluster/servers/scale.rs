@@ -21,6 +21,7 @@ const AGENTS: u64 = 8;
 const BUSY_SECONDS: u64 = 10;
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn all_services_of_a_client_agent_arrive_in_the_catalog() {
     let clients = Clients::start(1);
     let (count, next) = (env_number("TRIBUNE_SERVICES", SERVICES), AtomicU64::new(0));
@@ -83,6 +84,7 @@ fn agents_that_start_at_the_same_time_soon_know_each_other() {
 }
 
 #[test]
+#[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn no_agent_fails_while_all_processors_are_busy() {
     let clients = Clients::start(3);
     let stop = AtomicBool::new(false);

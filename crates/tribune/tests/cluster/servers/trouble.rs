@@ -13,7 +13,7 @@ use tribune_testkit::{Agent, AgentCommand, WAIT_MAX, wait_until};
 use super::faults::fill;
 use super::hosts::{Fault, Hosts};
 use crate::history::StopOnDrop;
-use crate::{server_program, temp_dir};
+use crate::{program_path, temp_dir};
 
 /// The client agents, each with one client that writes without a pause.
 const AGENTS: usize = 6;
@@ -82,13 +82,13 @@ fn watch(what: &str, done: &Receiver<Write>) {
 
 #[test]
 #[ignore = "it measures times: docs/benchmarks.md has its command"]
-fn writes_through_client_agents_go_on_while_one_server_is_in_trouble() {
-    let Some(mut hosts) = Hosts::start("") else { return };
+fn measure_writes_through_client_agents_while_one_server_is_in_trouble() {
+    let mut hosts = Hosts::start("");
     let (data, here) = (temp_dir(), hosts.network.address(3));
     let client = |number: usize| {
         let (name, servers) = (format!("client{number}"), &hosts.cluster.commands);
         let command =
-            AgentCommand::client(server_program(), &name, &data.path().join(&name), servers);
+            AgentCommand::client(program_path(), &name, &data.path().join(&name), servers);
         command.arg(format!("-bind={here}")).spawn().expect("it starts")
     };
     let agents: Vec<Agent> = (0..AGENTS).map(client).collect();

@@ -1,0 +1,50 @@
+//! Choices that a run makes for its worlds, so that a rare situation happens in most of them. The
+//! seed decides everything else.
+
+use std::fmt::{self, Debug};
+
+use clap::builder::RangedU64ValueParser;
+
+use crate::server::setup::{CLUSTER_FAULTS, FAULTS, Fault};
+use crate::server::trouble::{TROUBLES, TroubleKind};
+
+/// The default leaves every choice to the seed.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct Scenario {
+    /// How many servers each cluster has, from 1 to 5
+    #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..=5))]
+    pub servers: Option<usize>,
+    /// The only fault of the servers, such as power-loss
+    #[arg(long, value_parser = |text: &str| named(&[&FAULTS[..], &CLUSTER_FAULTS].concat(), text))]
+    pub fault: Option<Fault>,
+    /// What happens to one server of a datacenter after the faults, such as stalled-disk
+    #[arg(long, value_parser = |text: &str| named(&TROUBLES, text))]
+    pub trouble: Option<TroubleKind>,
+}
+
+/// As arguments of the command line, each after a space.
+impl fmt::Display for Scenario {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.servers.iter().try_for_each(|servers| write!(out, " --servers {servers}"))?;
+        self.fault.iter().try_for_each(|fault| write!(out, " --fault {}", name(fault)))?;
+        self.trouble.iter().try_for_each(|trouble| write!(out, " --trouble {}", name(trouble)))
+    }
+}
+
+fn named<T: Copy + Debug>(all: &[T], text: &str) -> anyhow::Result<T> {
+    let found = all.iter().find(|choice| name(choice) == text).copied();
+    let names = || all.iter().map(name).collect::<Vec<_>>().join(", ");
+    found.ok_or_else(|| anyhow::anyhow!("choose one of {}", names()))
+}
+
+/// `network-one-way` for `Network(OneWay)`.
+fn name(choice: &impl Debug) -> String {
+    let mut name = String::new();
+    for letter in format!("{choice:?}").chars().filter(char::is_ascii_alphabetic) {
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('-');
+        }
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
+}

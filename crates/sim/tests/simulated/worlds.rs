@@ -1,0 +1,109 @@
+//! Tests with small worlds: no rule is broken, faults have an effect, and runs are deterministic.
+
+use std::time::Duration;
+
+use tribune_sim::run::{WorldResult, run};
+use tribune_sim::scenario::Scenario;
+use tribune_sim::stats::Stats;
+use tribune_sim::workload::{Scale, WORLDS, WorldName};
+
+fn check(world: WorldName, seed: u64) -> WorldResult {
+    println!("{} SEED={seed}", world.name());
+    let (duration, scenario) = (Duration::from_secs(5 * 60), Scenario::default());
+    run(world, seed, Scale { duration, operations: 8_000, scenario }, None)
+}
+
+#[test]
+fn the_rules_hold_in_a_tiny_world_of_each_kind() {
+    let scenario = Scenario { servers: Some(3), ..Scenario::default() };
+    let scale = Scale { duration: Duration::from_secs(60), operations: 300, scenario };
+    for world in WORLDS {
+        let finished = run(world, 1, scale, None);
+        assert_eq!(finished.violation, None, "{world:?}");
+        assert!(finished.stats.acknowledged() > 0, "{world:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
+fn the_rules_hold_in_small_worlds() {
+    for world in WORLDS {
+        let mut stats = Stats::default();
+        for seed in 1..=6 {
+            let finished = check(world, seed);
+            assert_eq!(finished.violation, None, "seed {seed}");
+            stats.add(&finished.stats);
+        }
+        assert!(stats.acknowledged() > 12_000, "{stats:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
+fn two_runs_of_a_seed_are_the_same_event_for_event() {
+    for world in WORLDS {
+        let (first, second) = (check(world, 5), check(world, 5));
+        assert_eq!(first.trace, second.trace);
+        assert_eq!(first.stats, second.stats);
+        assert_ne!(first.trace, check(world, 6).trace);
+    }
+}
+
+/// Runs some worlds and asserts that each of these faults had an effect.
+fn assert_faults(world: WorldName, wanted: &[&str]) {
+    let mut all = Stats::default();
+    for seed in 10..24 {
+        all.add(&check(world, seed).stats);
+    }
+    for name in wanted {
+        let count = all.faults.get(*name).map_or(0, |(count, _)| *count);
+        assert!(count > 0, "{name} had no effect: {:?}", all.faults);
+    }
+    assert!(all.faults.values().any(|(_, during)| *during > 0), "none in the middle of something");
+}
+
+#[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
+fn every_kind_of_fault_affects_a_server() {
+    let wanted = [
+        "disk: full",
+        "disk: read failed",
+        "disk: sync failed",
+        "disk: write failed",
+        "end within recovery",
+        "killed",
+        "monotonic clock jumped",
+        "power lost",
+        "power loss: write lost",
+        "power loss: write kept",
+        "process paused",
+        "slow disk",
+        "wall clock jumped",
+    ];
+    assert_faults(WorldName::Server, &wanted);
+}
+
+#[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
+fn every_kind_of_fault_affects_an_agent() {
+    let wanted = [
+        "disk: full",
+        "ended within a save",
+        "killed",
+        "machine suspended with its clock",
+        "machine suspended with a notification",
+        "monotonic clock jumped",
+        "power lost",
+        "process paused",
+        "read slow, with old data",
+        "save failed",
+        "external write: node removed",
+        "external write: tags changed",
+        "wall clock jumped",
+        "write done, answer lost",
+        "write given up, done later",
+        "write lost",
+        "write refused",
+    ];
+    assert_faults(WorldName::Agent, &wanted);
+}

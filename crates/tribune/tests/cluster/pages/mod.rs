@@ -1,0 +1,83 @@
+//! Runs the commands of the user guide, and compares their output with the pages.
+
+mod page;
+mod play;
+mod shell;
+mod stage;
+mod targets;
+
+use std::collections::BTreeSet;
+
+/// One test for each page, so that they run in parallel. A page that calls more than the basic
+/// programs of a system names them.
+macro_rules! pages {
+    ($($test:ident $page:literal $(: $needs:literal)?)*) => {
+        const PAGES: &[&str] = &[$($page),*];
+        $(
+            #[test]
+            $(#[ignore = $needs])?
+            fn $test() {
+                play::page($page);
+            }
+        )*
+    };
+}
+
+pages! {
+    access "access/README": "needs curl"
+    access_login "access/login": "needs openssl"
+    access_policies "access/policies"
+    addresses "addresses"
+    backup "backup"
+    chinese_getting_started "../zh/getting-started": "needs curl and dig"
+    chinese_readme "../zh/README": "needs curl and dig"
+    checks_of_every_kind "checks": "needs curl"
+    cluster "cluster": "needs curl"
+    configuration "configuration/README"
+    configuration_history "configuration/history": "needs curl"
+    configuration_nodes "configuration/nodes"
+    configuration_push "configuration/push"
+    durable_server "durable-server"
+    finding_services "finding-services": "needs curl and dig"
+    getting_started "getting-started": "needs curl and dig"
+    index "README"
+    install "install"
+    kv_sessions_locks "kv-sessions-locks": "needs curl"
+    limits "limits"
+    load_balancing "load-balancing": "needs curl and python3"
+    maintenance "maintenance": "needs curl"
+    operating "operating": "needs curl"
+    other_programs "other-programs"
+    readme "../../README": "needs curl and dig"
+    registering_services "registering-services": "needs curl"
+    rust "rust"
+    security "security/README"
+    security_audit "security/audit"
+    ui "ui/README": "needs curl"
+    watching "watching": "needs curl"
+    when_servers_fail "when-servers-fail": "needs curl"
+    why "why": "needs curl"
+}
+
+#[test]
+fn every_page_is_played_and_in_the_index() {
+    let folder = play::folder();
+    let index = std::fs::read_to_string(folder.join("README.md")).expect("the index");
+    let mut found = BTreeSet::new();
+    let list = |folder| {
+        std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+    };
+    for path in list(folder.clone())
+        .chain(list(folder.clone()).flat_map(list))
+        .filter(|path| path.is_file())
+    {
+        let name = path.strip_prefix(&folder).expect("a page").to_string_lossy();
+        let page = name.strip_suffix(".md").expect("only pages").to_owned();
+        assert!(page == "README" || index.contains(&format!("({name})")), "{name} is not in it");
+        found.insert(page);
+    }
+    // The project's README and the translations are in other folders.
+    let here = PAGES.iter().filter(|page| !page.starts_with(".."));
+    let played: BTreeSet<String> = here.map(|page| (*page).to_owned()).collect();
+    assert_eq!(found, played);
+}

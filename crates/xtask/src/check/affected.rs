@@ -1,0 +1,150 @@
+//! Decides which tests a change can affect. A file that it does not know affects all of them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use serde::Deserialize;
+
+use crate::workspace;
+
+/// A member of the workspace, as `cargo metadata` describes it.
+#[derive(Deserialize)]
+pub struct Package {
+    pub name: String,
+    pub manifest_path: PathBuf,
+    dependencies: Vec<Dependency>,
+}
+
+#[derive(Deserialize)]
+struct Dependency {
+    name: String,
+}
+
+impl Package {
+    pub fn all() -> Result<Vec<Package>> {
+        let mut cargo = workspace::cargo();
+        let text = workspace::output(cargo.args(["metadata", "--no-deps", "--format-version=1"]))?;
+        let mut metadata: serde_json::Value = serde_json::from_str(&text)?;
+        Ok(serde_json::from_value(metadata["packages"].take())?)
+    }
+
+    pub fn folder(&self) -> &Path {
+        self.manifest_path.parent().unwrap_or(&self.manifest_path)
+    }
+}
+
+/// For each affected package, a part of the names of its affected tests.
+pub type Selection<'a> = BTreeMap<&'a str, Vec<&'static str>>;
+
+/// A part of every name.
+pub const ALL: &str = "";
+
+/// The tests for changes of these files, which are relative to the root.
+pub fn select<'a>(packages: &'a [Package], files: &[&str]) -> Selection<'a> {
+    let mut selection = Selection::new();
+    let mut add = |package: &'a str, filter| {
+        let filters = selection.entry(package).or_default();
+        if filter == ALL {
+            filters.clear();
+        }
+        if !filters.contains(&ALL) && !filters.contains(&filter) {
+            filters.push(filter);
+        }
+    };
+    for file in files {
+        // Its tests read sources, pages and scripts from all over the project.
+        add("tribune-xtask", ALL);
+        for (_, package, filter) in READERS.iter().filter(|(path, ..)| file.starts_with(path)) {
+            add(package, filter);
+        }
+        rebuilt(packages, file).into_iter().for_each(|package| add(package, ALL));
+    }
+    selection
+}
+
+/// The packages whose code or tests contain this file.
+fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
+    let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
+    let path = workspace::root().join(if is_embedded { "crates/agent" } else { file });
+    let Some(owner) = packages.iter().find(|package| path.starts_with(package.folder())) else {
+        let is_known = file.ends_with(".md") || NOT_RUST.iter().any(|path| file.starts_with(path));
+        return packages.iter().filter(|_| !is_known).map(|package| &*package.name).collect();
+    };
+    let mut found = vec![owner.name.as_str()];
+    if file.contains("/tests/") || file.ends_with("tests.rs") {
+        return found;
+    }
+    while let Some(user) = packages.iter().find(|package| {
+        !found.contains(&&*package.name)
+            && package.dependencies.iter().any(|used| found.contains(&&*used.name))
+    }) {
+        found.push(&user.name);
+    }
+    found
+}
+
+/// Tests that read files outside their package: the start of the path, the package, the tests.
+const READERS: &[(&str, &str, &str)] = &[
+    ("README.md", "tribune", "pages::"),
+    ("docs/user/", "tribune", "pages::"),
+    ("docs/zh/", "tribune", "pages::"),
+    ("docs/user/rust.md", "tribune-client", ALL),
+    ("docs/compat.md", "tribune-agent", "http::routes::"),
+    ("crates/", "tribune-config", "tests::used::"),
+    ("crates/api/src/schema/tests/", "tribune-agent", "http::tests::fields::"),
+    ("crates/tribune/tests/compat/", "tribune-agent", "dns::"),
+];
+
+/// The agent embeds them.
+const UI_FILES: [&str; 3] = ["ui/index.html", "ui/src/", "ui/vendor/"];
+
+/// Outside the packages, no crate is built from these.
+const NOT_RUST: [&str; 8] =
+    [".ci/", "deny.toml", "docs/", "examples/", "frozen/", "packaging/", "sdk/", "ui/"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn packages() -> Vec<Package> {
+        let package = |(name, used): (&str, &str)| Package {
+            name: name.to_owned(),
+            manifest_path: workspace::root()
+                .join(format!("crates/{}/Cargo.toml", name.trim_start_matches("tribune-"))),
+            dependencies: vec![Dependency { name: format!("tribune-{used}") }],
+        };
+        let all = [
+            ("tribune", "agent"),
+            ("tribune-agent", "agent-core"),
+            ("tribune-agent-core", "state"),
+            ("tribune-config", "state"),
+            ("tribune-state", "none"),
+            ("tribune-xtask", "none"),
+        ];
+        all.map(package).into()
+    }
+
+    #[test]
+    fn a_change_selects_its_crate_the_crates_above_it_and_the_tests_that_read_it() {
+        let everything = "tribune agent agent-core config state xtask";
+        for (files, expected) in [
+            (&["crates/agent/src/http/kv.rs"][..], "tribune agent config/tests::used:: xtask"),
+            (&["crates/state/src/lib.rs"], everything),
+            (&["crates/state/src/tests.rs"], "config/tests::used:: state xtask"),
+            (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),
+            (&["README.md", "ui/src/app.js", "docs/compat.md"], "tribune agent xtask"),
+            (&["CHANGELOG.md", ".ci/run"], "xtask"),
+            (&["Cargo.lock"], everything),
+            (&["unknown/file"], everything),
+            (&[], ""),
+        ] {
+            let show = |(name, filters): (&str, Vec<&str>)| {
+                let shown = format!("{}/{}", name.replace("tribune-", ""), filters.join(","));
+                shown.trim_end_matches('/').to_owned()
+            };
+            let found: Vec<_> = select(&packages(), files).into_iter().map(show).collect();
+            assert_eq!(found.join(" "), expected, "{files:?}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The check before a commit: the format, the lints, and the tests that a change can affect.
+//! Invariant: it changes no file.
+
+mod affected;
+mod programs;
+
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use self::affected::Package;
+use self::programs::TestProgram;
+use crate::{parallel, steps, tidy, workspace};
+
+#[derive(Args)]
+pub struct Options {
+    /// Check all that differs from this commit
+    #[arg(long, value_name = "COMMIT", default_value = "HEAD")]
+    since: String,
+}
+
+pub fn run(options: &Options) -> Result<()> {
+    let (started, changed) = (Instant::now(), changed_files(&options.since)?);
+    let files: Vec<&str> = changed.split_terminator('\0').collect();
+    if files.is_empty() {
+        println!("check: nothing differs from {}; --since names another commit", options.since);
+        return Ok(());
+    }
+    let packages = Package::all()?;
+    let selection = affected::select(&packages, &files);
+    println!("check: testing {}", Vec::from_iter(selection.keys().copied()).join(", "));
+    let style: [fn() -> Result<()>; 2] = [steps::check_format, tidy::run];
+    parallel::map(&style, 2, |check| check()).into_iter().collect::<Result<()>>()?;
+    let mut programs = TestProgram::build(&packages, &selection).context("the build failed")?;
+    println!("check: built after {:.0?}", started.elapsed());
+
+    // The tests with real processes mostly wait, so they start first, next to all the rest.
+    programs.sort_by_key(|program| program.name != "cluster");
+    let mut jobs: Vec<Job<'_>> = programs.iter().map(Job::Tests).collect();
+    jobs.insert(jobs.len().min(1), Job::Clippy);
+    jobs.extend(programs.iter().any(|program| program.has_examples).then_some(Job::Examples));
+    let results = parallel::map(&jobs, parallel::cores() + 1, Job::run);
+    let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+    let failed: Vec<_> = failed.iter().map(|error| format!("{error:#}")).collect();
+    ensure!(failed.is_empty(), "{}", failed.join("; "));
+    for (path, command) in OTHER_CHECKS {
+        if files.iter().any(|file| file.starts_with(path)) {
+            println!("check: the change in {path} also needs `{command}`");
+        }
+    }
+    println!("check: passed in {:.0?}", started.elapsed());
+    Ok(())
+}
+
+/// Each path ends with a zero byte. A moved file counts in both places.
+fn changed_files(since: &str) -> Result<String> {
+    let diff = ["diff", "-z", "--name-only", "--no-renames", "--end-of-options", since, "--"];
+    let new = workspace::git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+    Ok(workspace::git(&diff)? + &new)
+}
+
+enum Job<'a> {
+    Tests(&'a TestProgram<'a>),
+    Clippy,
+    Examples,
+}
+
+impl Job<'_> {
+    fn name_and_command(&self) -> (&str, Command) {
+        match self {
+            Job::Tests(program) => (&program.name, program.command()),
+            Job::Clippy => ("clippy", steps::clippy()),
+            Job::Examples => {
+                let mut cargo = workspace::cargo();
+                cargo.args(["test", "--quiet", "--doc"]);
+                ("examples", cargo)
+            }
+        }
+    }
+
+    /// Prints one line, or all output after a failure.
+    fn run(&self) -> Result<()> {
+        let ((name, mut command), started) = (self.name_and_command(), Instant::now());
+        let mut output = || command.stdin(Stdio::null()).output();
+        // Real processes have real deadlines, so everything else gives way to them.
+        let output = if name == "cluster" { output() } else { parallel::in_background(output) };
+        let output = output.with_context(|| format!("cannot start {name}"))?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        if !output.status.success() {
+            println!("== {name}\n{text}{}", String::from_utf8_lossy(&output.stderr));
+        }
+        ensure!(output.status.success(), "{name} failed");
+        let results = text.lines().filter_map(|line| line.strip_prefix("test result: ok. "));
+        let counts = results.filter_map(|result| result.split(' ').next()?.parse::<usize>().ok());
+        let tests = counts.reduce(|sum, count| sum + count).map(|sum| format!("{sum} tests "));
+        println!("{name:<20} {}passed in {:.0?}", tests.unwrap_or_default(), started.elapsed());
+        Ok(())
+    }
+}
+
+/// Checks that need more than Rust.
+const OTHER_CHECKS: [(&str, &str); 5] = [
+    ("ui/", "cargo xtask ui"),
+    ("sdk/", "cargo xtask quickstart && cargo xtask frozen"),
+    ("examples/", "cargo xtask quickstart"),
+    ("packaging/", "cargo xtask dist && packaging/test.sh dist"),
+    ("Cargo.lock", "cargo xtask supply"),
+];

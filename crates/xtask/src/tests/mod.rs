@@ -1,0 +1,4 @@
+//! Tests of files that belong to no crate.
+
+mod ci;
+mod limits;
