@@ -21,9 +21,12 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Args)]
 pub struct Options {
-    /// Only for the processor of this machine
+    /// Only for the processor of this machine; implies --train
     #[arg(long)]
     native: bool,
+    /// Optimise the program for this processor with a profile of the benchmarks, in a second build
+    #[arg(long, conflicts_with = "program")]
+    train: bool,
     /// Pack this program of this machine, instead of building one
     #[arg(long)]
     program: Option<PathBuf>,
@@ -86,14 +89,15 @@ pub fn run(options: &Options) -> Result<()> {
     if options.native || options.program.is_some() {
         architectures.truncate(1);
     }
-    check_tools(&architectures, options.program.is_none())?;
+    let trains = (options.train || options.native) && options.program.is_none();
+    check_tools(&architectures, trains)?;
     let programs = match &options.program {
         Some(program) => {
             // The completions are for the name of the file.
             ensure!(program.ends_with("tribune"), "the program must have the name tribune");
             vec![std::path::absolute(program)?]
         }
-        None => program::build_all(&architectures)?,
+        None => program::build_all(&architectures, trains)?,
     };
     let out = &workspace::root().join("dist");
     workspace::empty_folder(out)?;
@@ -118,12 +122,12 @@ pub fn run(options: &Options) -> Result<()> {
 }
 
 /// Names all that this machine lacks, before the long build.
-fn check_tools(architectures: &[Architecture], builds: bool) -> Result<()> {
+fn check_tools(architectures: &[Architecture], trains: bool) -> Result<()> {
     let lacks = |tool: &str| Command::new(tool).arg("--version").output().is_err();
     let tools = [("zip", "zip"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
     let tools = tools.into_iter().filter(|(tool, _)| lacks(tool));
     let mut missing: Vec<_> = tools.map(|(_, package)| format!("apt install {package}")).collect();
-    if builds && !program::merge_tool()?.exists() {
+    if trains && !program::merge_tool()?.exists() {
         missing.push("rustup component add llvm-tools".to_owned());
     }
     for architecture in architectures {

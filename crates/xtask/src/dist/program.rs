@@ -1,5 +1,5 @@
-//! Builds the program of the packages. That for this machine's processor is built twice: first with
-//! counters, which the benchmarks fill, and then optimised for what they counted (ADR 19).
+//! Builds the programs of the packages. With training, the one for this machine is built twice:
+//! first with counters, which the benchmarks fill, and then optimised for the counts (ADR 19).
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,14 +25,15 @@ const TRAINING: [&[&str]; 2] = [
 
 /// The programs in the order of the architectures. The link-time optimisation of one uses a single
 /// core, so the others are built meanwhile. They give way to the training.
-pub fn build_all(architectures: &[Architecture]) -> Result<Vec<PathBuf>> {
+pub fn build_all(architectures: &[Architecture], trains: bool) -> Result<Vec<PathBuf>> {
     ensure!(glibc_version()? >= GLIBC_MIN, "the build needs glibc 2.34 or later, as in Debian 12");
     let build = |architecture: &Architecture| {
         let folder = workspace::target().join(format!("dist-{}", architecture.name));
-        if architecture.is_native() {
-            return with_profile(*architecture, &folder);
+        match (trains, architecture.is_native()) {
+            (false, _) => compile(*architecture, &folder, &[]),
+            (true, true) => with_profile(*architecture, &folder),
+            (true, false) => parallel::in_background(|| compile(*architecture, &folder, &[])),
         }
-        parallel::in_background(|| compile(*architecture, &folder, &[]))
     };
     parallel::map(architectures, architectures.len(), build).into_iter().collect()
 }

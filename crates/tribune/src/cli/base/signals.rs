@@ -22,16 +22,6 @@ impl Signals {
         all.map(Signals).map_err(|error| Failure::text(format!("cannot handle signals: {error}")))
     }
 
-    /// Lets the programs that this process starts handle a signal. They would otherwise inherit
-    /// that it is ignored, as HUP is under `nohup`, and a shell cannot trap such a signal.
-    /// Source: the manual page execve(2).
-    pub fn allow_in_children(&self, signal: Signal) {
-        if signal == Signal::HUP && ignores_hangup() {
-            // Tokio keeps its handler, so this process still does nothing on a hangup.
-            drop(unix::signal(SignalKind::hangup()));
-        }
-    }
-
     pub async fn next(&mut self) -> Signal {
         poll_fn(|context| {
             let mut all = self.0.iter_mut();

@@ -117,9 +117,6 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return (Err(failure), false),
         };
-        if let Some(signal) = self.signal {
-            signals.allow_in_children(signal);
-        }
         let (mut next_at, mut is_ending) = (Instant::now(), false);
         loop {
             reporter.set(self.reported());

@@ -1,7 +1,7 @@
 //! `tribune run` and `tribune sync`.
 
+use tribune_testkit::Signal;
 use tribune_testkit::http::request;
-use tribune_testkit::{Process, Signal, command};
 
 use super::{Fleet, assert_has, await_file, await_states, finish, push, read, run, spawn};
 
@@ -50,23 +50,6 @@ fn run_signals_a_change_and_passes_signals_on() {
     command.wait_for_log("got USR1").expect("the signal");
     command.signal(Signal::TERM).expect("it runs");
     assert_eq!(finish(command, 0).matches("begins").count(), 1);
-}
-
-#[test]
-fn run_under_nohup_still_signals_a_change_with_hup() {
-    let fleet = Fleet::start(1, "");
-    let http = fleet.servers[0].http;
-    let script = r#"trap 'echo got HUP' HUP; trap 'exit 0' TERM
-        echo begins; while kill -0 $PPID; do sleep 0.05; done"#;
-    let mut nohup = command("nohup");
-    nohup.arg(crate::program_path()).env("CONSUL_HTTP_ADDR", http.to_string());
-    nohup.args(["run", "-prefix=app/", "-interval=10ms", "-signal=HUP", "--", "sh", "-c", script]);
-    let mut run = Process::spawn("run", &mut nohup, None).expect("it starts");
-    run.wait_for_log("begins").expect("a start");
-    push(http, "", &[("port", "80")]).expect("a push");
-    run.wait_for_log("got HUP").expect("the signal of the change");
-    run.signal(Signal::HUP).and_then(|()| run.signal(Signal::TERM)).expect("it runs");
-    assert_eq!(finish(run, 0).matches("got HUP").count(), 1, "the hangup is ignored");
 }
 
 #[test]
