@@ -1,5 +1,6 @@
 //! `tribune run` and `tribune sync`.
 
+use tokio::signal::unix::{SignalKind, signal};
 use tribune_testkit::Signal;
 use tribune_testkit::http::request;
 
@@ -34,8 +35,11 @@ fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
     await_states(http, "", &[]);
 }
 
-#[test]
-fn run_signals_a_change_and_passes_signals_on() {
+#[tokio::test]
+async fn run_signals_a_change_and_passes_signals_on() {
+    // Under `nohup` the shell below would inherit that HUP is ignored, and could not trap it. The
+    // children of a process that handles a signal start with its default. Source: execve(2).
+    let _handler = signal(SignalKind::hangup()).expect("a handler");
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;
     let script = r#"trap 'echo got HUP' HUP; trap 'echo got USR1' USR1; trap 'exit 0' TERM
