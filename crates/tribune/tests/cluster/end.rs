@@ -163,7 +163,8 @@ fn the_demonstration_has_services_one_of_which_fails_now_and_then() {
 
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
     let mut client = Connection::open(address).expect("a connection");
-    for (service, is_in) in [("web", true), ("api", true), ("flaky", false), ("flaky", true)] {
+    let flaky = [true, false, true].map(|is_in| ("flaky", is_in));
+    for (service, is_in) in [("web", true), ("api", true)].into_iter().chain(flaky) {
         let mut seen = 0;
         let waited = wait_until(&format!("{service} is {is_in}"), || {
             let path = format!("/v1/health/service/{service}?passing&wait=2s&index={seen}");
@@ -183,10 +184,14 @@ fn the_demonstration_has_services_one_of_which_fails_now_and_then() {
 #[test]
 fn the_demonstration_writes_nothing_to_an_agent_that_has_its_port() {
     let agent = start(&tribune_testkit::AgentCommand::dev(crate::program_path()));
-    let mut command = program(&["demo", &format!("-http-port={}", agent.http.port())]);
-    let mut demo = Process::spawn("demo", &mut command, None).expect("it starts");
-    assert_eq!(demo.wait().expect("its end").code(), Some(1));
-    assert!(demo.log().contains("Another program listens at"), "{}", demo.log());
+    for (port, why) in
+        [(i32::from(agent.http.port()), "Another program listens"), (-1, "HTTP port")]
+    {
+        let mut command = program(&["demo", &format!("-http-port={port}")]);
+        let mut demo = Process::spawn("demo", &mut command, None).expect("it starts");
+        assert_eq!(demo.wait().expect("its end").code(), Some(1));
+        assert!(demo.log().contains(why), "{}", demo.log());
+    }
     assert!(!agent.get("/v1/kv/?keys").expect("the keys").contains("demo"));
     assert!(!agent.get("/v1/agent/services").expect("the services").contains("demo"));
 }

@@ -4,7 +4,7 @@
 mod sample;
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tribune_client::{ADDRESS_DEFAULT, Client, Config};
-use tribune_config::{Machine, load, parse_agent_args};
+use tribune_config::{Machine, RuntimeConfig, load, parse_agent_args};
 
 use self::sample::{FAILS_FOR_S, PERIOD_S, SAMPLES, Sample};
 use super::base::console::runtime;
@@ -28,7 +28,8 @@ pub(crate) const COMMAND: Command = Command {
     help: "
 Runs an agent in memory with three small web servers, one of which fails now
 and then, and a few keys. It prints the address of the web UI and commands to
-try. Everything stops when you interrupt it. It takes the options of the agent.
+try. Everything stops when you interrupt it.
+The options are those of the agent.
 
     $ {program} demo
     $ {program} demo -http-port=18500 -dns-port=18600 -server-port=18300 \\
@@ -59,9 +60,9 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     let words: Vec<String> = demo_flags.iter().chain(words).cloned().collect();
     let args = parse_agent_args(&words).map_err(|error| Failure::with_usage(error.to_string()))?;
     let loaded = load(&args, &Machine).map_err(|errors| Failure::text(errors.to_string()))?;
-    let network = &loaded.config.network;
-    let http = network.http.first().map(ToString::to_string).unwrap_or_default();
-    let dns = network.dns.first().copied();
+    let Some(http) = loaded.config.network.http.first().map(ToString::to_string) else {
+        return Err(Failure::text("The demo needs an HTTP port: choose one with -http-port."));
+    };
     // Otherwise the samples could reach that agent before this one has failed to start.
     if is_taken(&http) {
         let program = console.program();
@@ -74,7 +75,7 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     let agent = std::thread::Builder::new().name("agent".to_owned());
     let started = agent.spawn(move || end.send(tribune_agent::run(&words) == ExitCode::SUCCESS));
     started.map_err(|error| Failure::text(format!("cannot start: {error}")))?;
-    runtime()?.block_on(play(console, &http, dns, ended))
+    runtime()?.block_on(play(console, &http, &loaded.config, ended))
 }
 
 /// True if something listens at this address of the HTTP API.
@@ -89,7 +90,7 @@ fn is_taken(http: &str) -> bool {
 async fn play(
     console: &mut Console,
     http: &str,
-    dns: Option<SocketAddr>,
+    config: &RuntimeConfig,
     mut ended: oneshot::Receiver<bool>,
 ) -> Result<(), Failure> {
     let mut tasks = JoinSet::new();
@@ -105,7 +106,7 @@ async fn play(
     let ended_well = tokio::select! {
         samples = opening => {
             let called = std::env::args_os().next().unwrap_or_default();
-            console.print(&text(&invocation(called.as_ref()), http, dns, &samples?));
+            console.print(&text(&invocation(called.as_ref()), http, config, &samples?));
             ended.await
         }
         ended_well = &mut ended => ended_well,
@@ -150,7 +151,7 @@ fn invocation(called: &Path) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-fn text(program: &str, http: &str, dns: Option<SocketAddr>, samples: &[Sample]) -> String {
+fn text(program: &str, http: &str, config: &RuntimeConfig, samples: &[Sample]) -> String {
     let mut text =
         String::from("\nAn agent in memory, with keys under demo/ and three services:\n\n");
     for sample in samples {
@@ -160,11 +161,14 @@ fn text(program: &str, http: &str, dns: Option<SocketAddr>, samples: &[Sample]) 
         };
         text.push_str(&format!("  {:<6} http://{}/{fails}\n", sample.name, sample.address));
     }
-    text.push_str(&format!("\nWeb UI:   http://{http}/ui/\n"));
-    text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
-    if let Some(dns) = dns {
-        let (address, port) = (dns.ip(), dns.port());
-        text.push_str(&format!("DNS:      dig @{address} -p {port} web.service.consul SRV\n"));
+    text.push('\n');
+    if !http.starts_with("unix://") {
+        text.push_str(&format!("Web UI:   http://{http}{}\n", config.ui.content_path));
+        text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
+    }
+    if let Some(dns) = config.network.dns.first() {
+        let (address, port, domain) = (dns.ip(), dns.port(), config.dns.domain.trim_matches('.'));
+        text.push_str(&format!("DNS:      dig @{address} -p {port} web.service.{domain} SRV\n"));
     }
     text.push_str("\nTry, in another shell:\n\n");
     if http != ADDRESS_DEFAULT {
@@ -193,7 +197,11 @@ mod tests {
     fn the_suggested_commands_use_the_address_of_the_agent() {
         let sample = |name, fails| Sample { name, address: ([127, 0, 0, 1], 4000).into(), fails };
         let samples = [sample("web", false), sample("flaky", true)];
-        let shown = text("tribune", ADDRESS_DEFAULT, None, &samples);
+        let config = |flags: &str| {
+            let words: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+            load(&parse_agent_args(&words).unwrap(), &Machine).unwrap().config
+        };
+        let shown = text("tribune", ADDRESS_DEFAULT, &config("-dev -dns-port=-1"), &samples);
         assert!(shown.contains("  web    http://127.0.0.1:4000/\n"), "{shown}");
         assert!(
             shown.contains("  flaky  http://127.0.0.1:4000/, fails for 5 s of 15\n"),
@@ -201,9 +209,10 @@ mod tests {
         );
         assert!(!shown.contains("export") && !shown.contains("dig"), "{shown}");
         assert!(shown.contains("\nWeb UI:   http://127.0.0.1:8500/ui/\n"), "{shown}");
-        let dns = Some("127.0.0.2:53".parse().unwrap());
-        let shown = text("tribune", "127.0.0.2:80", dns, &samples);
+        let other = config("-dev -client=127.0.0.2 -dns-port=53 -domain=test -ui-content-path=/x/");
+        let shown = text("tribune", "127.0.0.2:80", &other, &samples);
+        assert!(shown.contains(" http://127.0.0.2:80/x/\n"), "{shown}");
         assert!(shown.contains("  export CONSUL_HTTP_ADDR=127.0.0.2:80\n"), "{shown}");
-        assert!(shown.contains("  dig @127.0.0.2 -p 53 web.service.consul SRV\n"), "{shown}");
+        assert!(shown.contains("  dig @127.0.0.2 -p 53 web.service.test SRV\n"), "{shown}");
     }
 }
