@@ -36,6 +36,8 @@ impl OtherFields {
     }
 
     /// A value with these fields and no others.
+    // Other crates then use the decoders of this one, instead of compiling their own.
+    #[inline(never)]
     pub fn read<T: Default + DeserializeOwned>(&self) -> T {
         if self.0.is_empty() {
             return T::default();

@@ -86,7 +86,12 @@ fn subject(op: &wire::TxnOp) -> Option<(&str, &'static str, &str)> {
 
 /// Servers send the errors of operations only as texts.
 fn is_denied(body: &[u8]) -> bool {
-    let errors = serde_json::from_slice::<wire::TxnAnswer>(body).ok().and_then(|it| it.errors);
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Errors {
+        errors: Option<Vec<wire::TxnError>>,
+    }
+    let errors = serde_json::from_slice::<Errors>(body).ok().and_then(|it| it.errors);
     errors.iter().flatten().any(|error| error.what.starts_with("Permission denied"))
 }
 
