@@ -7,7 +7,8 @@ run_began=$(date +%s)
 results=$(mktemp -d)
 trap 'rm -r "$results"' EXIT
 # `timeout` gives each part a process group of its own, which an interrupt does not reach.
-trap 'jobs -p | cat - "$results"/*.pid | xargs kill 2>/dev/null; exit 130' INT TERM
+trap 'kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null; tail -v "$results"/*.log; exit 130' \
+    HUP INT TERM
 
 # The remaining total time, at least zero. The current time is an argument for the tests.
 left() { # start, now, limit
@@ -20,6 +21,7 @@ left() { # start, now, limit
 part() { # name, budget in minutes, command...
     local name=$1 budget=$(($2 * 60)) file=$results/$1 started seconds code=124 took user=0 system=0
     shift 2
+    [ ! -e "$file.log" ] || { echo "two parts are named $name"; exit 1; }
     started=$(date +%s)
     seconds=$(left "$run_began" "$started" "$limit_s")
     seconds=$((seconds < budget * 3 + 600 ? seconds : budget * 3 + 600))
@@ -34,6 +36,7 @@ part() { # name, budget in minutes, command...
             time wait $!
         ) 2>"$file.cpu"
         code=$?
+        kill -KILL -- "-$(cat "$file.pid")" 2>/dev/null
         rm "$file.pid"
         read -r user system < <(tail -n 1 "$file.cpu")
         [ $code -eq 124 ] && echo "##### $name: stopped after $seconds seconds" >>"$file.log"
@@ -41,6 +44,12 @@ part() { # name, budget in minutes, command...
     took=$(($(date +%s) - started))
     { echo "##### $name ended with $code after $took s"; cat "$file.log"; } | flock "$results" cat
     echo "$name $((started - run_began)) $took $budget $((user + system)) $code" >"$file.done"
+}
+
+# Runs a function with parts in the background. The run fails unless the function returns.
+lane() { # function
+    touch "$results/lane-$1.log"
+    { "$1"; rm "$results/lane-$1.log"; } &
 }
 
 # Waits until these parts have ended.
@@ -62,6 +71,9 @@ row() { # name, start, time, budget, CPU time, remark
 summary() {
     wait
     local failed=() all_cpu=0 name start took budget cpu code
+    echo
+    grep -h '^warning: ' "$results"/*.log
+    awk '/^test result: / { sum += $4 } END { print sum + 0, "runs of Rust tests passed" }' "$results"/*.log
     printf '\n%-14s %7s %7s %7s %7s\n' part start time budget CPU
     while read -r name start took budget cpu code; do
         row "$name" "$start" "$took" "$budget" "$cpu" "exit $code"

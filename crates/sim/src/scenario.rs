@@ -3,10 +3,12 @@
 
 use std::fmt::{self, Debug};
 
+use anyhow::ensure;
 use clap::builder::RangedU64ValueParser;
 
 use crate::server::setup::{CLUSTER_FAULTS, FAULTS, Fault};
 use crate::server::trouble::{TROUBLES, TroubleKind};
+use crate::workload::WorldName::{self, Datacenter, Restore, Server};
 
 /// The default leaves every choice to the seed.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -20,6 +22,27 @@ pub struct Scenario {
     /// What happens to one server of a datacenter after the faults, such as stalled-disk
     #[arg(long, value_parser = |text: &str| named(&TROUBLES, text))]
     pub trouble: Option<TroubleKind>,
+}
+
+impl Scenario {
+    /// # Errors
+    /// If a choice would have no effect in this kind of world.
+    pub fn check(&self, world: Option<WorldName>) -> anyhow::Result<()> {
+        let has_servers = matches!(world, Some(Server | Datacenter | Restore));
+        let is_at_least = |count| self.servers.is_some_and(|servers| servers >= count);
+        if let Some(fault) = self.fault {
+            ensure!(has_servers, "--fault needs --world server, datacenter or restore");
+            ensure!(
+                FAULTS.contains(&fault) || is_at_least(2),
+                "this fault needs --servers 2 or more"
+            );
+        }
+        ensure!(
+            self.trouble.is_none() || world == Some(Datacenter) && is_at_least(3),
+            "--trouble needs --world datacenter, and --servers 3 or more"
+        );
+        Ok(())
+    }
 }
 
 /// As arguments of the command line, each after a space.

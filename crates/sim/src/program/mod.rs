@@ -94,6 +94,7 @@ impl Options {
 /// # Errors
 /// If the options or the file to resume are invalid.
 pub fn run_program(options: &Options) -> Result<bool> {
+    options.scenario.check(options.world)?;
     if options.one {
         return one(options);
     }

@@ -199,8 +199,7 @@ impl Setup {
                 false => all.min(3),
             };
         }
-        let can_happen = |fault: &Fault| setup.servers > 1 || FAULTS.contains(fault);
-        if let Some(fault) = scale.scenario.fault.filter(can_happen) {
+        if let Some(fault) = scale.scenario.fault {
             setup.faults = vec![fault];
         }
         setup

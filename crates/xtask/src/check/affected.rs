@@ -63,6 +63,11 @@ pub fn select<'a>(packages: &'a [Package], files: &[&str]) -> Selection<'a> {
     selection
 }
 
+/// True if a test runs the commands in this file.
+pub fn is_page(file: &str) -> bool {
+    READERS.iter().any(|(path, _, tests)| *tests == "pages::" && file.starts_with(path))
+}
+
 /// The packages whose code or tests contain this file.
 fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
     let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));

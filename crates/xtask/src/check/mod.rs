@@ -41,6 +41,12 @@ pub fn run(options: &Options) -> Result<()> {
     let mut jobs: Vec<Job<'_>> = programs.iter().map(Job::Tests).collect();
     jobs.insert(jobs.len().min(1), Job::Clippy);
     jobs.extend(programs.iter().any(|program| program.has_examples).then_some(Job::Examples));
+    if files.iter().any(|file| affected::is_page(file)) {
+        match PAGE_PROGRAMS.into_iter().find(|name| !is_installed(name)) {
+            Some(name) => println!("check: some pages are not tested: {name} is not installed"),
+            None => jobs.extend(programs.first().map(Job::IgnoredPages)),
+        }
+    }
     let results = parallel::map(&jobs, parallel::cores() + 1, Job::run);
     let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     let failed: Vec<_> = failed.iter().map(|error| format!("{error:#}")).collect();
@@ -61,8 +67,14 @@ fn changed_files(since: &str) -> Result<String> {
     Ok(workspace::git(&diff)? + &new)
 }
 
+fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
+}
+
 enum Job<'a> {
     Tests(&'a TestProgram<'a>),
+    IgnoredPages(&'a TestProgram<'a>),
     Clippy,
     Examples,
 }
@@ -70,7 +82,8 @@ enum Job<'a> {
 impl Job<'_> {
     fn name_and_command(&self) -> (&str, Command) {
         match self {
-            Job::Tests(program) => (&program.name, program.command()),
+            Job::Tests(program) => (&program.name, program.command(program.filters)),
+            Job::IgnoredPages(program) => ("pages", program.command(&["--ignored", "pages::"])),
             Job::Clippy => ("clippy", steps::clippy()),
             Job::Examples => {
                 let mut cargo = workspace::cargo();
@@ -85,7 +98,8 @@ impl Job<'_> {
         let ((name, mut command), started) = (self.name_and_command(), Instant::now());
         let mut output = || command.stdin(Stdio::null()).output();
         // Real processes have real deadlines, so everything else gives way to them.
-        let output = if name == "cluster" { output() } else { parallel::in_background(output) };
+        let has_processes = ["cluster", "pages"].contains(&name);
+        let output = if has_processes { output() } else { parallel::in_background(output) };
         let output = output.with_context(|| format!("cannot start {name}"))?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
@@ -93,15 +107,23 @@ impl Job<'_> {
         }
         ensure!(output.status.success(), "{name} failed");
         let results = text.lines().filter_map(|line| line.strip_prefix("test result: ok. "));
-        let counts = results.filter_map(|result| result.split(' ').next()?.parse::<usize>().ok());
-        let tests = counts.reduce(|sum, count| sum + count).map(|sum| format!("{sum} tests "));
-        println!("{name:<20} {}passed in {:.0?}", tests.unwrap_or_default(), started.elapsed());
+        let counts = results.flat_map(|result| result.split("; ").take(3));
+        let counts: Vec<_> = counts.filter(|count| !count.starts_with("0 ")).collect();
+        println!("{name:<20} {:>3} s  {}", started.elapsed().as_secs(), counts.join(", "));
         Ok(())
     }
 }
 
-/// Checks that need more than Rust.
-const OTHER_CHECKS: [(&str, &str); 5] = [
+/// What the commands of the ignored pages need.
+const PAGE_PROGRAMS: [&str; 4] = ["curl", "dig", "openssl", "python3"];
+
+/// Checks that need more than Rust, or an optimised build.
+const OTHER_CHECKS: &[(&str, &str)] = &[
+    (".ci/", ".ci/lint-scripts"),
+    ("crates/replica/", "cargo xtask sim --tests"),
+    ("crates/sim/", "cargo xtask sim --tests"),
+    ("crates/tribune/tests/compat/", "cargo xtask compat"),
+    ("deny.toml", "cargo xtask supply"),
     ("ui/", "cargo xtask ui"),
     ("sdk/", "cargo xtask quickstart && cargo xtask frozen"),
     ("examples/", "cargo xtask quickstart"),

@@ -19,7 +19,7 @@ pub struct TestProgram<'a> {
     pub has_examples: bool,
     package: &'a Package,
     path: PathBuf,
-    filters: &'a [&'a str],
+    pub filters: &'a [&'a str],
 }
 
 impl<'a> TestProgram<'a> {
@@ -46,10 +46,10 @@ impl<'a> TestProgram<'a> {
     }
 
     /// The command that runs it as cargo does.
-    pub fn command(&self) -> Command {
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let (mut command, folder) = (Command::new(&self.path), self.package.folder());
         command.current_dir(folder).env("CARGO_MANIFEST_DIR", folder).env("INSTA_UPDATE", "no");
-        command.arg("--quiet").args(self.filters);
+        command.arg("--quiet").args(arguments);
         command
     }
 }

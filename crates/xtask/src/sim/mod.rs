@@ -60,7 +60,10 @@ pub fn run(options: &Options) -> Result<()> {
     if options.tests {
         let mut tests = cargo(&tree, "test");
         tests.envs(ALLOCATOR);
-        return workspace::step("tests", tests.args(["--test=simulated", "--", "--ignored"]));
+        return workspace::step(
+            "tests",
+            tests.args(["--test=simulated", "--", "--ignored"]).args(&options.args),
+        );
     }
     let simulator = build(&tree)?;
     let mut run = Command::new(&simulator);
@@ -77,7 +80,7 @@ fn plant(options: &Options) -> Result<()> {
             && options.world.as_deref().is_none_or(|world| bug.scenario.contains(&world))
     };
     let bugs: Vec<Bug> = entries(BUGS).filter(is_chosen).collect();
-    ensure!(!bugs.is_empty(), "crates/sim/planted-bugs.txt lists no such bug");
+    ensure!(!bugs.is_empty(), "crates/sim/planted-bugs.txt has no bug with this name and world");
     let is_trace = options.args.iter().any(|arg| arg.starts_with("--trace"));
     ensure!(
         options.args.is_empty() || is_trace && bugs.len() == 1,

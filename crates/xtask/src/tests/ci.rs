@@ -75,4 +75,8 @@ fn a_lane_that_dies_fails_the_run() {
         bash("{ part lost 1 bash -c \"kill -9 $BASHPID\"; } & part good 1 true; summary");
     assert_eq!(code, Some(1), "{said}");
     assert!(said.ends_with("CI FAILED: lost (no result)\n"), "{said}");
+    let (said, code) =
+        bash("set -u; slip() { part a 1 true; part b 1 $typo; }; lane slip; summary");
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.ends_with("CI FAILED: lane-slip (no result)\n"), "{said}");
 }
