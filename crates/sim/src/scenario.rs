@@ -8,7 +8,7 @@ use clap::builder::RangedU64ValueParser;
 
 use crate::server::setup::{CLUSTER_FAULTS, FAULTS, Fault};
 use crate::server::trouble::{TROUBLES, TroubleKind};
-use crate::workload::WorldName::{self, Datacenter, Restore, Server};
+use crate::workload::WorldName::{self, Datacenter, Pool, Restore, Server};
 
 /// The default leaves every choice to the seed.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -16,6 +16,9 @@ pub struct Scenario {
     /// How many servers each cluster has, from 1 to 5
     #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..=5))]
     pub servers: Option<usize>,
+    /// The cluster of a pool starts with one server, which the others join
+    #[arg(long)]
+    pub grows: bool,
     /// The only fault of the servers, such as power-loss
     #[arg(long, value_parser = |text: &str| named(&[&FAULTS[..], &CLUSTER_FAULTS].concat(), text))]
     pub fault: Option<Fault>,
@@ -30,6 +33,7 @@ impl Scenario {
     pub fn check(&self, world: Option<WorldName>) -> anyhow::Result<()> {
         let has_servers = matches!(world, Some(Server | Datacenter | Restore));
         let is_at_least = |count| self.servers.is_some_and(|servers| servers >= count);
+        ensure!(!self.grows || world == Some(Pool), "--grows needs --world pool");
         if let Some(fault) = self.fault {
             ensure!(has_servers, "--fault needs --world server, datacenter or restore");
             ensure!(
@@ -49,6 +53,7 @@ impl Scenario {
 impl fmt::Display for Scenario {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.servers.iter().try_for_each(|servers| write!(out, " --servers {servers}"))?;
+        out.write_str(if self.grows { " --grows" } else { "" })?;
         self.fault.iter().try_for_each(|fault| write!(out, " --fault {}", name(fault)))?;
         self.trouble.iter().try_for_each(|trouble| write!(out, " --trouble {}", name(trouble)))
     }

@@ -10,7 +10,7 @@ use tribune_replica::clusters::CLUSTER;
 use tribune_replica::{Input as ReplicaInput, agents};
 
 use crate::gossip_node::{self, DATACENTER, Description, GOSSIP_PORT, Node, UPDATE_INTERVAL};
-use crate::pool::machine::Machine;
+use crate::pool::machine::{Machine, Part};
 use crate::pool::world::{Event, ProcessEvent, World};
 use crate::pool::{process, rules};
 use crate::violation::RuleResult;
@@ -161,8 +161,12 @@ fn update_soon(world: &mut World, machine: usize) {
 /// The first broken rule.
 pub fn join(world: &mut World, machine: usize) -> RuleResult {
     let others = world.machines.iter().filter(|host| host.number != machine);
-    let others: Vec<SocketAddr> =
-        others.filter(|host| host.process.is_some()).map(address).collect();
+    // A server that knows only a foreign one is right to join that one's cluster.
+    let is_foreign = world.machines[machine].part == Part::Foreign;
+    let is_listed = |host: &&Machine| {
+        host.process.as_ref().is_some_and(|process| !is_foreign || process.node.knows_pool)
+    };
+    let others: Vec<SocketAddr> = others.filter(is_listed).map(address).collect();
     if others.is_empty() {
         world.after(machine, JOIN_AGAIN, ProcessEvent::Join);
         return Ok(());

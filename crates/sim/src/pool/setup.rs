@@ -36,7 +36,7 @@ impl Setup {
         let drawn = rng.pick(&SERVERS).copied().unwrap_or(3);
         let servers = scale.scenario.servers.unwrap_or(drawn);
         let all = u32::try_from(servers).unwrap_or(1);
-        let begins_alone = rng.chance(300);
+        let begins_alone = rng.chance(300) || scale.scenario.grows;
         let expected = |number| match number {
             0 if begins_alone => 1,
             _ if begins_alone => 0,

@@ -31,6 +31,7 @@ fn write(cluster: &mut Cluster, server: u64) -> Duration {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn writes_at_a_server_with_a_bad_disk_are_answered_with_the_outcome_of_the_leader() {
     for seed in 0..5 {
         let mut cluster = Cluster::new(seed, 3, false);
@@ -54,6 +55,7 @@ fn writes_at_a_server_with_a_bad_disk_are_answered_with_the_outcome_of_the_leade
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn writes_wait_while_another_server_takes_over_from_one_with_a_full_disk() {
     for seed in 0..10 {
         let mut cluster = Cluster::new(seed, 3, false);

@@ -180,6 +180,7 @@ fn a_follower_with_a_damaged_state_stops() {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_has_just_started_does_not_break_a_lease_by_its_vote() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 3, false);
@@ -216,6 +217,7 @@ fn followers_with_slow_disks_answer_heartbeats_and_keep_their_leader() {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_leader_is_elected_although_a_needed_voter_has_a_slow_disk() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, 3, false);
