@@ -26,13 +26,14 @@ pub fn verify(simulate: bool) -> Result<()> {
     Ok(())
 }
 
-/// All checks that run no code. Rustdoc uses the libraries that clippy has checked.
+/// All checks that run no code. Rustdoc reads only the client and its types, as users do.
 pub fn lint() -> Result<()> {
     check_format()?;
     tidy::run()?;
     workspace::step("clippy", &mut clippy())?;
     let mut docs = workspace::cargo();
     docs.args(["doc", "--quiet", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+    docs.args(["--package=tribune-api", "--package=tribune-client"]);
     workspace::step("rustdoc", &mut docs)
 }
 
