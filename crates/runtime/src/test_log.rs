@@ -1,12 +1,12 @@
 //! A subscriber that collects the lines of a thread, for tests.
 
 use std::fmt::{Debug, Write as _};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::DefaultGuard;
-use tracing::{Event, Metadata, Subscriber};
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
+use tracing::{Dispatch, Event, Metadata, Subscriber};
 
 /// The lines at INFO and above, as `LEVEL field=value ..`.
 #[derive(Clone, Default)]
@@ -16,6 +16,10 @@ impl TestLog {
     /// Collects the lines of this thread until the guard is dropped.
     pub fn start() -> (TestLog, DefaultGuard) {
         let log = TestLog::default();
+        // With one subscriber only, tracing asks the thread that first reaches a log line whether
+        // the line is wanted. The thread of another test would turn it off for all.
+        static SECOND: OnceLock<Dispatch> = OnceLock::new();
+        SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
         (log.clone(), tracing::subscriber::set_default(log))
     }
 

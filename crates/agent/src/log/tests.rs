@@ -1,9 +1,18 @@
 //! The whole log with a subscriber of its own.
 
+use std::sync::OnceLock;
+
+use tracing::Dispatch;
+use tracing::subscriber::NoSubscriber;
+
 use super::*;
 use crate::http::tests::memory::{Agent, ask};
 
 fn log(level: LogLevel) -> Log {
+    // With one subscriber only, tracing asks the thread that first reaches a log line whether
+    // the line is wanted. The thread of another test would turn it off for all.
+    static SECOND: OnceLock<Dispatch> = OnceLock::new();
+    SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
     Log::open(&LogConfig {
         level,
         json: false,
@@ -80,7 +89,7 @@ fn a_flush_writes_all_earlier_lines_to_the_file() {
         syslog: false,
         syslog_facility: "LOCAL0".to_owned(),
     };
-    let log = Log::open(&config).unwrap();
+    let (_other, log) = (quiet(), Log::open(&config).unwrap());
     tracing::subscriber::with_default(log.clone(), || {
         tracing::info!("kept");
         tracing::debug!("not kept");
