@@ -71,6 +71,11 @@ row() { # name, start, time, budget, CPU time, remark
 summary() {
     wait
     local failed=() all_cpu=0 name start took budget cpu code
+    # A long log may be cut, so its end repeats the failures.
+    awk '$6 != 0 { print $1 }' "$results"/*.done | while read -r name; do
+        echo "##### the end of $name, which failed"
+        tail -n 80 "$results/$name.log"
+    done
     echo
     grep -h '^warning: ' "$results"/*.log
     awk '/^test result: / { sum += $4 } END { print sum + 0, "runs of Rust tests passed" }' "$results"/*.log

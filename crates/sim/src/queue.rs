@@ -1,6 +1,6 @@
 //! A queue of events in order of virtual time. Events with equal times keep their order.
 
-use std::cmp::Reverse;
+use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
@@ -10,9 +10,31 @@ pub struct Queue<E> {
     now: Duration,
     next: u64,
     /// The time, number and slot of each event. Events are large, so they stay in their slots.
-    order: BinaryHeap<Reverse<(Duration, u64, usize)>>,
+    order: BinaryHeap<Place>,
     slots: Vec<Option<E>>,
     free_slots: Vec<usize>,
+}
+
+/// The earliest event is the greatest. One number compares much faster than a tuple.
+#[derive(Debug, PartialEq, Eq)]
+struct Place {
+    /// The time in nanoseconds, followed by 64 bits with the number of the event.
+    rank: u128,
+    slot: usize,
+}
+
+impl Ord for Place {
+    #[inline]
+    fn cmp(&self, other: &Place) -> Ordering {
+        other.rank.cmp(&self.rank)
+    }
+}
+
+impl PartialOrd for Place {
+    #[inline]
+    fn partial_cmp(&self, other: &Place) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl<E> Default for Queue<E> {
@@ -46,13 +68,14 @@ impl<E> Queue<E> {
             self.slots.len() - 1
         });
         self.slots[slot] = Some(event);
-        self.order.push(Reverse((time.max(self.now), self.next, slot)));
+        let time_ns = time.max(self.now).as_nanos().min(u64::MAX.into());
+        self.order.push(Place { rank: time_ns << u64::BITS | u128::from(self.next), slot });
     }
 
     /// Removes the next event and advances the time to it.
     pub fn pop(&mut self) -> Option<E> {
-        let Reverse((time, _, slot)) = self.order.pop()?;
-        self.now = time;
+        let Place { rank, slot } = self.order.pop()?;
+        self.now = Duration::from_nanos(u64::try_from(rank >> u64::BITS).ok()?);
         self.free_slots.push(slot);
         self.slots[slot].take()
     }

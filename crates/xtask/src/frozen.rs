@@ -1,17 +1,14 @@
 //! Runs the programs in `frozen/`, which stand for the programs and scripts of users.
 //! Invariant: their sources never change.
 
-use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
-use sha2::{Digest as _, Sha256};
 use tribune_testkit::{AgentCommand, command};
 
-use crate::{isolate, programs, workspace};
+use crate::{checksums, isolate, programs, workspace};
 
 #[derive(Args)]
 pub struct Options {
@@ -53,18 +50,12 @@ pub fn check_unchanged() -> Result<()> {
 }
 
 fn compare<'a>(folder: &Path, files: impl Iterator<Item = &'a str>) -> Result<()> {
-    let list = fs::read_to_string(folder.join("SHA256SUMS")).context("frozen/SHA256SUMS")?;
-    let lines = list.lines().filter_map(|line| line.split_once("  "));
-    let sums: BTreeMap<&str, &str> = lines.map(|(sum, path)| (path, sum)).collect();
+    let sums = checksums::read(&folder.join("SHA256SUMS"))?;
     for path in files.filter(|path| SOURCES.iter().any(|ending| path.ends_with(ending))) {
         ensure!(sums.contains_key(path), "frozen/{path} is missing from frozen/SHA256SUMS");
     }
-    for (path, sum) in sums {
-        let found = fs::read(folder.join(path)).map(|bytes| format!("{:x}", Sha256::digest(bytes)));
-        ensure!(
-            found.is_ok_and(|found| found == sum),
-            "frozen/{path} was changed: restore it, and keep Tribune compatible with it"
-        );
+    if let Some(path) = checksums::first_changed(folder, sums) {
+        bail!("frozen/{path} was changed: restore it, and keep Tribune compatible with it");
     }
     Ok(())
 }
@@ -85,9 +76,10 @@ mod tests {
     #[test]
     fn a_changed_removed_or_unlisted_source_is_named() {
         let folder = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+        let write =
+            |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
         let check = |file| compare(folder.path(), [file].into_iter()).map_err(|e| e.to_string());
-        write("SHA256SUMS", &format!("{:x}  a.sh\n", Sha256::digest("true")));
+        write("SHA256SUMS", &format!("{}  a.sh\n", checksums::sha256(b"true")));
         assert!(check("go.mod").unwrap_err().contains("a.sh was changed"));
         write("a.sh", "false");
         assert!(check("a.sh").unwrap_err().contains("a.sh was changed"));

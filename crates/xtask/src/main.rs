@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 
 mod check;
+mod checksums;
 mod compat;
 mod conformance;
 mod dist;
@@ -47,7 +48,11 @@ enum Task {
     /// Check the rules of the project's style
     Tidy,
     /// Check the format and the style, and run clippy and rustdoc
-    Lint,
+    Lint {
+        /// Skip clippy, because the build has run it
+        #[arg(long)]
+        no_clippy: bool,
+    },
     /// Check the licences and advisories of the dependencies
     Supply,
     /// Run the programs that were written for an earlier version
@@ -84,7 +89,7 @@ fn main() -> ExitCode {
         Task::Verify { without_simulation } => steps::verify(!without_simulation),
         Task::Fix => steps::fix(),
         Task::Tidy => tidy::run(),
-        Task::Lint => steps::lint(),
+        Task::Lint { no_clippy } => steps::lint(!no_clippy),
         Task::Supply => supply::run(),
         Task::Frozen(options) => frozen::run(&options),
         Task::Compat(options) => compat::run(&options),

@@ -3,15 +3,16 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{sim, tidy, workspace};
+use crate::{isolate, sim, tidy, workspace};
 
 /// The lints and tests of the whole workspace, and a minute of simulation.
 pub fn verify(simulate: bool) -> Result<()> {
     let before = tree_state();
-    lint()?;
+    lint(true)?;
     let mut tests = workspace::cargo();
     tests.args(["test", "--quiet", "--no-fail-fast"]).env("INSTA_UPDATE", "no");
     workspace::step("tests", &mut tests)?;
@@ -27,10 +28,12 @@ pub fn verify(simulate: bool) -> Result<()> {
 }
 
 /// All checks that run no code. Rustdoc reads only the client and its types, as users do.
-pub fn lint() -> Result<()> {
+pub fn lint(runs_clippy: bool) -> Result<()> {
     check_format()?;
     tidy::run()?;
-    workspace::step("clippy", &mut clippy())?;
+    if runs_clippy {
+        workspace::step("clippy", &mut clippy())?;
+    }
     let mut docs = workspace::cargo();
     docs.args(["doc", "--quiet", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
     docs.args(["--package=tribune-api", "--package=tribune-client"]);
@@ -69,8 +72,13 @@ fn formatter() -> Command {
 /// Checks the web UI's types and style, and tests it in a browser.
 pub fn ui(program: Option<&Path>) -> Result<()> {
     let program = workspace::program_or(program)?;
-    for args in [&["ci", "--no-audit", "--no-fund"][..], &["run", "check"], &["test"]] {
-        let mut npm = Command::new("npm");
+    let steps = [
+        (Command::new("npm"), &["ci", "--no-audit", "--no-fund"][..]),
+        (Command::new("npm"), &["run", "check"]),
+        // Its agents use the default ports, as other tests on this machine may.
+        (isolate::command("npm", Duration::from_secs(30 * 60)), &["test"]),
+    ];
+    for (mut npm, args) in steps {
         npm.current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
         workspace::step(&format!("npm {}", args.join(" ")), npm.args(args))?;
     }

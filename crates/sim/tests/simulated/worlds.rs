@@ -1,5 +1,6 @@
 //! Tests with small worlds: no rule is broken, faults have an effect, and runs are deterministic.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use tribune_sim::run::{WorldResult, run};
@@ -12,6 +13,11 @@ fn check(world: WorldName, seed: u64) -> WorldResult {
     let (duration, scenario) = (Duration::from_secs(5 * 60), Scenario::default());
     run(world, seed, Scale { duration, operations: 8_000, scenario }, None)
 }
+
+/// The seeds 1 to 6 of each kind of world.
+static SMALL_WORLDS: LazyLock<Vec<(WorldName, [WorldResult; 6])>> = LazyLock::new(|| {
+    WORLDS.map(|world| (world, [1, 2, 3, 4, 5, 6].map(|seed| check(world, seed)))).into()
+});
 
 #[test]
 fn the_rules_hold_in_a_tiny_world_of_each_kind() {
@@ -27,11 +33,10 @@ fn the_rules_hold_in_a_tiny_world_of_each_kind() {
 #[test]
 #[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn the_rules_hold_in_small_worlds() {
-    for world in WORLDS {
+    for (world, results) in &*SMALL_WORLDS {
         let mut stats = Stats::default();
-        for seed in 1..=6 {
-            let finished = check(world, seed);
-            assert_eq!(finished.violation, None, "seed {seed}");
+        for finished in results {
+            assert_eq!(finished.violation, None, "{world:?}, seed {}", finished.seed);
             stats.add(&finished.stats);
         }
         assert!(stats.acknowledged() > 12_000, "{stats:?}");
@@ -41,25 +46,23 @@ fn the_rules_hold_in_small_worlds() {
 #[test]
 #[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn two_runs_of_a_seed_are_the_same_event_for_event() {
-    for world in WORLDS {
-        let (first, second) = (check(world, 5), check(world, 5));
+    for (world, [.., first, other]) in &*SMALL_WORLDS {
+        let second = check(*world, first.seed);
         assert_eq!(first.trace, second.trace);
         assert_eq!(first.stats, second.stats);
-        assert_ne!(first.trace, check(world, 6).trace);
+        assert_ne!(first.trace, other.trace);
     }
 }
 
-/// Runs some worlds and asserts that each of these faults had an effect.
+/// Runs worlds until each of these faults has had an effect, and one in the middle of something.
 fn assert_faults(world: WorldName, wanted: &[&str]) {
     let mut all = Stats::default();
-    for seed in 10..24 {
+    let has_all = (10..24).any(|seed| {
         all.add(&check(world, seed).stats);
-    }
-    for name in wanted {
-        let count = all.faults.get(*name).map_or(0, |(count, _)| *count);
-        assert!(count > 0, "{name} had no effect: {:?}", all.faults);
-    }
-    assert!(all.faults.values().any(|(_, during)| *during > 0), "none in the middle of something");
+        let has_effect = |name: &&str| all.faults.get(*name).is_some_and(|(count, _)| *count > 0);
+        wanted.iter().all(has_effect) && all.faults.values().any(|(_, during)| *during > 0)
+    });
+    assert!(has_all, "one of {wanted:?} had no effect: {:?}", all.faults);
 }
 
 #[test]

@@ -97,9 +97,9 @@ impl Job<'_> {
     fn run(&self) -> Result<()> {
         let ((name, mut command), started) = (self.name_and_command(), Instant::now());
         let mut output = || command.stdin(Stdio::null()).output();
-        // Real processes have real deadlines, so everything else gives way to them.
-        let has_processes = ["cluster", "pages"].contains(&name);
-        let output = if has_processes { output() } else { parallel::in_background(output) };
+        // Real processes have real deadlines, and clippy takes longest: the rest gives way to them.
+        let is_urgent = ["cluster", "pages", "clippy"].contains(&name);
+        let output = if is_urgent { output() } else { parallel::in_background(output) };
         let output = output.with_context(|| format!("cannot start {name}"))?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {

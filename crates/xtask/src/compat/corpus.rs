@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use sha2::{Digest, Sha256};
 use tribune_testkit::recording::Transcript;
 
-use crate::workspace;
+use crate::{checksums, workspace};
 
 /// Numbers of exchanges by file.
 pub type Numbers = BTreeMap<String, BTreeSet<usize>>;
@@ -33,22 +32,14 @@ pub fn transcripts() -> Result<Vec<Transcript>> {
 
 /// Fails if a recording was changed.
 pub fn check_manifest() -> Result<()> {
-    for (path, expected) in manifest()? {
-        let bytes = std::fs::read(folder().join(&path)).with_context(|| path.clone())?;
-        let found: String = Sha256::digest(&bytes).iter().map(|b| format!("{b:02x}")).collect();
-        if found != expected {
-            bail!("{path} was changed: recordings are evidence, restore it");
-        }
+    if let Some(path) = checksums::first_changed(&folder(), manifest()?) {
+        bail!("{path} was changed: recordings are evidence, restore it");
     }
     Ok(())
 }
 
-fn manifest() -> Result<Vec<(String, String)>> {
-    let line = |line: &str| {
-        let (hash, path) = line.split_once("  ").context("MANIFEST: a line without two blanks")?;
-        Ok((path.to_owned(), hash.to_owned()))
-    };
-    read("MANIFEST")?.lines().map(line).collect()
+fn manifest() -> Result<BTreeMap<String, String>> {
+    checksums::read(&folder().join("MANIFEST"))
 }
 
 fn read(path: &str) -> Result<String> {

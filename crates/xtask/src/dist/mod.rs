@@ -13,8 +13,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use sha2::{Digest as _, Sha256};
 
+use crate::checksums::sha256;
 use crate::workspace;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -167,8 +167,4 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
-}
-
-fn sha256(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
 }

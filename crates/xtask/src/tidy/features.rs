@@ -1,4 +1,4 @@
-//! The features of libraries. Cargo joins those of all crates of a build, so a feature that one
+//! The features of libraries. Cargo joins them for all crates of a build, so a feature that one
 //! crate turns on changes the library for all of them.
 
 use std::collections::BTreeSet;
