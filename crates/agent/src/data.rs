@@ -10,7 +10,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::disk::LockError;
-use tribune_runtime::server::{DataDir, DataDirError, DataDirOptions, DirMonitor, Identity};
+use tribune_runtime::server::{
+    DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
+};
 
 use crate::Failure;
 use crate::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
@@ -76,6 +78,20 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
         if removed != reported {
             report(removed.as_ref(), is_server);
             reported = removed;
+        }
+    }
+}
+
+/// Records how far the log reaches, until the shutdown and once more after it.
+pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken) {
+    let (mut marked, mut is_last) = (None, false);
+    while !is_last {
+        is_last = shutdown.run_until_cancelled(sleep(MONITOR_INTERVAL)).await.is_none();
+        if let Some(mark) = log_mark::of(&server.view())
+            && marked.replace(mark) != Some(mark)
+        {
+            let path = path.clone();
+            let _ = spawn_blocking(move || log_mark::write(&path, mark)).await;
         }
     }
 }

@@ -37,8 +37,9 @@ mod wan_pool;
 mod watches;
 
 pub use tribune_runtime::disk::private_file;
-pub use tribune_runtime::server::{NEW_NODE_POLICY, recovery};
+pub use tribune_runtime::server::recovery;
 pub use tribune_runtime::tls as certificates;
+pub use tribune_state::backup::tokens::NEW_NODE_POLICY;
 
 pub use self::host::resolver::use_built_in_resolver;
 pub use self::log::Log;

@@ -207,6 +207,7 @@ impl ClientPart {
         let (agent, run) = ClientAgent::start(settings, servers.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
+        tasks.spawn(pool.clone().refresh(agent.strangers()));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
         if auto_encrypt::is_on(config) {
@@ -285,6 +286,7 @@ async fn server_config(
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
         calls: CallSettings {
+            backups: crate::backup::previous::start(config, operation.long_work.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },

@@ -9,7 +9,7 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,6 +17,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
+use tribune_runtime::gossip::agents::server_address;
 use tribune_runtime::gossip::clusters::{self, ClusterTag};
 use tribune_runtime::gossip::keys::{self, PoolKeys};
 use tribune_runtime::gossip::{
@@ -36,6 +37,8 @@ const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
 const EVENT_TIME_FIRST: u64 = 2;
 /// How long to wait for more changes of the pool before the known agents are written to the disk.
 const RECORD_DELAY: Duration = Duration::from_secs(1);
+/// The pause after an exchange with a server whose tags are outdated.
+const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The gossip pool of the datacenter.
 #[derive(Debug)]
@@ -365,6 +368,21 @@ impl LanPool {
              its data directory (on a client agent only the file cluster-id there), and start it \
              again with retry_join"
         ))
+    }
+
+    /// Exchanges states with servers whose tags are outdated. A server that restarts quickly and
+    /// without its data replaces its old tags only once it hears of them.
+    pub async fn refresh(self: Arc<Self>, mut servers: watch::Receiver<Option<SocketAddr>>) {
+        let Some(gossip) = &self.gossip else { return };
+        while servers.changed().await.is_ok() {
+            let server = *servers.borrow_and_update();
+            let members = self.members();
+            if let Some(member) = members.iter().find(|it| server_address(it) == server) {
+                // The next connection tries again.
+                let _ = join_one(gossip, member.address).await;
+            }
+            sleep(REFRESH_PAUSE).await;
+        }
     }
 
     /// Removes a failed member, from the list too if `prune`. A living one comes back.

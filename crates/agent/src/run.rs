@@ -266,6 +266,7 @@ impl Agent {
         telemetry::register_gauges(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.acl_enabled {
             spawn_until(shutdown, tasks, access::tasks::run(handle.clone()));
+            spawn_until(shutdown, tasks, backup::tokens::report(handle.clone()));
         }
         if let Some(replica) = participant.replica() {
             run_on_server(replica, &handle, shutdown, tasks);
@@ -334,6 +335,10 @@ fn run_on_server(
     spawn_until(shutdown, tasks, backup::schedule::run(server.clone(), handle.clone()));
     spawn_until(shutdown, tasks, tls::rotation::run(server.clone(), api.config.ca));
     spawn_until(shutdown, tasks, access::initial::delete_when_stored(server.clone(), api.clone()));
+    spawn_until(shutdown, tasks, access::vault::warn_of_history(server.clone()));
+    if let Some(path) = api.config.role.data_dir.clone().filter(|_| !api.config.dev) {
+        tasks.spawn(data::mark_log(server.clone(), path, shutdown.clone()));
+    }
     let registry = api.operation.telemetry.registry();
     telemetry::register_state_gauges(registry, api.config.clone(), move || server.view());
 }

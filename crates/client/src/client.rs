@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::balanced::BalancedService;
 use crate::call::{Call, Meta, Read, Reply, Write, bytes};
-use crate::config::{Config, Endpoint, Timeouts, Token};
+use crate::config::{Config, Endpoint, Timeouts, Token, TokenFile};
 use crate::connection::proxy::{Proxies, Proxy};
 use crate::connection::{Connection, Pool, RequestBody};
 use crate::download::Download;
@@ -34,6 +34,7 @@ use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, st
 /// ```
 #[derive(Clone)]
 pub struct Client {
+    token_file: Option<Arc<TokenFile>>,
     shared: Arc<Shared>,
     timeouts: Timeouts,
 }
@@ -85,6 +86,7 @@ impl Client {
         let pool = Pool::new(endpoint, tls.map(Arc::new), server_name, proxy);
         Ok(Client {
             shared: Arc::new(Shared { pool, config, last_denial: None.into() }),
+            token_file: None,
             timeouts: Timeouts::default(),
         })
     }
@@ -101,6 +103,18 @@ impl Client {
     #[must_use]
     pub fn with_timeouts(self, timeouts: Timeouts) -> Self {
         Client { timeouts, ..self }
+    }
+
+    /// Reads the token from a file for each request, so that it can be replaced.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; fn run(client: Client) {
+    /// let client = client.with_token_file("/run/secrets/token");
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_token_file(self, path: &str) -> Self {
+        Client { token_file: Some(Arc::new(TokenFile::new(path))), ..self }
     }
 
     pub(crate) fn timeouts(&self) -> &Timeouts {
@@ -447,7 +461,10 @@ impl Client {
         if let Some(authorization) = proxy.and_then(Proxy::authorization) {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
-        if let Some(token) = call.token.as_ref().or(self.shared.config.token.as_ref()) {
+        let of_file = self.token_file.as_ref().and_then(|file| file.token());
+        if let Some(token) =
+            call.token.as_ref().or(of_file.as_ref()).or(self.shared.config.token.as_ref())
+        {
             request = request.header("X-Consul-Token", token.secret());
         }
         if let Some(auth) = self.shared.config.basic_auth.as_ref().map(Token::secret) {

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io::Read as _;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tribune_api::flags::parse_bool;
@@ -307,6 +308,28 @@ pub(crate) fn split_authority(authority: &str) -> (&str, Option<&str>) {
 
 fn bad_address(address: &str) -> Error {
     Error::Invalid(format!("{address:?} is no address of an agent"))
+}
+
+/// A token that another program may replace.
+pub(crate) struct TokenFile {
+    path: String,
+    /// For the moment in which the file is missing or empty.
+    last: Mutex<Option<Token>>,
+}
+
+impl TokenFile {
+    pub fn new(path: &str) -> TokenFile {
+        TokenFile { path: path.to_owned(), last: Mutex::default() }
+    }
+
+    pub fn token(&self) -> Option<Token> {
+        // A pipe can be read only once.
+        let is_file = std::fs::metadata(&self.path).is_ok_and(|found| found.is_file());
+        let read = is_file.then(|| token_file(&self.path).ok()).flatten();
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = read.filter(|token| !token.secret().is_empty()).or(last.take());
+        last.clone()
+    }
 }
 
 #[cfg(test)]

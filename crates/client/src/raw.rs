@@ -1,6 +1,8 @@
 //! Requests with any JSON, for the command line's routes that have no methods of their own.
 
 use serde_json::Value;
+use tokio::io::AsyncRead;
+use tribune_api::operator::backup::RestoreReport;
 
 use crate::call::{Call, Read, Write, json};
 use crate::{Client, Error};
@@ -21,9 +23,7 @@ pub fn read(
     (route, name): (&str, &str),
     params: &[(&'static str, &str)],
 ) -> Read<Value> {
-    let call = params
-        .iter()
-        .fold(Call::new("GET", route, name), |call, (name, value)| call.with(name, value));
+    let call = with_all(Call::new("GET", route, name), params);
     Read::new(client, call, json)
 }
 
@@ -46,12 +46,24 @@ pub async fn send_with(
     params: &[(&'static str, &str)],
     body: &Value,
 ) -> Result<Value, Error> {
-    let call = params
-        .iter()
-        .fold(Call::new(method, route, name), |call, (name, value)| call.with(name, value));
+    let call = with_all(Call::new(method, route, name), params);
     let call = if body.is_null() { call } else { call.with_json(body) };
     Write::new(client, call, |reply| {
         if reply.body.is_empty() { reply.success().map(|_| Value::Null) } else { json(reply) }
     })
     .await
+}
+
+/// Sends an archive to a route for restores.
+pub async fn restore(
+    client: &Client,
+    route: &str,
+    params: &[(&'static str, &str)],
+    archive: impl AsyncRead + Unpin + Send + 'static,
+) -> Result<RestoreReport, Error> {
+    client.snapshot().upload(with_all(Call::new("PUT", route, ""), params), archive).await
+}
+
+fn with_all(call: Call, params: &[(&'static str, &str)]) -> Call {
+    params.iter().fold(call, |call, (name, value)| call.with(name, value))
 }

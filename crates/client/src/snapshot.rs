@@ -112,7 +112,7 @@ impl Snapshots<'_> {
         Read::new(self.0, Call::new("GET", "/v1/operator/backup", ""), optional)
     }
 
-    async fn upload(
+    pub(crate) async fn upload(
         &self,
         call: Call,
         archive: impl AsyncRead + Unpin + Send + 'static,

@@ -171,7 +171,7 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
 }
 
 /// The address of a server for requests; none for another agent.
-pub(crate) fn server_address(member: &Member) -> Option<SocketAddr> {
+pub fn server_address(member: &Member) -> Option<SocketAddr> {
     let port = member.tags.get("port").filter(|_| member.tags.get(ROLE) == Some(ROLE_SERVER))?;
     Some(SocketAddr::new(member.address.ip(), port.parse().ok()?))
 }

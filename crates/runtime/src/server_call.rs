@@ -1,5 +1,5 @@
 //! Work that only a server can do, and that is neither a command nor a query: it needs the gossip
-//! pool of the servers, or makes a private key.
+//! pool of the servers, makes a private key, or writes to a server's disk.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,8 @@ pub enum ServerCall {
     RotateRoot,
     /// Signs the note for keepers, for the certificate with this hash.
     KeeperNote([u8; 32]),
+    /// Saves a backup before the restore with this id. Repeat it while it is `Pending`.
+    SaveBackup(u64),
 }
 
 /// Variants are appended, never reordered.
@@ -25,4 +27,7 @@ pub enum CallOutcome {
     Keyring(Vec<PoolReport>),
     /// A note with its signature.
     KeeperNote(Note, Bytes, ServerKeys),
+    Pending,
+    /// The name of the server, and the path of the file. `Done` if the server stores nothing.
+    Saved(String, String),
 }

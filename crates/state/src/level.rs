@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::backup::{BackupCommand, RestoreScope};
 use crate::command::Command;
 use crate::connect::ConnectCommand;
+use crate::history::HistoryCommand;
 use crate::outcome::Refusal;
+use crate::push::PushCommand;
 use crate::system::SystemCommand;
 
 /// A version of the command set and of the rules that apply it.
@@ -42,8 +44,12 @@ pub const LEVEL_RELAY: Level = Level(7);
 /// This level has the history of keys, pushes, and the reports of what nodes have applied.
 pub const LEVEL_HISTORY: Level = Level(8);
 
+/// At this level, the state enforces the safety rules of pushes and undo, keeps lock delays, and
+/// follows a clock that was set back.
+pub const LEVEL_SAFETY: Level = Level(9);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_HISTORY;
+pub const LEVEL_MAX: Level = LEVEL_SAFETY;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
@@ -91,6 +97,8 @@ pub fn level_of(command: &Command) -> Level {
         Command::Acl(_)
         | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
+        Command::History(HistoryCommand::PurgeDeleted { .. })
+        | Command::Push(PushCommand::FinishIf { .. }) => LEVEL_SAFETY,
         Command::History(_) | Command::Push(_) => LEVEL_HISTORY,
         Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
         Command::Kv(_)
@@ -126,7 +134,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 9 is above 8, the highest that this program knows"
+            "the level cannot rise: level 10 is above 9, the highest that this program knows"
         );
     }
 }

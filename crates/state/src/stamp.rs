@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// What every entry has besides its command. Of the tables, only the history keeps it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// The leader's wall time in milliseconds since 1970; it never decreases in the log.
+    /// The leader's wall time in milliseconds since 1970.
     pub wall_ms: u64,
     /// The accessor id of the author's token; none while access lists are off.
     pub author: Option<uuid::Uuid>,

@@ -47,6 +47,23 @@ pub struct Tables {
 }
 
 impl Tables {
+    /// Entries from before this level are applied without its rules, as their servers did.
+    pub(crate) fn has_safety_rules(&self) -> bool {
+        self.system.level >= level::LEVEL_SAFETY
+    }
+
+    /// The time ignores the small differences between the clocks of leaders. After a larger step
+    /// back it follows, or a clock that was once ahead would freeze it.
+    fn set_time(&mut self, wall_ms: u64) {
+        let behind_ms = self.system.stamp_ms.saturating_sub(wall_ms);
+        if behind_ms == 0 {
+            self.system.stamp_ms = wall_ms;
+        } else if behind_ms > CLOCK_SKEW_MS_MAX && self.has_safety_rules() {
+            self.system.stamp_ms = wall_ms;
+            self.sessions.lock_delays.move_back(behind_ms);
+        }
+    }
+
     /// The lowest index of any answer.
     pub(crate) fn index_min(&self) -> Index {
         self.system.index_min().max(self.backup.history.restored)
@@ -56,6 +73,9 @@ impl Tables {
 /// A recovered cluster continues so many entries later: more than the lost servers can have had in
 /// addition. As a round number, it leaves the digits of an index readable.
 pub const RECOVERY_GAP: u64 = 1_000_000_000_000;
+
+/// The longest time for which the cluster's time waits for a leader whose clock is behind.
+const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
 /// All indexes are below this, because JSON parsers read larger numbers inexactly.
 const INDEX_END: u64 = 1 << 53;
@@ -212,6 +232,10 @@ impl Store {
         if self.journal.record(applied.index, &applied.events, keys, catalogs) {
             applied.events.push(Event::JournalTurned);
         }
+        if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
+            self.journal.clear(applied.index);
+            applied.events.push(Event::JournalTurned);
+        }
         if self.tables.kv.floor != floor {
             self.journal.floor_raised = applied.index;
         }
@@ -229,8 +253,7 @@ impl Store {
     fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, KeyChanges) {
         assert!(entry.at > self.at, "entries are applied in order, each once");
         self.at = entry.at;
-        let system = &mut self.tables.system;
-        system.stamp_ms = system.stamp_ms.max(entry.stamp.wall_ms);
+        self.tables.set_time(entry.stamp.wall_ms);
         let index = Index(entry.at.0 + self.tables.system.index_base);
         let mut writer = Writer::new(&mut self.tables, index);
         let mut by = Authorship::from(&entry.stamp);
@@ -242,6 +265,9 @@ impl Store {
         };
         record_history(&mut writer, by);
         let Writer { events, keys, .. } = writer;
+        if self.tables.has_safety_rules() {
+            self.tables.sessions.lock_delays.record(self.tables.system.stamp_ms, &events);
+        }
         self.fold(&(index, &outcome, &events));
         (AppliedEntry { outcome, index, events }, keys)
     }
@@ -287,7 +313,7 @@ impl Store {
         self.at
     }
 
-    /// The newest stamp of any entry, in milliseconds since 1970.
+    /// The cluster's time, in milliseconds since 1970.
     pub fn stamp_ms(&self) -> u64 {
         self.tables.system.stamp_ms
     }
@@ -327,6 +353,9 @@ fn record_history(Writer { tables, index, keys, .. }: &mut Writer<'_>, by: Autho
         push::drop_abandoned(tables);
     } else if tables.system.level >= level::LEVEL_HISTORY {
         tables.history = tables.history.emptied(tables.kv.index);
+        if tables.has_safety_rules() {
+            tables.history.turn_off(*index, &history::VAULT_PREFIX.into());
+        }
     }
 }
 

@@ -107,9 +107,10 @@ impl View {
                 Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
                 None => (self.index(), Body::Catalog(catalog::CatalogBody::TooCostly)),
             },
-            Query::History(query) => {
-                (self.index(), Body::History(history::answer(tables, self.index(), query, filter)))
-            }
+            Query::History(query) => (
+                self.index(),
+                Body::History(history::answer(tables, &self.journal, self.index(), query, filter)),
+            ),
             Query::Push(query) => {
                 let (index, rows) = push::answer(tables, query, filter);
                 (index, Body::Push(rows))
@@ -200,6 +201,15 @@ impl View {
     /// The chain hash after that entry.
     pub fn chain(&self) -> u64 {
         self.chain
+    }
+
+    pub(crate) fn history(&self) -> &history::HistoryTables {
+        &self.tables.history
+    }
+
+    /// True if the history holds an old value of a key with this prefix.
+    pub fn has_old_values(&self, prefix: &str) -> bool {
+        self.history().has_old_values(&history::Target::prefix(prefix))
     }
 
     pub(crate) fn journal(&self) -> &Journal {

@@ -1,17 +1,18 @@
 //! Runs one `sync` block: it waits for changes, and does the steps that the updater asks for.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 use tokio::time::{Instant, sleep_until, timeout};
-use tribune_agent_core::sync::{Step, Updater};
+use tribune_agent_core::sync::{HeldKeys, LostKey, Step, Updater};
 use tribune_api::push::{KeysVersion, SyncStatus};
 
-use crate::folder::{Changes, Files, Folder, Permissions, has_staging};
+use crate::error::UpdateError;
+use crate::folder::{Changes, Files, Folder, Ledger, Permissions, has_staging};
 use crate::inputs::{Fetch, Inputs};
 use crate::owner::Owner;
 use crate::settings::SyncSettings;
@@ -27,15 +28,23 @@ pub struct Block {
     updater: Updater,
     /// No update begins before this time; none before the first.
     next_at: Option<Instant>,
+    last_error: UpdateError,
 }
 
-/// New files in the hidden folder.
+/// The files for the newest data.
+struct Wanted {
+    version: KeysVersion,
+    keys: HeldKeys,
+    files: Files,
+}
+
+/// An update before its check.
 struct Staged {
     folder: Folder,
-    changes: Changes,
-    prefix: String,
-    /// The files that belong to keys, before and after the rename.
-    lists: [BTreeSet<String>; 2],
+    /// None if the files are right already.
+    changes: Option<Changes>,
+    /// The copy of the new files for the check.
+    copy: PathBuf,
 }
 
 impl Block {
@@ -45,11 +54,27 @@ impl Block {
         let name = settings.destination().to_string_lossy().into_owned();
         let updater = Updater::new(name, settings.prefix_text().to_owned(), owes_reload);
         let inputs = Inputs::new(fetch, settings.prefix.clone());
-        Block { settings: Arc::new(settings), inputs, updater, next_at: None }
+        Block {
+            settings: Arc::new(settings),
+            inputs,
+            updater,
+            next_at: None,
+            last_error: UpdateError::default(),
+        }
     }
 
     pub fn status(&self) -> &SyncStatus {
         self.updater.status()
+    }
+
+    /// The error of the status, for a log that others may read.
+    pub fn error_without_values(&self) -> String {
+        match &self.last_error {
+            UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
+            // Nothing reports a template without keys, and it has no values.
+            error if self.settings.prefix.is_none() => error.to_string(),
+            UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
+        }
     }
 
     /// Waits for the next change, and applies it. The status then says how that went. True if it
@@ -59,37 +84,58 @@ impl Block {
             sleep_until(next_at).await;
             let pause = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
             let _ = timeout(pause, self.inputs.changed()).await;
+        } else if self.updater.owes_reload() {
+            self.recover().await;
         }
         let before = self.status().clone();
         match self.wanted().await {
-            Ok((version, files)) => self.apply(version, Arc::new(files)).await,
-            Err((version, why)) => self.updater.fail(version, &why),
+            Ok(wanted) => self.apply(Arc::new(wanted)).await,
+            Err((version, error)) => self.fail(version, error),
         }
         self.next_at = Some(Instant::now() + self.settings.interval.to_std());
         let SyncStatus { hash, error, .. } = self.status();
         *error != before.error || error.is_empty() && *hash != before.hash
     }
 
-    /// The files that the newest data means.
-    async fn wanted(&mut self) -> Result<(KeysVersion, Files), (Option<KeysVersion>, String)> {
+    /// Rolls back an interrupted update without waiting for a server. The program may have started
+    /// with mixed files, so it is told. The first update repeats both, and reports their errors.
+    async fn recover(&mut self) {
+        let settings = self.settings.clone();
+        if blocking(move || Ok(open(&settings)?.was_rolled_back)).await.unwrap_or(false) {
+            let _ = commands::reload(&self.settings).await;
+        }
+    }
+
+    fn fail(&mut self, version: Option<KeysVersion>, error: UpdateError) {
+        self.updater.fail(version, &error.to_string());
+        self.last_error = error;
+    }
+
+    async fn wanted(&mut self) -> Result<Wanted, (Option<KeysVersion>, UpdateError)> {
         loop {
             if let Some(error) = self.inputs.error(&BTreeSet::new()) {
-                return Err((error.version(), error.text.clone()));
+                return Err((error.version(), error.text.clone().into()));
             }
             if !self.inputs.is_complete() {
                 self.inputs.changed().await;
                 continue;
             }
             let keys = self.inputs.keys.values().next().cloned().unwrap_or_default();
+            let held = keys.held();
             let (Some(path), (_, Some(name))) = (&self.settings.template, place(&self.settings))
             else {
-                return Ok((keys.version, keys.values));
+                return Ok(Wanted { version: keys.version, keys: held, files: keys.values });
             };
             let (prefix, services) = (self.settings.prefix.clone(), self.inputs.services.clone());
             let text = |(name, it): (String, Bytes)| (name, String::from_utf8(it.into()).ok());
             let values = keys.values.into_iter().map(text).collect();
             let job = template::Job { path: path.clone(), prefix, keys: values, services };
-            let failed = |why| (Some(keys.version.clone()), why);
+            let failed = |output| {
+                (
+                    Some(keys.version.clone()),
+                    UpdateError { output, .."the template failed".to_owned().into() },
+                )
+            };
             let (output, used) = apart::render(&job).await.map_err(failed)?;
             let followed = self.inputs.followed_services();
             if !used.is_subset(&followed) {
@@ -99,72 +145,105 @@ impl Block {
             }
             self.inputs.follow_services(&used);
             if let Some(error) = self.inputs.error(&used) {
-                return Err((error.is_refusal.then_some(keys.version), error.text.clone()));
+                return Err((error.is_refusal.then_some(keys.version), error.text.clone().into()));
             }
             let files = [(name.to_owned(), output.map_err(failed)?)].into();
-            return Ok((keys.version, files));
+            return Ok(Wanted { version: keys.version, keys: held, files });
         }
     }
 
-    async fn apply(&mut self, version: KeysVersion, files: Arc<Files>) {
-        let mut step = Some(self.updater.begin(version, hash(&files)));
+    async fn apply(&mut self, wanted: Arc<Wanted>) {
+        let mut step = Some(self.updater.begin(wanted.version.clone(), hash(&wanted.files)));
         let mut staged: Option<Arc<Staged>> = None;
         while let Some(now) = step {
-            let (settings, files) = (self.settings.clone(), files.clone());
+            let (settings, wanted, owes_reload) =
+                (self.settings.clone(), wanted.clone(), self.updater.owes_reload());
             let result = match (now, staged.clone()) {
                 (Step::Check, Some(staged)) => {
-                    let mut new = staged.folder.staging_path();
-                    new.extend(place(&settings).1);
-                    commands::check(&settings, &new).await.map(|()| true)
+                    commands::check(&settings, &staged.copy).await.map(|()| true)
                 }
-                (Step::Rename, Some(staged)) => blocking(move || staged.rename()).await,
+                (Step::Rename, Some(staged)) => blocking(move || staged.apply()).await,
                 (Step::Reload, _) => commands::reload(&settings).await.map(|()| true),
-                _ => blocking(move || Staged::new(&settings, &files))
+                _ => blocking(move || Staged::new(&settings, &wanted, owes_reload))
                     .await
-                    .map(|new| !staged.insert(Arc::new(new)).changes.is_empty()),
+                    .map(|new| staged.insert(Arc::new(new)).changes.is_some()),
             };
-            step = self.updater.next(now, result);
+            step = self.updater.next(now, result.as_ref().copied().map_err(ToString::to_string));
+            match result {
+                Err(error) if error.may_pass => self.fail(None, error),
+                result => self.last_error = result.err().unwrap_or_default(),
+            }
         }
-        // While the hidden folder exists, the next process knows that a reload is missing.
-        if let Some(staged) = staged.filter(|_| !self.updater.owes_reload()) {
-            let _ = tokio::task::spawn_blocking(move || staged.folder.clean_up()).await;
+        if let Some(staged) = staged {
+            let owes_reload = self.updater.owes_reload();
+            let _ = tokio::task::spawn_blocking(move || staged.clean_up(owes_reload)).await;
         }
     }
 }
 
 impl Staged {
-    fn new(settings: &SyncSettings, files: &Files) -> Result<Staged, String> {
-        let (path, name) = place(settings);
-        let (mode, owner) = (Some(settings.mode_bits()?), Owner::find(&settings.owner)?);
-        let folder = Folder::open(path, &tag(name), Permissions { mode, owner })?;
-        let names: BTreeSet<String> = files.keys().cloned().collect();
-        let prefix = settings.prefix_text().to_owned();
-        let old = if name.is_some() { names.clone() } else { folder.read_list(&prefix)? };
-        let changes = folder.compare(files, &old)?;
-        let stage = || {
-            folder.check_access(&changes)?;
-            folder.stage(files, &changes, !settings.check.is_empty())?;
-            // All files were there already, so no rename follows.
-            if changes.is_empty() { folder.write_list(&prefix, &names) } else { Ok(()) }
-        };
-        if !changes.is_empty() || names != old {
-            stage().inspect_err(|_| folder.clean_up())?;
-        }
-        Ok(Staged { folder, changes, prefix, lists: [old, names] })
+    fn new(
+        settings: &SyncSettings,
+        wanted: &Wanted,
+        owes_reload: bool,
+    ) -> Result<Staged, UpdateError> {
+        let mut staged = Staged { folder: open(settings)?, changes: None, copy: PathBuf::new() };
+        staged.prepare(settings, wanted).inspect_err(|_| staged.clean_up(owes_reload))?;
+        Ok(staged)
     }
 
-    fn rename(&self) -> Result<bool, String> {
-        let Staged { folder, changes, prefix, lists: [old, new] } = self;
-        // A crash during the rename must not leave a file that is in no list.
-        if !new.is_subset(old) {
-            folder.write_list(prefix, &(old | new))?;
+    fn prepare(&mut self, settings: &SyncSettings, wanted: &Wanted) -> Result<(), UpdateError> {
+        let (folder, (path, name)) = (&mut self.folder, place(settings));
+        let ledger = Ledger::read(folder, settings.prefix_text())?;
+        let keys = ledger.keys.replaced_by(wanted.keys.clone()).map_err(|why| match why {
+            LostKey::Unconfirmed(_) => UpdateError { may_pass: true, ..why.to_string().into() },
+            LostKey::Lost(_) => {
+                let ledger = path.join(Ledger::name(folder));
+                format!(
+                    "{why}. The files stay until then, or until you delete {}",
+                    ledger.display()
+                )
+                .into()
+            }
+        })?;
+        let old = if name.is_some() { &BTreeSet::new() } else { &ledger.keys.names };
+        let mut changes = folder.compare(&wanted.files, old)?;
+        let has_other_files = !changes.is_empty();
+        ledger.update(folder, keys, &mut changes);
+        if changes.is_empty() {
+            return Ok(());
         }
-        folder.rename(changes)?;
-        if !old.is_subset(new) {
-            folder.write_list(prefix, new)?;
+        // Another process may have changed the files until now.
+        if folder.lock()? {
+            return self.prepare(settings, wanted);
         }
+        if !has_other_files {
+            return Ok(folder.apply(&changes)?);
+        }
+        if !settings.check.is_empty() {
+            self.copy = folder.stage_copy(&wanted.files)?;
+            self.copy.extend(name);
+        }
+        self.changes = Some(changes);
+        Ok(())
+    }
+
+    fn apply(&self) -> Result<bool, UpdateError> {
+        self.folder.drop_copy();
+        self.changes.iter().try_for_each(|changes| self.folder.apply(changes))?;
         Ok(true)
     }
+
+    /// While the staging directory exists, the next process knows that a reload is missing.
+    fn clean_up(&self, owes_reload: bool) {
+        if owes_reload { self.folder.drop_copy() } else { self.folder.finish() }
+    }
+}
+
+fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
+    let (path, name) = place(settings);
+    let (mode, owner) = (settings.mode_bits()?, Owner::find(&settings.owner)?);
+    Ok(Folder::open(path, &tag(name), Permissions { mode, owner, default_mode: Some(0o644) })?)
 }
 
 /// The folder of a block, and the name of its file if it has a template.
@@ -189,7 +268,7 @@ pub fn hash(files: &Files) -> String {
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
+    work: impl FnOnce() -> Result<T, UpdateError> + Send + 'static,
+) -> Result<T, UpdateError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }

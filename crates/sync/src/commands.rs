@@ -8,6 +8,7 @@ use tokio::process::Command;
 use tribune_agent_core::sync::ERROR_BYTES_MAX;
 use tribune_client::{io_text, program};
 
+use crate::error::UpdateError;
 use crate::settings::SyncSettings;
 
 const SIGNALS: [(&str, Signal); 7] = [
@@ -31,17 +32,17 @@ pub fn signal_named(name: &str) -> Result<Signal, String> {
     found.map(|(_, signal)| *signal).ok_or_else(|| format!("signal {name:?} is none of {}", all()))
 }
 
-pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), String> {
+pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), UpdateError> {
     let ran = run(&settings.check, new, settings.timeout.to_std()).await;
-    ran.map_err(|why| format!("the check {why}"))
+    ran.map_err(|why| why.after("the check"))
 }
 
-pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), String> {
+pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
     if let Some(pid_file) = &settings.pid_file {
         signal(pid_file, signal_named(&settings.signal)?).await?;
     }
     let ran = run(&settings.command, settings.destination(), settings.timeout.to_std()).await;
-    ran.map_err(|why| format!("the new files are in place, but the command {why}"))
+    ran.map_err(|why| why.after("the new files are in place, but the command"))
 }
 
 /// A program that does not run needs no signal: it reads the files at its start.
@@ -52,7 +53,11 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), String> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         text => text.map_err(|error| failed(io_text(&error)))?,
     };
-    let pid = text.trim().parse().ok().filter(|id| *id > 0).and_then(Pid::from_raw);
+    // Source: Filesystem Hierarchy Standard 3.0, 3.15.2. `nginx -t` leaves an empty file.
+    let Some(first) = text.trim_start_matches('\u{feff}').split_whitespace().next() else {
+        return Ok(());
+    };
+    let pid = first.parse().ok().filter(|id| *id > 0).and_then(Pid::from_raw);
     match kill_process(pid.ok_or_else(|| failed("it has no process id".to_owned()))?, signal) {
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
         Err(error) => Err(failed(io_text(&error.into()))),
@@ -60,7 +65,7 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), String> {
 }
 
 /// The error goes on after "the command".
-async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), String> {
+async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), UpdateError> {
     let Some((name, arguments)) = words.split_first() else { return Ok(()) };
     let (mut command, shown) = (Command::new(name), path.to_string_lossy());
     command.args(arguments.iter().map(|word| word.replace("{}", &shown))).env("TRIBUNE_PATH", path);
@@ -75,8 +80,5 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Str
         Ok(None) => format!("took more than {timeout:?}"),
         Err(error) => format!("{name:?} cannot start: {}", io_text(&error)),
     };
-    match String::from_utf8_lossy(&output).trim() {
-        "" => Err(why),
-        output => Err(format!("{why}: {output}")),
-    }
+    Err(UpdateError { output: String::from_utf8_lossy(&output).trim().to_owned(), ..why.into() })
 }

@@ -11,7 +11,8 @@ use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use tribune_api::push::{KeysVersion, NodeKeys};
+use tribune_agent_core::sync::HeldKeys;
+use tribune_api::push::{KeysOrigin, KeysVersion, NodeKeys, NodeKeysWithOrigin};
 use tribune_client::Error;
 use tribune_client::plan::Fetched;
 
@@ -40,6 +41,20 @@ pub struct Keys {
     pub version: KeysVersion,
     /// By their names after the prefix. Names that end with a slash are folders, and left out.
     pub values: BTreeMap<String, Bytes>,
+    origin: Option<KeysOrigin>,
+    has_restored_key: bool,
+}
+
+impl Keys {
+    pub fn held(&self) -> HeldKeys {
+        let (names, origin) = (self.values.keys().cloned().collect(), self.origin.clone());
+        HeldKeys {
+            names,
+            index: self.version.index,
+            origin,
+            has_restored_key: self.has_restored_key,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -202,12 +217,23 @@ impl Reader {
             return Ok((format!("&index={}", answer.index), Data::Service(all.into())));
         };
         let found = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
-        let NodeKeys { version, steps_index, keys } = found;
+        let NodeKeysWithOrigin { keys: NodeKeys { version, steps_index, keys }, origin } = found;
+        let restored = 1..origin.as_ref().map_or(0, |it| it.start_index);
+        let has_restored_key = keys.iter().any(|pair| restored.contains(&pair.create_index));
         let values = keys
             .into_iter()
             .filter(|pair| !pair.key.ends_with('/'))
             .filter_map(|pair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair.value.0)));
-        let after = format!("&index={}&steps={steps_index}", version.index);
-        Ok((after, Data::Keys(Keys { version, values: values.collect() })))
+        // Another origin is news too, and an unknown one is asked for again soon.
+        let of_origin = match origin.as_ref().map(|it| it.cluster.as_str()) {
+            None => String::new(),
+            Some("") => "&wait=1s".to_owned(),
+            Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, PATH)),
+        };
+        let after = format!("&index={}&steps={steps_index}{of_origin}", version.index);
+        Ok((
+            after,
+            Data::Keys(Keys { version, values: values.collect(), origin, has_restored_key }),
+        ))
     }
 }

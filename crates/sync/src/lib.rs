@@ -9,13 +9,14 @@
 mod apart;
 mod block;
 mod commands;
+mod error;
 pub mod folder;
 pub mod inputs;
 mod owner;
 mod settings;
 mod template;
 
-pub use tribune_agent_core::sync::shortened;
+pub use tribune_agent_core::sync::{HeldKeys, LostKey, shortened};
 
 pub use self::apart::{RENDER_ARGUMENT, render_main};
 pub use self::block::{Block, hash};

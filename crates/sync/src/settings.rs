@@ -21,8 +21,8 @@ pub struct SyncSettings {
     pub folder: Option<PathBuf>,
     pub template: Option<PathBuf>,
     pub file: Option<PathBuf>,
-    /// In octal digits.
-    pub mode: String,
+    /// In octal digits. None keeps the mode of a file that exists.
+    pub mode: Option<String>,
     /// `user`, `user:group` or `:group`.
     pub owner: String,
     /// `{}` in an argument stands for the new folder or file.
@@ -44,7 +44,7 @@ impl Default for SyncSettings {
             folder: None,
             template: None,
             file: None,
-            mode: "0644".to_owned(),
+            mode: None,
             owner: String::new(),
             check: Vec::new(),
             command: Vec::new(),
@@ -108,9 +108,10 @@ impl SyncSettings {
         self.prefix.as_deref().unwrap_or_default()
     }
 
-    pub(crate) fn mode_bits(&self) -> Result<u32, String> {
-        let bits = u32::from_str_radix(&self.mode, 8).ok().filter(|bits| *bits <= 0o777);
-        bits.ok_or_else(|| format!("mode {:?} is not like \"0640\"", self.mode))
+    pub(crate) fn mode_bits(&self) -> Result<Option<u32>, String> {
+        let Some(mode) = &self.mode else { return Ok(None) };
+        let bits = u32::from_str_radix(mode, 8).ok().filter(|bits| *bits <= 0o777);
+        bits.map(Some).ok_or_else(|| format!("mode {mode:?} is not like \"0640\""))
     }
 }
 

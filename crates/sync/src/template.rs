@@ -53,6 +53,9 @@ pub(crate) fn render(data: Job) -> Rendered {
             Err(error) => Err(match error.kind() {
                 ErrorKind::OutOfFuel => format!("{name} takes too long: does a loop not end?"),
                 ErrorKind::WriteFailure => format!("{name} writes more than 32 MiB"),
+                ErrorKind::UndefinedError => {
+                    format!("{error}; test an optional name with `is defined`")
+                }
                 _ => error.to_string(),
             }),
         }
@@ -83,7 +86,7 @@ fn environment(
     let mut syntax = SyntaxConfig::builder();
     syntax.keep_trailing_newline(true).trim_blocks(true).lstrip_blocks(true);
     environment.set_syntax(syntax.build()?);
-    environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_fuel(Some(INSTRUCTIONS_MAX));
     environment.add_function("key", move |name: String, default: Option<Value>| {

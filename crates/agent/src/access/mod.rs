@@ -6,6 +6,7 @@
 pub mod initial;
 pub mod missing;
 pub mod tasks;
+pub mod vault;
 
 use std::collections::BTreeMap;
 use std::io;

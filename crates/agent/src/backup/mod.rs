@@ -2,9 +2,11 @@
 //! the state knows what a restore changes.
 
 mod destination;
+pub mod previous;
 pub mod restore;
 pub mod resync;
 pub mod schedule;
+pub mod tokens;
 
 use std::io::{self, Write as _};
 
@@ -12,8 +14,15 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tokio::runtime::Handle;
 use tribune_archive::Meta;
+use tribune_config::runtime::BackupConfig;
+use tribune_runtime::Cluster as _;
 use tribune_runtime::clock::wall_ms;
+use tribune_runtime::cluster::Read;
 use tribune_runtime::export::{Export, ExportHead};
+use tribune_runtime::server::Server;
+use tribune_state::{Caller, Source};
+
+use self::destination::BackupName;
 
 /// The bytes of an archive. After an error it is incomplete.
 type ArchiveParts = BoxStream<'static, io::Result<Bytes>>;
@@ -37,4 +46,13 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
         async { next.await? }
     });
     Ok(parts.boxed())
+}
+
+/// Saves a backup of a server's state, and returns the name of its file.
+async fn save(server: &Server, config: &BackupConfig, long_work: Handle) -> io::Result<String> {
+    let read = Read { source: Source::Agent, ..Read::of(&Caller::Server) };
+    let export = server.export(read).await.map_err(io::Error::other)?;
+    let name = BackupName::new(server.view().system().cluster_id, export.head.index);
+    destination::store(config, &name, archive(export, long_work)?).await?;
+    Ok(name.file)
 }

@@ -5,6 +5,7 @@
 
 use std::io::{self, BufWriter, Read, Seek as _, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,10 +15,12 @@ use tribune_api::operator::backup::RestoreReport;
 use tribune_runtime::Cluster;
 use tribune_runtime::cluster::{ClusterError, Read as ReadOptions, Write};
 use tribune_runtime::entropy::random_u64;
-use tribune_state::acl::{AclCommand, AclKind};
+use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
 use tribune_state::level::LEVEL_HISTORY;
-use tribune_state::{Caller, Command, Index, Outcome, Refusal, Source, query};
+use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
+
+use super::{previous, tokens};
 
 /// The bytes of one entry. Other writes pass between two of them.
 const PART_BYTES: usize = 256 << 10;
@@ -38,6 +41,8 @@ pub struct CheckedArchive {
     has_acl: bool,
     /// The same for the history of keys.
     has_history: bool,
+    /// The tokens, policies and the like. They are sent last, with the tokens that must stay.
+    acl: AclTables,
     rows: Box<dyn Read + Send>,
 }
 
@@ -63,7 +68,8 @@ impl CheckedArchive {
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
         let (mut has_acl, mut has_history, mut unusable) = (false, false, 0);
-        let contents = tribune_archive::read(input, &mut |mut row| {
+        let mut acl = AclTables::default();
+        let contents = tribune_archive::read(input, &mut |row| {
             match (&scope, &row) {
                 (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
                 }
@@ -73,16 +79,9 @@ impl CheckedArchive {
             }
             has_acl |= row.is_secret();
             has_history |= matches!(row, Row::History(_));
-            if let Row::Acl(row) = &mut row {
-                if row.kind() == AclKind::Method
-                    && let Err(why) = crate::login::Method::of(row)
-                {
-                    tracing::warn!(method = row.name, why, "nobody can log in by this auth method");
-                    unusable += 1;
-                }
-                let compiled = tribune_config::policy::compile(std::sync::Arc::make_mut(row));
-                compiled
-                    .map_err(|why| io::Error::other(format!("policy {:?}: {why}", row.name)))?;
+            if let Row::Acl(row) = row {
+                unusable += u64::from(!add_acl_row(&mut acl, row)?);
+                return Ok(());
             }
             count += 1;
             row.put(&mut bytes);
@@ -110,17 +109,28 @@ impl CheckedArchive {
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
             *index = Index(report.index);
         }
-        Ok(Self { report, scope, has_acl, has_history, rows })
+        Ok(Self { report, scope, has_acl, has_history, acl, rows })
     }
 
-    /// Writes the rows to the log, and puts them in place.
-    pub async fn restore(
-        self,
+    /// What a restore would do now.
+    pub async fn dry_run(
+        mut self,
         cluster: &dyn Cluster,
         caller: &Caller,
+    ) -> Result<RestoreReport, ClusterError> {
+        self.report.tokens = tokens::keep(cluster, caller, &mut self.acl).await?;
+        Ok(self.report)
+    }
+
+    /// Writes the rows to the log, and puts them in place. With `saves`, a server first saves the
+    /// current data.
+    pub async fn restore(
+        mut self,
+        cluster: &dyn Cluster,
+        options: &Write,
+        saves: bool,
     ) -> Result<RestoreReport, RestoreError> {
-        let (id, options) =
-            (random_u64(), &Write { caller: caller.clone(), ..Source::Http.into() });
+        let (id, caller) = (random_u64(), &options.caller);
         if self.has_acl {
             // The leader refuses this unless all servers can read such rows.
             write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
@@ -128,7 +138,18 @@ impl CheckedArchive {
         if self.has_history {
             await_history(cluster, caller).await?;
         }
-        match send_parts(cluster, options, id, self.rows).await {
+        if saves {
+            self.report.previous = previous::request(cluster, caller, id).await?;
+        }
+        let send = async {
+            let offset = send_parts(cluster, options, (id, 0), self.rows).await?;
+            let kept = tokens::keep(cluster, caller, &mut self.acl).await;
+            self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
+            let mut rows = Vec::new();
+            self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));
+            send_parts(cluster, options, (id, offset), Box::new(io::Cursor::new(rows))).await
+        };
+        match send.await {
             Ok(bytes) => {
                 let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
                 write(cluster, options, Command::Backup(finish)).await?
@@ -142,6 +163,26 @@ impl CheckedArchive {
         }
         Ok(self.report)
     }
+}
+
+/// False for an auth method that allows no login.
+fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool> {
+    let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));
+    compiled.map_err(|why| io::Error::other(format!("policy {:?}: {why}", row.name)))?;
+    if tables.rival(&row).is_some() {
+        return Err(io::Error::other(format!(
+            "two of its rows have the name or secret of {:?}",
+            row.id
+        )));
+    }
+    tables.put(row.clone());
+    if row.kind() == AclKind::Method
+        && let Err(why) = crate::login::Method::of(&row)
+    {
+        tracing::warn!(method = row.name, why, "nobody can log in by this auth method");
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 /// Waits until all servers can read the rows of the history.
@@ -160,14 +201,13 @@ async fn await_history(cluster: &dyn Cluster, caller: &Caller) -> Result<(), Res
     }
 }
 
-/// Returns the number of bytes.
+/// Returns the offset after these rows.
 async fn send_parts(
     cluster: &dyn Cluster,
     options: &Write,
-    id: u64,
+    (id, mut offset): (u64, u64),
     mut rows: Box<dyn Read + Send>,
 ) -> Result<u64, RestoreError> {
-    let mut offset = 0;
     loop {
         let read = spawn_blocking(move || {
             let mut part = Vec::with_capacity(PART_BYTES);

@@ -1,7 +1,6 @@
 //! Scheduled backups. Every server runs this, and the one that leads makes them. The time of the
 //! last one is in the state, so that the next leader goes on where this one stopped.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +8,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tribune_config::runtime::BackupConfig;
 use tribune_runtime::Cluster as _;
 use tribune_runtime::clock::{wall_ms, whole_ms};
-use tribune_runtime::cluster::{Read, Write};
+use tribune_runtime::cluster::Write;
 use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
 use tribune_runtime::server::Server;
 use tribune_state::backup::{BackupCommand, Schedule};
-use tribune_state::{Command, Outcome, Source};
+use tribune_state::{Command, Outcome};
 
-use super::archive;
-use super::destination::{self, BackupName};
+use super::{destination, save};
 use crate::http::Api;
 use crate::listeners::ApiHandle;
 
@@ -116,7 +114,9 @@ async fn attempt(server: &Server, api: &Api, last: Option<&Schedule>) -> Schedul
     let (interval_ms, since_ms) = (whole_ms(config.interval), wall_ms());
     let first = Schedule { interval_ms, since_ms, ..Schedule::default() };
     let late = |_| format!("not finished within backup.timeout, {:?}", config.timeout);
-    let saved = timeout(config.timeout, save(server, api)).await.map_err(late);
+    let saved = timeout(config.timeout, save(server, config, api.operation.long_work.clone()))
+        .await
+        .map_err(late);
     match saved.and_then(|saved| saved.map_err(|error| error.to_string())) {
         Ok(name) => {
             tracing::info!(name, "saved a backup");
@@ -128,15 +128,6 @@ async fn attempt(server: &Server, api: &Api, last: Option<&Schedule>) -> Schedul
             Schedule { interval_ms, error, ..last.cloned().unwrap_or(first) }
         }
     }
-}
-
-async fn save(server: &Server, api: &Api) -> io::Result<String> {
-    let read = Read { source: Source::Agent, ..Read::of(&tribune_state::Caller::Server) };
-    let export = server.export(read).await.map_err(io::Error::other)?;
-    let name = BackupName::new(server.view().system().cluster_id, export.head.index);
-    let parts = archive(export, api.operation.long_work.clone())?;
-    destination::store(&api.config.backup, &name, parts).await?;
-    Ok(name.file)
 }
 
 async fn warn_if_late(server: &Server) {

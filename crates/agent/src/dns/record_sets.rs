@@ -62,6 +62,8 @@ impl RecordSets {
     pub fn insert(&mut self, request: &Request, reply: &Reply, basis: Basis, source: &Source) {
         let (mut hosts, mut numbers) = (Vec::new(), BTreeMap::new());
         let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
+        // The name in the key is about as long as the query.
+        bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
         let mut encode = |record: &Record| {
             let mut writer = Writer::new(false);
             writer.record_after_owner(record);

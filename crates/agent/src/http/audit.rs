@@ -12,6 +12,7 @@ use hyper::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use tribune_api::time::GoTime;
+use tribune_api::visible;
 use tribune_runtime::clock::wall_ms;
 use tribune_state::Caller;
 
@@ -21,11 +22,33 @@ use super::{Api, Call, HttpError, access};
 
 /// A longer name or path is cut.
 const NAME_CHARS_MAX: usize = 1024;
+/// The names of one line: the largest push with keys of 200 bytes. Further ones are counted.
+const NAMES_BYTES_MAX: usize = 2 << 20;
 /// A client agent without a server cannot find out whose token it is.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 /// The parameters that change what a request does, and hold no data.
-const PARAMETERS: [&str; 9] =
-    ["acquire", "cas", "dc", "enable", "keys", "prune", "recurse", "release", "service-id"];
+const PARAMETERS: [&str; 20] = [
+    "acquire",
+    "cas",
+    "dc",
+    "enable",
+    "keys",
+    "prune",
+    "recurse",
+    "release",
+    "service-id",
+    "prefix",
+    "index",
+    "history",
+    "age",
+    "bytes",
+    "all",
+    "to",
+    "percent",
+    "id",
+    "only",
+    "save",
+];
 /// Reads of these return secrets, so they always get a line.
 const SECRET_READS: [&str; 2] = ["/v1/snapshot", "/v1/operator/keyring"];
 
@@ -36,15 +59,24 @@ pub struct AuditNotes(Option<Arc<Mutex<Notes>>>);
 #[derive(Debug, Default)]
 struct Notes {
     names: Vec<String>,
+    names_bytes: usize,
+    /// The number of names beyond the limit.
+    omitted: usize,
     verdict: Option<&'static str>,
 }
 
 impl AuditNotes {
     /// Names something that the body or the answer names, such as `service` and `web`.
     pub fn name(&self, kind: &str, name: &str) {
-        if !name.is_empty() {
-            self.change(|notes| notes.names.push(format!("{kind} {}", cut(name))));
-        }
+        self.change(|notes| {
+            if notes.names_bytes > NAMES_BYTES_MAX {
+                notes.omitted += 1;
+            } else if !name.is_empty() {
+                let named = format!("{kind} {}", cut(name));
+                notes.names_bytes += named.len();
+                notes.names.push(named);
+            }
+        });
     }
 
     /// Access control has refused the request, whatever its status is.
@@ -90,7 +122,7 @@ impl AuditedRequest {
         }
         call.notes = AuditNotes(Some(Arc::default()));
         let rest = match route.pattern {
-            "/v1/kv/" => clean(&call.rest),
+            pattern if pattern.starts_with("/v1/kv") => clean(&call.rest),
             // A client may send a secret in place of an id. The handler names the row.
             pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
             _ => Cow::from(&call.rest[..]),
@@ -154,7 +186,10 @@ impl Drop for AuditedRequest {
             return;
         }
         let mut names = Vec::new();
-        self.notes.change(|notes| names = std::mem::take(&mut notes.names));
+        self.notes.change(|notes| {
+            names = std::mem::take(&mut notes.names);
+            names.extend((notes.omitted > 0).then(|| format!("and {} more", notes.omitted)));
+        });
         let line = json!({
             "time": GoTime::from_unix_ms(wall_ms()).to_string(),
             "node": self.api.config.node.name,
@@ -169,7 +204,7 @@ impl Drop for AuditedRequest {
             "status": self.verdict.map(|(_, status)| status.as_u16()),
             "index": self.api.cluster.position(),
         });
-        self.api.operation.audit.add(&format!("{line}\n").into_bytes().into());
+        self.api.operation.audit.add(&visible::json(&format!("{line}\n")).as_bytes().into());
     }
 }
 

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use hyper::StatusCode;
-use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::header::{HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
 use tribune_agent_core::RequestError;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
@@ -164,6 +164,20 @@ pub async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
         error.text = messages::no_leader(&cause).into();
     }
     error.into()
+}
+
+/// An error may repeat what the caller sent. It must not put the token into the caller's logs, and
+/// no browser may take it for a page.
+pub fn make_safe(reply: &mut Reply, token: &str) {
+    /// A shorter token may be a word of the text itself.
+    const TOKEN_BYTES_MIN: usize = 12;
+    let Some(text) = str::from_utf8(&reply.body).ok().filter(|text| !text.is_empty()) else {
+        return;
+    };
+    if token.len() >= TOKEN_BYTES_MIN && text.contains(token) {
+        reply.body = text.replace(token, "hidden").into();
+    }
+    reply.headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
 /// Why this agent has no leader; none if it has one.

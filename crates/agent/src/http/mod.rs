@@ -9,6 +9,7 @@ mod call;
 pub mod endpoints;
 mod error;
 mod filter;
+mod guards;
 pub mod lookup;
 mod meta;
 pub mod operation;
@@ -18,19 +19,19 @@ mod redirect;
 pub mod relay;
 pub mod routes;
 mod serve;
+mod strict;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod wire;
 
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use hyper::header::{ALLOW, HeaderName, HeaderValue};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
+use hyper::header::{HeaderName, HeaderValue};
 use serde::Serialize;
 use tokio_util::task::TaskTracker;
 use tribune_api::json::{Layout, to_json};
@@ -62,12 +63,11 @@ use self::serve::TARGETS_BYTES_MAX;
 use self::wire::body::BODIES_BYTES_MAX;
 pub use self::wire::listen::{Listener, Tls};
 use self::wire::memory::{MemoryBudget, Reservation, Transfer};
-use self::wire::mux::{Matched, Mux, clean};
+use self::wire::mux::{Matched, Mux};
 use self::wire::params::{Params, decode_percent, is_printable, shown_target};
 pub use self::wire::reply::Reply;
 use self::wire::reply::{
-    self, ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWERS_BYTES_MAX, PackedBody, TYPE_JSON_UTF8,
-    accepts_gzip,
+    self, ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWERS_BYTES_MAX, PackedBody, accepts_gzip,
 };
 pub use self::wire::{Server, ServerLimits};
 
@@ -275,7 +275,7 @@ impl Api {
 
     /// Answers a request.
     pub async fn answer(self: Arc<Self>, path: &str, mut call: Call) -> Reply {
-        let gzip = accepts_gzip(&call.headers);
+        let (gzip, caller) = (accepts_gzip(&call.headers), call.caller.clone());
         let mut reply = match self.find_route(path, &mut call) {
             Ok((number, route)) if self.operation.audit.is_on() => {
                 Box::pin(self.answer_audited(number, route, path, call)).await
@@ -283,6 +283,9 @@ impl Api {
             Ok((number, route)) => self.answer_route(number, route, path, call).await,
             Err(reply) => *reply,
         };
+        if !reply.status.is_success() {
+            error::make_safe(&mut reply, caller.expose());
+        }
         for (name, value) in &self.response_headers {
             reply.headers.insert(name.clone(), value.clone());
         }
@@ -359,7 +362,7 @@ impl Api {
         let (method, from) = (call.method.clone(), call.transfer.address());
         let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
         let service = measure.names_service(number).then(|| call.rest_text());
-        let answer = match self.action(route, path, &call) {
+        let answer = match guards::action(self, route, path, &mut call) {
             Ok(action) if self.config.security.acl_enabled => {
                 Box::pin(access::run(self, route, action, call)).await
             }
@@ -408,59 +411,6 @@ impl Api {
         if !stale_max.is_zero() && is_discovery && !chose.iter().any(|name| call.params.has(name)) {
             call.params.push("max_stale", format!("{}ms", stale_max.as_millis().max(1)));
         }
-    }
-
-    /// The handler of a request, or the reply if the request is not allowed.
-    fn action(
-        &self,
-        route: &Route,
-        path: &str,
-        call: &Call,
-    ) -> Result<&'static Action, Box<Reply>> {
-        let forbidden =
-            |text: &'static str| Err(Box::new(HttpError::new(StatusCode::FORBIDDEN, text).into()));
-        if self.is_blocked(route, path, call) {
-            return forbidden(messages::ENDPOINT_BLOCKED);
-        }
-        if self.config.security.is_hardened && !call.params.get("token").is_empty() {
-            return forbidden("a hardened agent takes no token in the URL: use X-Consul-Token");
-        }
-        let writes = !matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
-        if writes && !self.may_write(call.transfer.client) {
-            return forbidden(messages::ACCESS_RESTRICTED);
-        }
-        if call.method == Method::OPTIONS {
-            let reply = Reply::bytes(StatusCode::OK, TYPE_JSON_UTF8, Bytes::new());
-            return Err(reply.with_text(ALLOW, &route.allow()).into());
-        }
-        route.action(&call.method).ok_or_else(|| {
-            let text = messages::method_not_allowed(call.method.as_str());
-            let reply = Reply::text(StatusCode::METHOD_NOT_ALLOWED, text);
-            Box::new(reply.with_text(ALLOW, &route.allow()))
-        })
-    }
-
-    /// True if `client` may write. An IPv4 address may be mapped to IPv6.
-    fn may_write(&self, client: IpAddr) -> bool {
-        let from = &self.config.http.allow_write_from;
-        from.is_empty() || from.iter().any(|network| network.contains(&client.to_canonical()))
-    }
-
-    /// True if `block_endpoints` has the path, raw or cleaned: handlers remove dots and empty
-    /// segments from the rest of the path, and some take it from `name`.
-    fn is_blocked(&self, route: &Route, path: &str, call: &Call) -> bool {
-        let blocked = &self.config.http.block_endpoints;
-        if blocked.is_empty() {
-            return false;
-        }
-        let path = decode_percent(path.as_bytes()).unwrap_or_default();
-        let rest =
-            if call.rest.is_empty() { call.params.get("name").as_bytes() } else { &call.rest };
-        let rest = String::from_utf8_lossy(&clean(rest)).into_owned();
-        let understood = format!("{}{}", route.pattern, rest.trim_start_matches('/'));
-        let names =
-            |ban: &String| path.starts_with(ban.as_bytes()) || understood.starts_with(ban.as_str());
-        blocked.iter().any(names)
     }
 
     /// Redirects `/` to the UI.

@@ -144,6 +144,9 @@ routes! {
         DELETE: Named(&[Key], Write) => kv::push::stop
     ],
     "/v1/dry-run/kv/" Long [PUT DELETE: Named(&[Key], Write) => kv::dry_run::run],
+    "/v1/dry-run/kv-undo/" Long [PUT: Named(&[Key], Write) => kv::history::try_undo],
+    "/v1/dry-run/kv-push/" Long [PUT: Named(&[Key], Write) => kv::push::try_push],
+    "/v1/dry-run/snapshot" Quick [PUT: Needs(Acl, Write) => operator::snapshot::dry_run],
     "/v1/agent/kv/" Quick [GET: Named(&[Key], Read) => kv::node::keys],
     "/v1/agent/sync" Quick [
         GET: Rows(Key) => kv::node::statuses,

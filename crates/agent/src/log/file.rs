@@ -6,6 +6,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek as _, SeekFrom, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,6 +39,9 @@ pub(super) struct LogFile {
     ending: String,
     rotation: Rotation,
     file: File,
+    /// True for the standard output, a pipe or a device. These are never rotated.
+    is_stream: bool,
+    is_standard: bool,
     bytes: u64,
     opened_ms: u64,
 }
@@ -50,8 +54,22 @@ impl LogFile {
     pub fn open(path: &Path, rotation: Rotation, now_ms: u64) -> io::Result<LogFile> {
         let (folder, stem, ending) = parts(path);
         fs::create_dir_all(&folder)?;
-        let (file, bytes) = open(&folder.join(format!("{stem}{ending}")), rotation.mode)?;
-        Ok(LogFile { folder, stem, ending, rotation, file, bytes, opened_ms: now_ms })
+        let standard = standard_stream(path);
+        let is_standard = standard.is_some();
+        let is_stream = is_standard || path.metadata().is_ok_and(|found| !found.is_file());
+        let (file, bytes) =
+            standard.map_or_else(|| open(path, rotation.mode), |file| Ok((file, 0)))?;
+        Ok(LogFile {
+            folder,
+            stem,
+            ending,
+            rotation,
+            file,
+            is_stream,
+            is_standard,
+            bytes,
+            opened_ms: now_ms,
+        })
     }
 
     /// Appends a line, after a rotation if one is due.
@@ -59,6 +77,11 @@ impl LogFile {
     /// # Errors
     /// Those of the file system. The line may be lost.
     pub fn write(&mut self, line: &[u8], now_ms: u64) -> io::Result<()> {
+        if self.is_stream {
+            // A line of the agent's log must not get into the middle of a long line.
+            let _lock = self.is_standard.then(|| io::stdout().lock());
+            return self.file.write_all(line);
+        }
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX);
         let age = Duration::from_millis(now_ms.saturating_sub(self.opened_ms));
         let old = !self.rotation.after.is_zero() && age >= self.rotation.after;
@@ -82,14 +105,17 @@ impl LogFile {
     /// # Errors
     /// If there is no room, or the file has been deleted.
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
+        if self.is_stream {
+            // A device may refuse everything.
+            return self.file.write(&[]).map(drop);
+        }
         let found = self.file.metadata()?;
         if found.nlink() == 0 {
             return Err(io::ErrorKind::NotFound.into());
         }
         match fallocate(&self.file, FallocateFlags::KEEP_SIZE, found.len(), bytes) {
             Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
-            // A device may still refuse everything.
-            _ => self.file.write(&[]).map(drop),
+            _ => Ok(()),
         }
     }
 
@@ -149,6 +175,18 @@ fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     let file = OpenOptions::new().create(true).append(true).mode(mode).open(path)?;
     let bytes = file.metadata()?.len();
     Ok((file, bytes))
+}
+
+/// The stream behind a link such as `/dev/stdout`. To open the link fails for a socket, as under
+/// systemd, and for the pipe of another user.
+fn standard_stream(path: &Path) -> Option<File> {
+    let target = path.metadata().ok().filter(|_| path.is_symlink())?;
+    let streams =
+        [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+    streams.into_iter().flatten().map(File::from).find(|file| {
+        file.metadata()
+            .is_ok_and(|found| (found.dev(), found.ino()) == (target.dev(), target.ino()))
+    })
 }
 
 /// The file that `log_file` means: `consul.log` in a folder, and `.log` if there is no ending.

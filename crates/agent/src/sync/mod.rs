@@ -8,6 +8,7 @@ use futures_util::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_api::push::SyncStatus;
+use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
 use tribune_sync::{Block, SyncSettings};
 
 use crate::listeners::ApiHandle;
@@ -23,7 +24,17 @@ pub struct Syncs {
 
 impl Syncs {
     pub fn new(handle: Arc<ApiHandle>) -> Syncs {
-        let ending = handle.api().operation.ending.clone();
+        let api = handle.api();
+        let (ending, reports) = (api.operation.ending.clone(), api.reports.clone());
+        api.operation.telemetry.registry().compute(move |gauges| {
+            let syncs = reports.report("").syncs;
+            let value = count_as_f64(syncs.iter().filter(|it| it.failed.is_some()).count() as u64);
+            gauges.extend((!syncs.is_empty()).then(|| ComputedGauge {
+                name: "sync.failed",
+                labels: Vec::new(),
+                value,
+            }));
+        });
         Syncs { handle, running: Vec::new(), ending }
     }
 
@@ -53,7 +64,7 @@ impl Syncs {
             let run = self.ending.clone().run_until_cancelled_owned(async move {
                 loop {
                     if block.update().await {
-                        log(block.status());
+                        log(&block);
                     }
                     reports.iter().for_each(|reports| reports.set_block(block.status()));
                 }
@@ -64,11 +75,14 @@ impl Syncs {
     }
 }
 
-fn log(SyncStatus { name: path, applied, error, .. }: &SyncStatus) {
+/// The full error may contain values, and more tokens may read the log than the keys.
+fn log(block: &Block) {
+    let SyncStatus { name: path, prefix, applied, error, .. } = block.status();
     if error.is_empty() {
         let index = applied.as_ref().map(|version| version.index);
         tracing::info!(path, index, "files are up to date");
     } else {
-        tracing::warn!(path, error, "cannot update files from keys: the agent tries again");
+        let error = block.error_without_values();
+        tracing::warn!(path, prefix, error, "cannot update files from keys: the agent tries again");
     }
 }

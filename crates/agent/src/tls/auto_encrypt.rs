@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::client_agent::ClientAgent;
-use tribune_runtime::cluster::{Read, Wait};
+use tribune_runtime::cluster::{ClusterError, Consistency, Read, Wait};
 use tribune_runtime::disk::private_file;
 use tribune_runtime::entropy::random_bytes;
 use tribune_runtime::tls::built_in::{self, CertificateRequest};
@@ -64,10 +64,11 @@ impl AutoEncrypt {
             self.renew().await;
             let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
             tokio::select! {
-                () = half_of_life(&used.info) => {}
-                () = self.other_root(&used.info.issuer) => {}
-                () = self.port.certificate_refused.notified() => {}
-            }
+                            () = half_of_life(&used.info) => {}
+                            () = self.other_root(&used.info.issuer) => {}
+                            () = self.port.certificate_refused.notified() => {}
+            () = self.token_lost() => {}
+                        }
             // All agents learn of a new root at once, and a refusal may have another cause.
             let [random] = random_bytes();
             sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
@@ -110,6 +111,18 @@ impl AutoEncrypt {
             tracing::warn!(%error, "after a restart, this agent needs a leader for a certificate");
         }
         Ok(())
+    }
+
+    /// Returns once the servers do not know the agent's token, as after a loss of their data. The
+    /// request for a certificate may create it again.
+    async fn token_lost(&self) {
+        loop {
+            sleep(RETRY_DELAY_MAX).await;
+            let rights = self.agent.rights(self.access.agent_token(), Consistency::Stale).await;
+            if matches!(rights, Err(ClusterError::Denied(why)) if why.is_unknown_token()) {
+                return;
+            }
+        }
     }
 
     /// Returns once a root with another name signs.

@@ -77,6 +77,26 @@ pub struct NodeKeys {
     pub keys: Vec<KvPair>,
 }
 
+/// The cluster that keys come from. A node uses it to tell deleted keys from lost ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct KeysOrigin {
+    /// Its id; empty while no server can confirm it.
+    pub cluster: String,
+    /// The index of its last full restore or recovery; 1 without one.
+    pub start_index: u64,
+}
+
+/// The response of `/v1/agent/kv/`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeKeysWithOrigin {
+    #[serde(flatten)]
+    pub keys: NodeKeys,
+    /// None if the agent or its server has an earlier version.
+    pub origin: Option<KeysOrigin>,
+}
+
 /// Identifies the keys below a prefix on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -17,6 +17,32 @@ pub struct RestoreReport {
     /// The number of rows of each kind.
     pub taken: BTreeMap<String, u64>,
     pub left_out: BTreeMap<String, LeftOut>,
+    /// None if the restore leaves the tokens alone, or access control is off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<TokenChanges>,
+    /// The backup of the data that the restore has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<SavedBackup>,
+}
+
+/// What a restore does to tokens. Each is given by its accessor and description.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct TokenChanges {
+    /// Agents or the operator need these, so they stay as they are.
+    pub kept: Vec<String>,
+    pub removed: Vec<String>,
+    /// Only the archive has these. They include tokens that were deleted since.
+    pub added: Vec<String>,
+}
+
+/// A backup on the disk of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct SavedBackup {
+    pub node: String,
+    pub path: String,
 }
 
 impl RestoreReport {

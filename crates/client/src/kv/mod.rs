@@ -4,6 +4,7 @@ pub(crate) mod exact;
 
 use bytes::Bytes;
 use tribune_api::kv::KvPair;
+use tribune_api::push::{Applied, KeyEdit, Written};
 
 use crate::call::{Call, Read, Write, first, json, list_or_missing, nothing};
 use crate::client::Client;
@@ -188,6 +189,45 @@ impl Kv<'_> {
     /// ```
     pub fn delete_tree(&self, prefix: impl AsRef<[u8]>) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", ROUTE, prefix).with_bare("recurse"), nothing)
+    }
+
+    /// Writes and deletes keys of a prefix at one index. With the option `cas`, the index of an
+    /// earlier [`Kv::list`], it fails if the prefix has changed since. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let seen = client.kv().list("web/").answer().await?;
+    /// let edit = api::push::KeyEdit { key: "web/old".into(), delete: true, ..Default::default() };
+    /// client.kv().push("web/", &[edit]).option("cas", seen.meta.index).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn push(&self, prefix: &str, edits: &[KeyEdit]) -> Write<Written> {
+        Write::new(self.0, Call::new("PUT", "/v1/kv-push/", prefix).with_json(&edits), json)
+    }
+
+    /// Undoes the last change of a key, or of a prefix that ends with a slash. With the option
+    /// `index`, it goes back to that index. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().undo("web/").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn undo(&self, key: &str) -> Write<Written> {
+        Write::new(self.0, Call::new("PUT", "/v1/kv-undo/", key), json)
+    }
+
+    /// Which nodes have the values of a push or an undo. Tribune's own route.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let written = client.kv().undo("web/").await?;
+    /// let nodes = client.kv().applied("web/", written).await?.nodes;
+    /// # Ok(()) }
+    /// ```
+    pub fn applied(&self, prefix: &str, written: Written) -> Read<Applied> {
+        let call = Call::new("GET", ROUTE, prefix).with_bare("recurse");
+        Read::new(self.0, call.with("applied", written.index).with("written", written.keys), json)
     }
 }
 

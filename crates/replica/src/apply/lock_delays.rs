@@ -2,14 +2,14 @@
 //! time to stop: for a while, nobody else may lock the keys that the session held.
 //!
 //! Every server records them when it applies the end of a session, on its own clock. The leader
-//! enforces them. A snapshot does not contain them, so the leader sends them with its offer.
-//! After a restart, a server finds them in its log, and takes their age from the wall clock.
+//! enforces them. It also sends them with the offer of a snapshot. After a restart, a server finds
+//! them in its snapshot and its log, and takes their age from the wall clock.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_state::deadlines::Deadlines;
-use tribune_state::{Event, Key};
+use tribune_state::{Event, Key, View};
 
 /// The maximum bytes of the keys in an offer of a snapshot. Only the longest lock delays are sent
 /// if there are more.
@@ -29,6 +29,14 @@ pub struct LockDelay {
 pub(crate) struct LockDelays(Deadlines<Key>);
 
 impl LockDelays {
+    /// What is left of the lock delays of a snapshot at the start.
+    pub fn saved(view: &View, wall_ms: u64) -> LockDelays {
+        let mut delays = LockDelays::default();
+        let remaining = view.sessions().lock_delays.remaining(wall_ms);
+        remaining.for_each(|(key, left_ms)| delays.0.set(key, Duration::from_millis(left_ms)));
+        delays
+    }
+
     /// Records the keys that sessions released by their end.
     pub fn apply_events(&mut self, now: Duration, events: &[Event]) {
         for event in events {

@@ -74,11 +74,6 @@ impl Apply {
         StateHash { index: self.store.at().0, chain: self.store.chain(), is_decided: false }
     }
 
-    /// The newest time in any applied entry, in milliseconds since 1970.
-    pub fn stamp_ms(&self) -> u64 {
-        self.store.stamp_ms()
-    }
-
     /// Applies entries in order and returns the events. `now` is the time of the replica's clock.
     /// Passes the outcome of each command to `answer`, with the origin of its write.
     ///

@@ -28,8 +28,8 @@ use crate::request_types::Write;
 #[derive(Debug)]
 pub(crate) struct Admission {
     entropy: ChaCha12Rng,
-    /// The newest wall time so far. Stamps never go back.
-    wall_ms_newest: u64,
+    /// The wall time of this step.
+    pub wall_ms: u64,
     acl: Arc<Resolver>,
 }
 
@@ -66,14 +66,8 @@ pub(crate) enum AdmissionResult {
 }
 
 impl Admission {
-    /// `wall_ms` is the wall time, or the newest stamp in the state if that is later.
     pub fn new(entropy: ChaCha12Rng, wall_ms: u64, acl: Arc<Resolver>) -> Admission {
-        Admission { entropy, wall_ms_newest: wall_ms, acl }
-    }
-
-    /// Advances the clock to the current wall time, or to the newest stamp applied.
-    pub fn advance_clock(&mut self, wall_ms: u64) {
-        self.wall_ms_newest = self.wall_ms_newest.max(wall_ms);
+        Admission { entropy, wall_ms, acl }
     }
 
     /// Checks and completes a command.
@@ -103,7 +97,7 @@ impl Admission {
         self.add_ids(leader, &mut command);
         let note = note.filter(|_| level >= level::LEVEL_HISTORY).unwrap_or_default();
         let source = note.address.filter(|_| author.is_none()).map_or(source, Source::Client);
-        let (wall_ms, reason) = (self.wall_ms_newest, note.reason);
+        let (wall_ms, reason) = (self.wall_ms, note.reason);
         let stamp = Stamp { wall_ms, author, source, reason, origin };
         AdmissionResult::Entry(stamp, Box::new(command))
     }
@@ -118,7 +112,7 @@ impl Admission {
         if needs_acl && !self.acl.settings.is_enabled {
             return Err(Denial::Disabled);
         }
-        let rights = self.acl.rights(view, &write.options.caller, || self.wall_ms_newest)?;
+        let rights = self.acl.rights(view, &write.options.caller, || self.wall_ms)?;
         acl::admit(view, &rights, &write.command).map(|outcome| (rights, outcome))
     }
 

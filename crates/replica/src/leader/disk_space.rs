@@ -2,13 +2,13 @@
 //! too, so a completely full disk would leave no way out. While space is low, the leader therefore
 //! admits only commands that remove data. If the log cannot be written, it admits none.
 
-use tribune_state::Command;
 use tribune_state::acl::AclCommand;
 use tribune_state::backup::BackupCommand;
 use tribune_state::history::HistoryCommand;
 use tribune_state::push::PushCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
+use tribune_state::{Command, Index, View};
 use tribune_storage::{LogEvent, Obstacle};
 
 use crate::request_types::ClusterError;
@@ -63,6 +63,22 @@ impl DiskSpace {
     }
 }
 
+/// A deleted key frees no space while the history keeps its values. So the keys that are deleted
+/// while space is low lose them.
+#[derive(Debug, Default)]
+pub(crate) struct DeletedKeys {
+    /// The index at the last tick.
+    seen: Option<Index>,
+}
+
+impl DeletedKeys {
+    pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
+        let after = self.seen.replace(view.index()).filter(|_| space == DiskSpace::Low)?;
+        (view.kv().newest_index() > after)
+            .then_some(Command::History(HistoryCommand::PurgeDeleted { after }))
+    }
+}
+
 /// True for commands that only remove data.
 fn frees_space(command: &Command) -> bool {
     match command {
@@ -72,7 +88,9 @@ fn frees_space(command: &Command) -> bool {
         Command::Txn(txn) => txn.ops.iter().all(op_frees_space),
         Command::Acl(command) => matches!(command, AclCommand::Delete(..)),
         Command::Backup(command) => matches!(command, BackupCommand::Cancel { .. }),
-        Command::History(command) => matches!(command, HistoryCommand::Purge(_)),
+        Command::History(command) => {
+            matches!(command, HistoryCommand::Purge(_) | HistoryCommand::Limit(..))
+        }
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }

@@ -123,6 +123,7 @@ impl Leader {
             let most = TOMBSTONES_PER_ENTRY_MAX;
             commands.push(Command::System(SystemCommand::ReapOldest { through, most }));
         }
+        commands.extend(self.state.deleted_keys.tick(disk_space, view));
         commands.extend(self.state.restore.tick(now, view));
         commands.extend(self.state.pushes.tick(now, view));
         commands.extend(self.registration.node().and_then(|node| self.pool.tick(now, view, node)));
@@ -191,6 +192,7 @@ pub(crate) struct LeaderState {
     pub relays: relay::Relays,
     pub pushes: pushes::Pushes,
     restore: RestoreWatch,
+    deleted_keys: disk_space::DeletedKeys,
 }
 
 impl LeaderState {

@@ -12,7 +12,7 @@ use tribune_state::acl::RowFilter;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::push::{
     Goal, HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, SyncStatus,
-    progress,
+    lost_node, lost_service, progress,
 };
 use tribune_state::{Command, Index, Key, NodeName, Rights, View};
 
@@ -26,6 +26,10 @@ const REPORTS_BYTES_MAX: usize = 64 << 20;
 const PAGE_BYTES: usize = 256 << 10;
 /// A command that has had no effect is proposed again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
+
+/// So many nodes of a rollout report twice a second. With more, each step waits for their regular
+/// reports instead.
+const QUICK_NODES_MAX: usize = 500;
 
 /// The data of a leader about pushes.
 #[derive(Debug, Default)]
@@ -56,7 +60,8 @@ struct StepTimes {
 }
 
 impl Pushes {
-    /// Keeps a report. False if the state does not have its prefixes yet.
+    /// Keeps a report. False asks for it again soon: the state does not have its prefixes yet, or a
+    /// rollout needs to know that the node still runs.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let (node, mut kept) = (report.node.folded(), report.clone());
         let earlier = self.reports.remove(&node);
@@ -82,10 +87,12 @@ impl Pushes {
         self.bytes += bytes;
         self.reports.insert(node.clone(), held);
         let is_known = view.pushes().follows(&node).eq(&prefixes(report));
+        let is_witness =
+            view.pushes().running().any(|it| is_quick(it) && it.witnesses.contains_key(&node));
         if !is_known && view.catalog().node(&node).is_some() {
             self.changed.insert(node);
         }
-        is_known
+        is_known && !is_witness
     }
 
     /// The reports about a prefix of the nodes after one, and where to go on if there are more.
@@ -107,6 +114,23 @@ impl Pushes {
             }
         }
         (found, None)
+    }
+
+    /// The reports with an error, reduced to that, as far as they fit in one page.
+    pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
+        let failed = |held: &Held| {
+            let syncs =
+                Vec::from_iter(held.report.syncs.iter().filter(|it| it.failed.is_some()).cloned());
+            let report =
+                NodeReport { node: held.report.node.clone(), syncs, listeners: Vec::new() };
+            (!report.syncs.is_empty()).then(|| HeldReport { report: report.into(), ..held.at(now) })
+        };
+        let mut bytes = 0;
+        let fits = |held: &HeldReport| {
+            bytes += encoded_bytes(held);
+            bytes <= REPORT_BYTES_MAX
+        };
+        self.reports.values().filter_map(failed).take_while(fits).collect()
     }
 
     /// The commands that are due.
@@ -155,11 +179,12 @@ impl Pushes {
         rollout: &Rollout,
         times: &mut StepTimes,
     ) -> Option<Result<(), String>> {
-        let written = rollout.written();
-        if let Some(why) = written.map_or_else(|| rollout.conflict(view.kv()), |_| None) {
+        if let Some(why) =
+            rollout.conflict(view.kv()).or_else(|| lost_node(rollout, view.catalog()))
+        {
             return Some(Err(why));
         }
-        let goal = written.map_or(Goal::Rollout(rollout.id), Goal::Index);
+        let goal = rollout.written().map_or(Goal::Rollout(rollout.id), Goal::Index);
         let followers = rollout.followers(view);
         let all = followers.iter().map(|follower| {
             let held = self.reports.get(&follower.node.folded()).map(|held| held.at(now));
@@ -182,8 +207,23 @@ impl Pushes {
             Some(_) => return None,
             None => {}
         }
-        let is_held = now >= *times.reported_at.get_or_insert(now) + hold;
-        is_held.then(|| rollout.new_critical(view, &followers).map_or(Ok(()), Err))
+        let hold_end = *times.reported_at.get_or_insert(now) + hold;
+        if now < hold_end {
+            return None;
+        }
+        let lost = || lost_service(rollout, view.catalog());
+        if let Some(why) = rollout.new_critical(view, &followers).or_else(lost) {
+            return Some(Err(why));
+        }
+        // Gossip needs several seconds to notice a dead node.
+        let is_heard =
+            |node: &&NodeName| self.reports.get(*node).is_some_and(|held| held.came_at >= hold_end);
+        let Some(silent) = rollout.witnesses.keys().find(|node| !is_heard(node)) else {
+            return Some(Ok(()));
+        };
+        let wait = timeout.max(if is_quick(rollout) { REPEAT_AFTER } else { 2 * REPORT_INTERVAL });
+        (now >= hold_end + wait)
+            .then(|| Err(format!("{silent}: it has not reported since the hold")))
     }
 }
 
@@ -196,4 +236,8 @@ impl Held {
 
 fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
     report.syncs.iter().map(|sync| sync.prefix.as_str().into()).collect()
+}
+
+fn is_quick(rollout: &Rollout) -> bool {
+    rollout.witnesses.len() <= QUICK_NODES_MAX
 }

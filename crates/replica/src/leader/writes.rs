@@ -92,11 +92,6 @@ impl Writes {
         }
     }
 
-    /// Advances the clock for stamps to the current wall time, or to the newest stamp applied.
-    pub fn advance_clock(&mut self, wall_ms: u64) {
-        self.admission.advance_clock(wall_ms);
-    }
-
     /// The free space on the disk.
     pub fn disk_space(&self) -> DiskSpace {
         self.disk_space

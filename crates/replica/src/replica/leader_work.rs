@@ -152,6 +152,14 @@ fn carry_out_signal(replica: &mut Replica, signal: &Signal) -> Option<SignalOutc
             let (reports, next) = state.pushes.page(replica.clock.now(), prefix, after);
             SignalOutcome::Reports(reports, next)
         }
+        Signal::Failures => {
+            SignalOutcome::Reports(state.pushes.failures(replica.clock.now()), None)
+        }
+        Signal::ReportTokens(node, tokens) => {
+            state.acl.keep_tokens(node, tokens);
+            SignalOutcome::Done
+        }
+        Signal::Tokens => SignalOutcome::Tokens(state.acl.tokens()),
         Signal::Election => {
             let (now, succession) = (replica.clock.now(), &replica.leadership.succession);
             SignalOutcome::Election(succession.election(now, replica.config.id, replica.log.view()))

@@ -51,7 +51,8 @@ impl ReplicatedLog {
             members = Members::of_voters(if starts_cluster { &only_self } else { &config.voters });
         }
         let mut entries = entries.into_iter().peekable();
-        let (mut changes, mut lock_delays) = (Vec::new(), LockDelays::default());
+        let (mut changes, mut lock_delays) =
+            (Vec::new(), LockDelays::saved(&store.view(), config.wall_ms));
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = apply::replay(&mut store, &entry)?;
             compaction.changed(1, &events);

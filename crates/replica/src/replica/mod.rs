@@ -84,8 +84,7 @@ impl Replica {
         let (process, reads) = (entropy.next_u64(), Reads::new(entropy.next_u64()));
         let early = early_requests::EarlyRequests::default();
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
-        let wall_ms = config.wall_ms.max(log.apply.stamp_ms());
-        let writes = Writes::new(Admission::new(entropy, wall_ms, config.acl.clone()));
+        let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
         Ok(Replica {
             log,
             membership: Membership::new(hello),
@@ -144,7 +143,7 @@ impl Replica {
             self.leadership.lease.revoke();
         }
         self.clock.wall_ms = wall_ms;
-        self.leadership.tasks.writes.advance_clock(wall_ms);
+        self.leadership.tasks.writes.admission.wall_ms = wall_ms;
         let mut result = Ok(());
         for input in inputs {
             result = result.and_then(|()| self.process(input, &mut effects));
@@ -382,7 +381,6 @@ impl Replica {
                 Some(request) => answers.push(Effect::Reply { request, result: Ok(outcome) }),
                 None => self.leadership.tasks.writes.applied(entry, outcome),
             })?;
-        self.leadership.tasks.writes.advance_clock(self.log.apply.stamp_ms());
         if self.role.is_leader {
             self.leadership.tasks.apply_events(self.clock.now(), self.log.view(), &events);
         }

@@ -21,7 +21,10 @@ pub enum ClusterError {
     #[error("too many blocking queries are waiting: try again later, or read without an index")]
     TooManyWait,
     /// The disk is full. Nothing was written. Deletes and reads still work.
-    #[error("no space left on the data directory's disk: only deletes and reads work")]
+    #[error(
+        "no space left on the data directory's disk: only deletes and reads work. Delete keys, \
+         or drop old values with `tribune kv purge`"
+    )]
     DiskFull,
     /// The disk is full and the ballast is used up, or it is read-only, or the files of the log
     /// were removed. Nothing was written.

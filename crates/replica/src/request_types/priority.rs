@@ -55,8 +55,12 @@ impl Priority {
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,
-            Signal::ReportUsage(_) | Signal::Usage(_) | Signal::Reports { .. } => Priority::List,
-            Signal::Coordinate(_) | Signal::Report(_) => Priority::Write,
+            Signal::ReportUsage(_)
+            | Signal::Usage(_)
+            | Signal::Reports { .. }
+            | Signal::Failures
+            | Signal::Tokens => Priority::List,
+            Signal::Coordinate(_) | Signal::Report(_) | Signal::ReportTokens(..) => Priority::Write,
             Signal::Members { .. } | Signal::Relay(_) | Signal::Election => Priority::Read,
         }
     }

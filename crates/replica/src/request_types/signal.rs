@@ -40,12 +40,22 @@ pub enum Signal {
     Report(Box<NodeReport>),
     /// Return the reports about a prefix of the nodes after this one.
     Reports { prefix: Key, after: NodeName },
+    /// Return the reports with an error.
+    Failures,
+    /// Keep the fingerprints of the tokens that an agent has, for a restore.
+    ReportTokens(NodeName, Vec<u64>),
+    /// Return them for all agents.
+    Tokens,
 }
 
 impl Signal {
     /// The right that it needs. That for a session depends on its node.
-    pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Need<'a> {
-        match self {
+    pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Option<Need<'a>> {
+        Some(match self {
+            // Its answer is filtered.
+            Signal::Failures => return None,
+            Signal::ReportTokens(node, _) => Resource::Node.write(node),
+            Signal::Tokens => Resource::Acl.write(""),
             Signal::SessionRenew(_) => Resource::Session.write(node_of_session),
             Signal::Coordinate(row) => Resource::Node.write(&row.node),
             Signal::ReportUsage(report) => Resource::Node.write(&report.node),
@@ -55,7 +65,7 @@ impl Signal {
             Signal::Members { .. } | Signal::Election => Resource::Operator.read(""),
             Signal::TransferLeadership { .. } => Resource::Operator.write(""),
             Signal::Usage(_) => Resource::Acl.read(""),
-        }
+        })
     }
 }
 
@@ -77,6 +87,7 @@ pub enum SignalOutcome {
     Election(Election),
     /// With the node after which there are more.
     Reports(Vec<HeldReport>, Option<NodeName>),
+    Tokens(Vec<u64>),
 }
 
 /// How the leader came to lead.

@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tribune_state::acl::RightsId;
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{CatalogBody, Instance, InstanceStatus};
 use tribune_state::feed::Row;
@@ -103,7 +104,7 @@ impl Drop for CountedAnswer {
 /// encode them, so their bytes are counted apart from their number.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
-    pub(super) answers: Cache<(Query, Rights), Arc<S>, ANSWERS_MAX>,
+    pub(super) answers: Cache<(Query, RightsId), Arc<S>, ANSWERS_MAX>,
     size: Arc<CacheSize>,
     /// The index of each list of keys at its last read.
     lists: Cache<Key, Index, PREFIXES_BYTES_MAX>,
@@ -121,7 +122,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
         self.size.bytes()
     }
 
-    fn find(&mut self, key: &(Query, Rights), index: Index) -> Option<Arc<S>> {
+    fn find(&mut self, key: &(Query, RightsId), index: Index) -> Option<Arc<S>> {
         let is_current = |cached: &S| cached.as_ref().answer().index == index;
         self.answers.find(key, |cached| is_current(cached).then(|| cached.clone()))
     }
@@ -133,7 +134,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
         last == Some(index)
     }
 
-    fn insert(&mut self, key: (Query, Rights), answer: Arc<S>) {
+    fn insert(&mut self, key: (Query, RightsId), answer: Arc<S>) {
         self.answers.insert(key, answer, 1);
         if self.bytes() > ANSWERS_BYTES_MAX {
             self.answers.age();
@@ -171,7 +172,7 @@ pub(super) fn answer<S: ServerAccess>(
         query.unload();
         return Arc::new(S::Shared::from(answer.into()));
     };
-    let key = (query.clone(), rights.clone());
+    let key = (query.clone(), rights.id());
     let (found, size) = server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
     let is_same = |cached: &Arc<S::Shared>| {
         let body = &cached.as_ref().as_ref().answer().body;
@@ -193,7 +194,7 @@ pub(super) fn answer<S: ServerAccess>(
 }
 
 /// The size of a query in bytes. Its names and filters may be as long as the URL of a request.
-pub(super) fn query_bytes(query: &(Query, Rights)) -> usize {
+pub(super) fn query_bytes(query: &(Query, impl Hash)) -> usize {
     /// Counts the hashed bytes.
     struct Bytes(usize);
     impl Hasher for Bytes {

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
+use tribune_state::acl::{Resolver, TokenRules};
 use tribune_state::catalog::{
     Catalog, CatalogCommand, CatalogQuery, NodeRow, Register, ServiceRow,
 };
@@ -380,4 +381,13 @@ fn an_older_state_does_not_change_what_a_group_waits_for() {
     assert_eq!(server.woken(), []);
     server.put("a/c/3", 1);
     assert_eq!(server.woken(), [("one", true)], "an empty list wakes for its neighbours");
+}
+
+#[test]
+fn the_cache_keeps_no_compiled_rules_in_memory() {
+    let rights = Resolver::default().compile(&"token".into(), TokenRules::none(true));
+    let server = TestServer::default();
+    drop(answer(&server.access, &server.view(), &of("web"), &rights));
+    assert!(server.access.answers.borrow().bytes() > 0);
+    assert!(matches!(&rights, Rights::Of(token) if Arc::strong_count(token) == 1));
 }

@@ -89,6 +89,8 @@ struct Shared {
     is_due_earlier: Notify,
     /// Notified when a server is reachable after a time without any.
     server_returned: Notify,
+    /// The last server that had the data of another cluster.
+    stranger: watch::Sender<Option<SocketAddr>>,
     /// True once a server was reachable.
     has_found_server: watch::Sender<bool>,
     /// What the servers have reported of the cluster.
@@ -223,6 +225,7 @@ impl ClientAgent {
             }),
             is_due_earlier: Notify::new(),
             server_returned: Notify::new(),
+            stranger: watch::Sender::default(),
             has_found_server: watch::Sender::default(),
             known: Mutex::default(),
             own_cluster: own_cluster.clone(),
@@ -282,6 +285,11 @@ impl ClientAgent {
     /// Waits until a server is reachable after a time without any.
     pub async fn server_returned(&self) {
         self.shared.server_returned.notified().await;
+    }
+
+    /// Servers that the pool lists for this agent's cluster, although they have other data.
+    pub fn strangers(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.shared.stranger.subscribe()
     }
 }
 

@@ -46,6 +46,7 @@ pub(super) async fn check_signal(
         Signal::ReportUsage(_) | Signal::Usage(_) => Some(level::LEVEL_ACL),
         Signal::Relay(_) | Signal::Election => Some(level::LEVEL_RELAY),
         Signal::Report(_) | Signal::Reports { .. } => Some(level::LEVEL_HISTORY),
+        Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => Some(level::LEVEL_SAFETY),
         _ => None,
     };
     if level_min.is_some_and(|min| server.shared.view().system().level < min) {
@@ -63,7 +64,8 @@ pub(super) async fn check_signal(
         }
     }
     let Some(node) = node else { return Ok(false) };
-    Ok(rights.require(signal.need(&node)).map(|()| true)?)
+    signal.need(&node).map_or(Ok(()), |need| rights.require(need))?;
+    Ok(true)
 }
 
 /// Leaves out the reports of nodes that a caller may not read.

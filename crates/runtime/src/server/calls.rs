@@ -4,11 +4,15 @@
 //! chooses a secret, and the first request makes that the token of its node. The accessor follows
 //! from the name of the node, so that a name is given only once.
 
+use std::time::Duration;
+
 use ring::digest;
+use tokio::sync::{mpsc, oneshot};
 use tribune_gossip::KeyAction;
 use tribune_state::acl::{
     Access, AclCommand, AclKind, AclQuery, AclRow, Details, Grant, Resource, TokenDetails, is_uuid,
 };
+use tribune_state::backup::tokens::{NEW_NODE_POLICY, is_new_node_policy};
 use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
@@ -21,9 +25,6 @@ use crate::server_call::{CallOutcome, ServerCall};
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
 use crate::tls::signatures::{self, Note, ServerKeys};
 
-/// A token with the policy of this name may get the certificate for a new node.
-pub const NEW_NODE_POLICY: &str = "tribune-new-node";
-
 /// Usual in the first moment of a new agent.
 pub(super) const NOT_REGISTERED: &str = "its node is not in the catalog yet";
 
@@ -31,13 +32,21 @@ pub(super) const NOT_REGISTERED: &str = "its node is not in the catalog yet";
 const CHECKED_NOTE_MS: u64 = 3_600_000;
 const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
 
+/// Shorter than the time after which a client agent doubts its server.
+const BACKUP_WAIT: Duration = Duration::from_millis(400);
+
 /// What a server needs for calls.
 #[derive(Clone, Debug, Default)]
 pub struct CallSettings {
     pub lan_keys: Option<PoolKeys>,
     pub wan_keys: Option<PoolKeys>,
     pub lifetimes: Lifetimes,
+    /// None if the server stores nothing.
+    pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
+
+/// [`ServerCall::SaveBackup`], for the task that writes the file.
+pub type BackupRequest = (u64, Server, oneshot::Sender<CallOutcome>);
 
 pub(super) async fn call(
     server: &Server,
@@ -56,6 +65,15 @@ pub(super) async fn call(
                 .map(|keys| (true, keys))
                 .chain(settings.lan_keys.iter().map(|keys| (false, keys)));
             Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), &request).await))
+        }
+        ServerCall::SaveBackup(id) => {
+            rights.require(Resource::Acl.write(""))?;
+            let Some(backups) = &settings.backups else { return Ok(CallOutcome::Done) };
+            let (reply, outcome) = oneshot::channel();
+            // While the task is busy, the request is dropped and the caller repeats it.
+            let _ = backups.try_send((id, server.clone(), reply));
+            let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
+            Ok(outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending))
         }
         ServerCall::RotateRoot => {
             rights.require(Resource::Operator.write(""))?;
@@ -151,7 +169,7 @@ async fn add_node(
     let own = cluster.read(query::acl(AclQuery::OwnToken), Read::of(token)).await;
     let own = own.map_err(|why| format!("auto_encrypt.token: {why}"))?;
     let may_add = own.iter().flat_map(AclRow::grants).any(|grant| {
-        matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if name == NEW_NODE_POLICY)
+        matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
     });
     if !may_add || !is_uuid(caller.expose()) {
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}"));
@@ -187,7 +205,7 @@ async fn add_node(
         "the node name {node:?} is not new; choose another one, or set acl.tokens.agent to a \
          token with node:write for it. If this machine replaces one that was set up in the same \
          way, run `tribune acl token delete -accessor-id={accessor}`, and remove the node with \
-         PUT /v1/catalog/deregister"
+         PUT /v1/catalog/deregister. It then joins within a minute or two"
     ))
 }
 

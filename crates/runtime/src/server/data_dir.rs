@@ -10,6 +10,7 @@ use tribune_storage::{DiskError, newest_log_file, snapshot_file};
 use uuid::Uuid;
 
 use super::identity::{IDENTITY_FILE, Identity, IdentityError};
+use super::log_mark;
 use super::recovery::{self, RecoverError};
 use super::start::{ServerError, recover_identity};
 use crate::disk::{DirLock, FileDisk, LockError};
@@ -170,6 +171,10 @@ impl DataDir {
         }
         identity.node_id = options.node_id.unwrap_or(identity.node_id);
         identity.had_no_log = options.is_client && !has_log(path);
+        if options.has_accepted(LOG_DIR) {
+            log_mark::remove(path);
+        }
+        identity.log_mark = log_mark::read(path, identity.raft_id());
         identity.begin(&mut root)?;
         Ok(DataDir { identity, disk, root, is_client: options.is_client, _lock: lock })
     }

@@ -99,7 +99,10 @@ fn log_event(event: LogEvent) {
             );
         }
         LogEvent::Space { is_low: true } => {
-            tracing::error!("disk is almost full: only deletes are accepted; free some space");
+            tracing::error!(
+                "disk is almost full: only deletes are accepted; free some space, delete \
+                     keys, or drop old values with `tribune kv purge`"
+            );
         }
         LogEvent::Space { is_low: false } => {
             tracing::info!("disk has space again: all writes are accepted");

@@ -37,6 +37,9 @@ pub struct Identity {
     /// The newest segment of the log at the last clean stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_log_file: Option<String>,
+    /// The log must reach this position: see `log_mark`.
+    #[serde(skip)]
+    pub log_mark: Option<u64>,
 }
 
 /// The format that this program writes.
@@ -78,6 +81,7 @@ impl Identity {
             had_no_log: false,
             registrations_bytes: None,
             newest_log_file: None,
+            log_mark: None,
         }
     }
 

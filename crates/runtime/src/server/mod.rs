@@ -12,6 +12,7 @@ mod exports;
 mod handle;
 mod identity;
 pub(crate) mod jobs;
+pub mod log_mark;
 mod meter;
 mod new_log;
 pub mod recovery;
@@ -22,7 +23,7 @@ mod start;
 pub(crate) mod tests;
 
 pub use self::accepted_agents::ClientConnections;
-pub use self::calls::{CallSettings, NEW_NODE_POLICY};
+pub use self::calls::{BackupRequest, CallSettings};
 pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};
 pub use self::handle::Server;
 pub use self::identity::{Identity, IdentityError};

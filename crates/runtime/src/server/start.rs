@@ -88,6 +88,13 @@ pub enum ServerError {
     /// The log does not contain the Raft id of its server.
     #[error("the log does not contain the Raft id of its server")]
     NoWriter,
+    /// The log was longer before.
+    #[error(
+        "the log ends at entry {last}, but it had reached entry {mark}: it was damaged, or \
+         replaced by an older copy. Put the newer one back, or start once with \
+         -accept-missing=log to continue without the newest writes"
+    )]
+    OlderLog { last: u64, mark: u64 },
     /// The identity cannot be read or written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -210,6 +217,7 @@ pub fn start<D: Disk + Clone + 'static>(
         Some(disk) => {
             let (wal, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
             log_recovery(&recovered);
+            check_end(&recovered, &config.identity)?;
             let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
             let (own_jobs, jobs) = channel();
             let handle = (disk.clone(), own_jobs.clone());
@@ -349,6 +357,13 @@ fn replica_config(id: u64) -> ReplicaConfig {
         seed: random_u64(),
         ..ReplicaConfig::default()
     }
+}
+
+fn check_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
+    let of_snapshot = log.snapshot.as_ref().map(|(meta, _)| meta.index);
+    let last = log.entries.last().map(|entry| entry.index).max(of_snapshot).unwrap_or(0);
+    let mark = identity.log_mark.filter(|mark| last < *mark);
+    mark.map_or(Ok(()), |mark| Err(ServerError::OlderLog { last, mark }))
 }
 
 /// Restores a lost identity from the log. The log contains the Raft id, and the catalog the id of

@@ -31,8 +31,7 @@ impl Log {
         &self.views[self.views.len() - 1]
     }
 
-    /// False if the command is refused.
-    pub fn commit(&mut self, command: Command) -> Result<bool, Violation> {
+    pub fn commit(&mut self, command: Command) -> Result<Outcome, Violation> {
         let stamp = Stamp { wall_ms: self.wall_ms, ..Stamp::default() };
         let entry = Entry { at: LogIndex(self.store.at().0 + 1), stamp, command };
         let outcome = self.store.apply(&entry).outcome;
@@ -52,7 +51,7 @@ impl Log {
         if matches!(entry.command, Command::Push(_)) {
             self.check_rollouts()?;
         }
-        Ok(!matches!(outcome, Outcome::Refused(_)))
+        Ok(outcome)
     }
 
     fn check_rollouts(&self) -> RuleResult {

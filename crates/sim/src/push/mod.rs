@@ -10,4 +10,5 @@ mod model;
 mod node;
 mod operator;
 mod past;
+mod safety;
 pub mod world;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::history::{HistoryCommand, Target};
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::push::{Edit, KeysVersion, Plan, PushCommand};
@@ -10,6 +11,7 @@ use tribune_state::txn::{KvOp, TxnOp};
 use tribune_state::{Command, Index, Key, NodeName, Outcome};
 
 use super::past::Past;
+use super::safety;
 use crate::violation::{RuleResult, hold};
 
 /// Keys with their values. A number stands for a value with its flags: see [`kv_set`].
@@ -35,6 +37,8 @@ pub struct Model {
     /// The nodes with a critical check, and those that are down. Names are in lower case.
     pub critical: BTreeSet<NodeName>,
     pub down: BTreeSet<NodeName>,
+    /// The nodes that have left or lost their service, with the index of that.
+    pub gone: BTreeMap<NodeName, Index>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +48,7 @@ pub struct Rollout {
     pub edits: Edits,
     /// The index of each step so far.
     pub begun: Vec<Index>,
+    pub ended_at: Index,
     /// The nodes that had a critical check before.
     pub critical: BTreeSet<NodeName>,
 }
@@ -109,6 +114,7 @@ impl Model {
     /// Applies the next entry. Where the store may refuse, the model follows its outcome.
     pub fn apply(&mut self, wall_ms: u64, command: &Command, outcome: &Outcome) -> RuleResult {
         let is_done = !matches!(outcome, Outcome::Refused(_));
+        let is_excused = safety::check_write(self, command, is_done)?;
         self.past.begin_entry(wall_ms, command);
         let (may_succeed, may_refuse) = match command {
             Command::Kv(command) => self.write([command]),
@@ -120,10 +126,14 @@ impl Model {
                 self.undo(target, (*index, *cas), is_done)
             }
             Command::Push(command) => self.push(wall_ms, command, is_done),
+            // The backup has no keys.
+            Command::Backup(BackupCommand::Finish {
+                scope: RestoreScope::Keys(prefix), ..
+            }) if is_done => self.write([&KvCommand::DeleteTree(prefix.clone())]),
             _ => (true, false),
         };
         self.states.push(self.keys.clone());
-        hold("refusal", if is_done { may_succeed } else { may_refuse }, || {
+        hold("refusal", if is_done { may_succeed } else { may_refuse || is_excused }, || {
             format!("{outcome:?} for {command:?}")
         })
     }
@@ -185,7 +195,8 @@ impl Model {
                 let has_gap = *offset > all.len() as u64;
                 (!has_gap, has_gap || wall_ms - *first_ms > PAUSE_MS_MAX)
             }
-            PushCommand::Finish { id, prefix, staged, edits, plan } => {
+            PushCommand::Finish { id, prefix, staged, edits, plan }
+            | PushCommand::FinishIf { id, prefix, staged, edits, plan, .. } => {
                 let (first_ms, mut all) = self.parts.remove(id).unwrap_or((wall_ms, Vec::new()));
                 let is_whole = all.len() as u64 == *staged;
                 all.extend_from_slice(edits);
@@ -226,11 +237,14 @@ impl Model {
             edits.iter().filter(|_| is_done).for_each(|(key, value)| self.set(key, *value));
             return is_free;
         };
-        is_free &= !self.running.values().any(|other| overlap(&other.prefix, prefix));
+
         if is_done {
             let (id, critical) = (Index(self.states.len() as u64), self.critical.clone());
             let prefix = prefix.clone();
-            self.running.insert(id, Rollout { prefix, plan, edits, begun: vec![id], critical });
+            self.running.insert(
+                id,
+                Rollout { prefix, plan, edits, begun: vec![id], ended_at: Index(0), critical },
+            );
         }
         is_free
     }
@@ -264,7 +278,10 @@ impl Model {
     }
 
     fn end(&mut self, id: Index, ending: Ending) {
-        self.ended.extend(self.running.remove(&id).map(|rollout| (id, (rollout, ending))));
+        let ended_at = Index(self.states.len() as u64);
+        self.ended.extend(
+            self.running.remove(&id).map(|rollout| (id, (Rollout { ended_at, ..rollout }, ending))),
+        );
     }
 }
 

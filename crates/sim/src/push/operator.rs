@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::history::{HistoryCommand, Limits, Target};
 use tribune_state::kv::{KvCommand, KvRow};
 use tribune_state::push::{Edit, Plan, PushCommand};
@@ -66,6 +67,13 @@ impl Operator {
                 let reap = SystemCommand::ReapOldest { through: model.newest(), most: 2 };
                 ("removal of tombstones", Command::System(reap))
             }
+            800..805 => {
+                let scope = RestoreScope::Keys(any_prefix(rng));
+                (
+                    "restore of a prefix",
+                    Command::Backup(BackupCommand::Finish { id: rng.any(), bytes: 0, scope }),
+                )
+            }
             790..800 => {
                 let stop =
                     PushCommand::Stop { prefix: any_prefix(rng), id: None, why: "no".into() };
@@ -80,6 +88,7 @@ impl Operator {
                     PushCommand::Finish { plan: Some(_), .. } => "push in steps",
                     PushCommand::Finish { staged: 1.., .. } => "push in parts",
                     PushCommand::Finish { .. } => "push",
+                    PushCommand::FinishIf { .. } => "push with cas",
                     _ => "part of a push",
                 };
                 (name, Command::Push(command))
@@ -158,7 +167,8 @@ fn any_push(
         commands.extend(vec![part; [0, 2, 1, 1, 1, 1, 1, 1][rng.place(8)]]);
         staged += 1;
     }
-    commands.push_back(PushCommand::Finish { id, prefix: prefix.clone(), staged, edits, plan });
+    let finish = PushCommand::Finish { id, prefix: prefix.clone(), staged, edits, plan };
+    commands.push_back(finish.with_cas(rng.chance(300).then(|| any_index(model, rng))));
     commands
 }
 

@@ -5,18 +5,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_agent_core::sync::Step;
+use tribune_api::push::Written;
 use tribune_replica::Pushes;
-use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, Register, serf_health};
-use tribune_state::level::LEVEL_HISTORY;
+use tribune_state::catalog::{
+    CatalogCommand, CheckRow, Deregister, NodeRow, Register, ServiceRow, serf_health,
+};
+use tribune_state::ids::ServiceId;
+use tribune_state::level::LEVEL_SAFETY;
 use tribune_state::push::{Goal, NodeReport, NodeState, PushCommand, progress};
 use tribune_state::system::SystemCommand;
-use tribune_state::{Command, Index, Key, NodeName, query};
+use tribune_state::{Command, Index, Key, NodeName, Outcome, query};
 
 use super::log::Log;
 use super::model::{Ending, Rollout};
 use super::node::Node;
 use super::operator::{HOLD_MS_MAX, Operator, TIMEOUT_MS_MAX, any_index, any_target};
 use super::past::{check_at, check_diff};
+use super::safety;
 use crate::queue::Queue;
 use crate::rng::{Rng, Stream};
 use crate::run::Simulated;
@@ -45,6 +50,8 @@ enum Event {
     Report(NodeReport),
     /// A command of the leader is committed, even if that has been replaced.
     Commit(Command),
+    /// The operator looks which nodes have a push or an undo.
+    Wait(Written),
 }
 
 pub struct World {
@@ -88,7 +95,7 @@ impl World {
                 self.log.commit(command)?;
             }
         }
-        self.log.commit(Command::System(SystemCommand::Level(LEVEL_HISTORY)))?;
+        self.log.commit(Command::System(SystemCommand::Level(LEVEL_SAFETY)))?;
         let nodes = (0..NODES.len()).flat_map(|node| [Event::Repair(node), Event::Work(node)]);
         let events = nodes.chain([Event::Operation, Event::Fault, Event::Tick]);
         events.for_each(|event| self.queue.after(Duration::ZERO, event));
@@ -147,6 +154,10 @@ impl World {
                 self.tick()?;
             }
             Event::Report(report) => drop(self.leader.keep(now, self.log.view(), &report)),
+            Event::Wait(written) => {
+                let (reports, _) = self.leader.page(now, &Key::default(), &NodeName::default());
+                safety::check_wait(&self.log, written, &reports)?;
+            }
             Event::Commit(command) => drop(self.log.commit(command)?),
         }
         Ok(())
@@ -162,6 +173,7 @@ impl World {
                 ("difference", check_diff(log, &target, (rng.chance(800).then_some(index), to))?)
             }
             10 => {
+                log.read(query::kv_versions_after(target.clone(), index, 3, true))?;
                 log.read(query::kv_versions(target, index, 10, true))?;
                 log.read(query::history_rules())?;
                 ("list of versions", true)
@@ -169,7 +181,14 @@ impl World {
             _ => match self.operator.write(&log.model, &self.nodes, rng) {
                 Some((name, command)) => {
                     self.trace.note(self.queue.now(), name, 0, format_args!("{command:?}"));
-                    (name, log.commit(command)?)
+                    let outcome = safety::commit_after_dry_run(log, command)?;
+                    if let Outcome::Written { index, keys: keys @ 1.. } = outcome {
+                        self.again(
+                            Duration::from_millis(500),
+                            Event::Wait(Written { index: index.0, keys }),
+                        );
+                    }
+                    (name, !matches!(outcome, Outcome::Refused(_)))
                 }
                 None => return Ok(()),
             },
@@ -185,7 +204,16 @@ impl World {
     fn fault(&mut self) -> RuleResult {
         let number = self.rng.place(NODES.len());
         let (node, rng) = (&mut self.nodes[number], &mut self.rng);
-        let name = match rng.below(20) {
+        let name = match rng.below(23) {
+            20 => {
+                node.crash(rng);
+                self.deregister(number, None)?;
+                "node left"
+            }
+            21.. => {
+                self.deregister(number, Some("web".into()))?;
+                "service deregistered"
+            }
             0..4 => {
                 let steps = [Step::Stage, Step::Check, Step::Rename, Step::Reload];
                 let which = rng.place(steps.len());
@@ -228,9 +256,19 @@ impl World {
         Ok(())
     }
 
+    fn deregister(&mut self, number: usize, service_id: Option<ServiceId>) -> RuleResult {
+        let node = self.nodes[number].name.folded();
+        let deregister = Deregister { node: node.clone(), service_id, check_id: None };
+        self.log.commit(Command::Catalog(CatalogCommand::Deregister(deregister)))?;
+        let index = self.log.model.newest();
+        self.log.model.gone.entry(node).or_insert(index);
+        Ok(())
+    }
+
     /// Changes whether a node is down, and whether its check is critical.
     fn set_health(&mut self, number: usize, change: impl Fn([bool; 2]) -> [bool; 2]) -> RuleResult {
         let (node, model) = (self.nodes[number].name.clone(), &mut self.log.model);
+        model.gone.remove(&node.folded());
         let sets = [&mut model.down, &mut model.critical];
         let health @ [is_down, is_critical] =
             change(sets.each_ref().map(|it| it.contains(&node.folded())));
@@ -242,7 +280,8 @@ impl World {
         let web = CheckRow { node: node.clone(), id: "web".into(), status, ..CheckRow::default() };
         let checks = vec![serf_health(node.clone(), !is_down), web];
         let node = NodeRow { node, ..NodeRow::default() };
-        let register = Register { node, skip_node_update: false, service: None, checks };
+        let service = Some(ServiceRow { service: "web".into(), ..ServiceRow::default() });
+        let register = Register { node, skip_node_update: false, service, checks };
         self.log.commit(Command::Catalog(CatalogCommand::Register(register.into()))).map(drop)
     }
 
@@ -250,6 +289,7 @@ impl World {
         let now = self.queue.now();
         for command in self.leader.tick(now, self.log.view()) {
             if let Command::Push(PushCommand::Pass { id, .. }) = &command {
+                safety::check_evidence(&self.log.model, *id, self.log.model.rollout(*id))?;
                 self.check_pass(*id, self.log.model.rollout(*id))?;
             }
             if self.strikes("command of the leader lost", 30) {

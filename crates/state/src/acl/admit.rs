@@ -64,10 +64,12 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Push(
             PushCommand::Part { prefix, .. }
             | PushCommand::Finish { prefix, .. }
+            | PushCommand::FinishIf { prefix, .. }
             | PushCommand::Stop { prefix, .. },
         ) => rights.require(Key.write(prefix).and_below())?,
         Command::System(_)
         | Command::Push(PushCommand::Pass { .. } | PushCommand::Follow(_))
+        | Command::History(HistoryCommand::PurgeDeleted { .. })
         | Command::Connect(_)
         | Command::Coordinate(_)
         | Command::Backup(BackupCommand::Schedule(_))

@@ -32,7 +32,7 @@ pub use self::caller::{AgentTokens, Caller};
 pub use self::read::AclQuery;
 pub(crate) use self::read::answer;
 pub use self::resolver::{AclSettings, Resolver};
-pub use self::rights::{Denial, MissingRight, Rights, TokenRules};
+pub use self::rights::{Denial, MissingRight, Rights, RightsId, TokenRules};
 pub use self::row_filter::{RowFilter, may_ask};
 pub(crate) use self::rows::digest;
 pub use self::rows::*;

@@ -109,10 +109,13 @@ impl Resolver {
 
     /// The memory that rights may keep in use.
     pub fn bytes(rights: &Rights) -> usize {
-        ENTRY_BYTES
-            + rights
-                .token()
-                .map_or(0, |token| token.caller.expose().len() + token.authorizer.bytes())
+        let Some(token) = rights.token() else { return ENTRY_BYTES };
+        let rules = token
+            .rules
+            .policies
+            .iter()
+            .map(|it| size_of_val(it) + it.name.len() + size_of_val(&*it.rules));
+        ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + rules.sum::<usize>()
     }
 
     /// The caller for another server. One of an earlier version cannot read a token.

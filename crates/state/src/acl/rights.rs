@@ -83,6 +83,11 @@ impl Rights {
         [Resource::Service, Resource::Node].iter().all(|all| self.allows(all.read("").and_below()))
     }
 
+    /// Equal for equal rights. As the key of a cache, it keeps no compiled rules in memory.
+    pub fn id(&self) -> RightsId {
+        RightsId(self.token().map(|token| (token.digest, token.caller.is_anonymous())))
+    }
+
     /// The same number for equal rights; 0 only if they need no token.
     pub fn fingerprint(&self) -> u64 {
         self.token().map_or(0, |token| {
@@ -95,6 +100,10 @@ impl Rights {
         if let Rights::Of(token) = self { Some(token) } else { None }
     }
 }
+
+/// See [`Rights::id`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RightsId(Option<([u8; 32], bool)>);
 
 /// All rules of a token. An agent gets them from a server, to decide on its own data.
 #[derive(Clone, Debug, Serialize, Deserialize)]

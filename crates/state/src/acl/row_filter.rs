@@ -40,9 +40,11 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         }
         Query::History(query) => return may_ask_history(settings, rights, query),
         Query::Push(query) => match &**query {
-            PushQuery::Steps(prefix, _) | PushQuery::Rollouts(prefix) => {
-                &[keys_below(settings, rights, prefix)?]
-            }
+            PushQuery::Steps(prefix, _)
+            | PushQuery::Rollouts(prefix)
+            | PushQuery::Intact(prefix, _) => &[keys_below(settings, rights, prefix)?],
+
+            PushQuery::Origin(prefix) => return rights.require(Key.read(prefix).and_below()),
             PushQuery::Followers(prefix) => &[keys_below(settings, rights, prefix)?, all(Node)],
         },
         Query::ListIndex(_) | Query::SignOnMethods => &[],
@@ -98,11 +100,13 @@ fn may_ask_history(
 ) -> Result<(), Denial> {
     match query {
         HistoryQuery::Versions { target, .. }
+        | HistoryQuery::VersionsAfter { target, .. }
         | HistoryQuery::At(target, _)
         | HistoryQuery::Diff { target, .. } => match target.is_prefix {
             true => keys_below(settings, rights, &target.key).map(|need| rights.count(need)),
             false => rights.require(Key.read(&target.key)),
         },
+        HistoryQuery::Trial(trial) => rights.require(trial.target().need(Access::Write)),
         HistoryQuery::Rules => rights.require(Operator.read("")),
         HistoryQuery::DryRun(command) => super::admit::kv(rights, command),
     }

@@ -129,7 +129,7 @@ impl AclTables {
     }
 
     /// Another row with the name or the secret of this one.
-    pub(crate) fn rival(&self, row: &AclRow) -> Option<&Arc<AclRow>> {
+    pub fn rival(&self, row: &AclRow) -> Option<&Arc<AclRow>> {
         let holder = match row.token() {
             Some(token) => self.token(&token.secret),
             None => self.named(row.kind(), &row.name),

@@ -30,9 +30,13 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     events.extend(staged.sessions.iter().map(|row| session::begun(row.id)));
 
     let earlier = replace(&mut tables.catalog, staged.catalog);
-    (tables.kv, tables.sessions) = (staged.kv, staged.sessions);
+    tables.kv = staged.kv;
+    tables.sessions.lock_delays = replace(&mut tables.sessions, staged.sessions).lock_delays;
     if staged.history.has_begun() {
-        tables.history = staged.history;
+        let earlier = replace(&mut tables.history, staged.history);
+        if tables.has_safety_rules() {
+            tables.history.keep_off(index, &earlier);
+        }
         tables.history.add_restore(highest, index);
     } else if tables.history.has_begun() {
         tables.history = tables.history.emptied(index);

@@ -9,6 +9,7 @@ mod rows;
 mod staged;
 #[cfg(test)]
 mod tests;
+pub mod tokens;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use self::staged::StagedRestore;
 use crate::codec::Record;
 use crate::ids::{Index, Key};
 use crate::outcome::{Outcome, Refusal};
+use crate::push;
 use crate::store::Writer;
 
 /// One write for a restore, which has a random `id`, or of the schedule. Variants are appended,
@@ -154,7 +156,11 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
                 RestoreScope::Acl(index) => {
                     finish::only_acl(writer, tables.acl, highest.max(*index))
                 }
-                RestoreScope::Keys(prefix) => finish::keys(writer, &tables.kv, prefix),
+                RestoreScope::Keys(prefix) => {
+                    push::rules::allow_push(writer.tables, prefix, None)
+                        .map_err(|why| why.to_string())?;
+                    finish::keys(writer, &tables.kv, prefix)
+                }
             }
             writer.tables.backup.history.finished = Some(*id);
         }

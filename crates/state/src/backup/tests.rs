@@ -5,9 +5,11 @@ use proptest::prelude::*;
 use super::*;
 use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, serf_health};
 use crate::kv::{KvCommand, KvQuery, KvSet};
+use crate::level::{LEVEL_HISTORY, LEVEL_SAFETY};
 use crate::session::{SessionCommand, SessionRow};
+use crate::system::SystemCommand;
 use crate::{
-    AppliedEntry, Command, Entry, Event, LogIndex, Query, Restore, Rights, SessionId, Store,
+    AppliedEntry, Command, Entry, Event, LogIndex, Query, Restore, Rights, SessionId, Stamp, Store,
 };
 
 fn write(store: &mut Store, command: Command) -> AppliedEntry {
@@ -179,4 +181,53 @@ proptest! {
         let outcome = write(&mut store, Command::Backup(finish)).outcome;
         prop_assert!(outcome == Outcome::Done || rows_of(&store) == before);
     }
+}
+
+fn raise_level(store: &mut Store) {
+    write(store, Command::System(SystemCommand::Level(LEVEL_SAFETY)));
+}
+
+#[test]
+fn the_time_follows_a_clock_that_is_set_back_and_lock_delays_go_with_it() {
+    let mut store = cluster("a", &[]);
+    let at_time = |store: &mut Store, wall_ms, command| {
+        let stamp = Stamp { wall_ms, ..Stamp::default() };
+        store.apply(&Entry { at: LogIndex(store.at().0 + 1), stamp, command });
+        store.stamp_ms()
+    };
+    let barrier = || Command::System(SystemCommand::Barrier);
+    assert_eq!(
+        [90_000, 0].map(|ms| at_time(&mut store, ms, barrier())),
+        [90_000; 2],
+        "as earlier servers do"
+    );
+    raise_level(&mut store);
+    let id = lock(&mut store, "leader", 1);
+    at_time(&mut store, 90_000, Command::Session(SessionCommand::Destroy(id)));
+    assert_eq!(at_time(&mut store, 89_000, barrier()), 90_000);
+    write(&mut store, barrier());
+    assert_eq!(store.stamp_ms(), 0);
+    let delayed = |wall_ms| store.view().sessions().lock_delays.remaining(wall_ms).count();
+    assert_eq!([0, 61_000].map(delayed), [1, 0]);
+}
+
+#[test]
+fn a_restore_brings_back_no_history_that_is_turned_off() {
+    let (mut old, mut new) = (Store::default(), Store::default());
+    write(&mut old, Command::System(SystemCommand::Level(LEVEL_HISTORY)));
+    for store in [&mut old, &mut new] {
+        raise_level(store);
+        ["1", "2"]
+            .iter()
+            .for_each(|it| drop(write(store, Command::Kv(KvCommand::Set(set("vault/a", it))))));
+    }
+    let mut rows = Vec::new();
+    old.view().backup_rows().for_each(|row| row.put(&mut rows));
+    let (bytes, scope) = (rows.len() as u64, RestoreScope::All(old.view().index()));
+    write(&mut new, Command::Backup(BackupCommand::Part { id: 1, offset: 0, bytes: rows.into() }));
+    assert_eq!(
+        write(&mut new, Command::Backup(BackupCommand::Finish { id: 1, bytes, scope })).outcome,
+        Outcome::Done
+    );
+    assert_eq!([old, new].map(|store| store.view().has_old_values("vault/")), [true, false]);
 }

@@ -24,7 +24,7 @@ use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
 use crate::kv::{KvRow, Tombstone};
 use crate::push::PushRecord;
 use crate::query::{Answer, Query};
-use crate::session::SessionRow;
+use crate::session::{SavedDelay, SessionRow};
 use crate::stamp::Stamp;
 use crate::store::Tables;
 use crate::system::{AutopilotRow, FeatureGates, LeftServer, ServerRow, System, SystemCommand};
@@ -222,6 +222,7 @@ pub(crate) enum Record {
     Acl(Arc<AclRow>),
     History(HistoryRow),
     Push(PushRecord),
+    LockDelay(SavedDelay),
 }
 
 /// Appends the bytes of a record.
@@ -279,6 +280,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(tables.acl.records())
         .chain(tables.history.rows().map(Record::History))
         .chain(tables.pushes.records().map(Record::Push))
+        .chain(sessions.lock_delays.0.iter().cloned().map(Record::LockDelay))
 }
 
 pub(crate) fn load(tables: &mut Tables, record: Record) {
@@ -322,6 +324,7 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Acl(row) => tables.acl.put(row),
         Record::History(row) => drop(tables.history.load(row)),
         Record::Push(record) => tables.pushes.load(record),
+        Record::LockDelay(delay) => drop(tables.sessions.lock_delays.0.insert(delay)),
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),
         Record::StagedRow(row) => tables.backup.load_row(row),

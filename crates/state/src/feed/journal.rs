@@ -147,7 +147,7 @@ impl Journal {
             self.push(Change { index, place, before, after }, bytes);
         }
         if is_lost {
-            *self = Journal { floor: Some(index), ..Journal::default() };
+            self.clear(index);
         }
         self.bytes_since_turn += entry_bytes;
         let turns = is_lost || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
@@ -155,6 +155,11 @@ impl Journal {
             (self.turned, self.bytes_since_turn) = (index, 0);
         }
         turns
+    }
+
+    /// Forgets all changes up to an index, and turns.
+    pub fn clear(&mut self, index: Index) {
+        *self = Journal { floor: Some(index), turned: index, ..Journal::default() };
     }
 
     fn push(&mut self, change: Change, bytes: usize) {

@@ -91,7 +91,7 @@ impl Reading<'_> {
             let before = before.filter(|_| !is_for_view || after.is_none());
             (before.is_some() || after.is_some()).then_some(Change { before, after, ..*change })
         });
-        let mut changes: Vec<Change> = changes.collect();
+        let mut changes = Vec::from_iter(changes.filter_map(|it| self.without_old_value(it)));
         changes.reverse();
         let topic = topics.first().filter(|_| *is_for_view);
         let topic = topic.filter(|topic| has_changed || self.moves_alone(topic, since));
@@ -99,6 +99,23 @@ impl Reading<'_> {
         let indexes = [changes.last().map(|it| it.index), topic_index.map(|it| it.index)];
         let index = indexes.into_iter().flatten().fold(journal.turned, Index::max);
         (index, Batch { changes, topic_index, ..batch })
+    }
+
+    /// A key without history shows only its present value. A change that is outdated already is
+    /// dropped: the batch also has the later one.
+    fn without_old_value(&self, mut change: Change) -> Option<Change> {
+        let history = self.view.history();
+        if let Some(Row::Key(row)) = &change.after
+            && history.is_off(row.key())
+        {
+            self.view.kv().get(&row.key_owned()).filter(|now| now.value() == row.value())?;
+        }
+        if let Some(Row::Key(row)) = &mut change.before
+            && history.is_off(row.key())
+        {
+            *row = Arc::new(row.without_value());
+        }
+        Some(change)
     }
 
     /// True if the index of a topic may have moved without a change of its rows.

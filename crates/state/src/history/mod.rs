@@ -10,11 +10,18 @@ mod rows;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod trial;
+mod versions;
 mod write;
 
 pub(crate) use self::read::answer;
-pub use self::read::{HistoryBody, HistoryQuery, KeyDiff, VERSIONS_MAX, Version};
+pub use self::read::{HistoryBody, HistoryQuery, KeyDiff};
 pub use self::rows::{Author, Authorship, Before, Change, HistoryRow, Limits, Rule, Target};
 pub(crate) use self::tables::{HistoryTables, is_same};
+pub use self::trial::Trial;
+pub use self::versions::{VERSIONS_MAX, Version};
 pub use self::write::HistoryCommand;
 pub(crate) use self::write::apply;
+
+/// Vault's default path. The history would keep the secrets that Vault destroys, so it starts off.
+pub const VAULT_PREFIX: &str = "vault/";

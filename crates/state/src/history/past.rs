@@ -5,22 +5,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::read::KeyDiff;
-use super::rows::{Before, Target};
+use super::rows::{Before, Change, Target};
 use super::tables::{HistoryTables, is_same};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;
 use crate::store::Tables;
+
+/// The keys that a caller may read. The others have no effect on an answer, nor on its error.
+pub(super) type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// The rows of a target at an index. Of keys without history, it has those that are unchanged.
 pub(super) fn rows_at(
     tables: &Tables,
     target: &Target,
     index: Index,
+    is_visible: Visible<'_>,
 ) -> Result<Vec<Arc<KvRow>>, String> {
-    let changed = changed_after(tables, target, index)?;
+    let changed = changed_after(tables, target, index, is_visible)?;
     let is_unchanged = |row: &&Arc<KvRow>| {
         let has_history = tables.history.rule_of(row.key()).limits.changes > 0;
-        !changed.contains_key(row.key()) && (has_history || row.modify_index <= index)
+        is_visible(row.key())
+            && !changed.contains_key(row.key())
+            && (has_history || row.modify_index <= index)
     };
     let mut rows: Vec<_> = target.rows(&tables.kv).filter(is_unchanged).cloned().collect();
     rows.extend(changed.into_values().flatten());
@@ -33,9 +39,11 @@ pub(super) fn diff(
     tables: &Tables,
     target: &Target,
     (from, to): (Index, Option<Index>),
+    is_visible: Visible<'_>,
 ) -> Result<Vec<KeyDiff>, String> {
-    let earlier = changed_after(tables, target, from)?;
-    let later = to.map(|to| changed_after(tables, target, to)).transpose()?.unwrap_or_default();
+    let earlier = changed_after(tables, target, from, is_visible)?;
+    let later =
+        to.map(|to| changed_after(tables, target, to, is_visible)).transpose()?.unwrap_or_default();
     let keys = earlier.keys().chain(later.keys().filter(|key| !earlier.contains_key(*key)));
     let differences = keys.filter_map(|name| {
         let key = Key::from(*name);
@@ -48,12 +56,15 @@ pub(super) fn diff(
     Ok(differences)
 }
 
-/// The index before the last change of a target.
-pub(super) fn before_last(tables: &Tables, target: &Target) -> Result<Index, String> {
-    let last = tables.history.of(target).filter_map(|history| history.changes.last());
-    let last = last.map(|change| change.index).max();
-    let missing = || format!("the history has no change of {:?}", target.key.to_string());
-    last.map(|index| Index(index.0.saturating_sub(1))).ok_or_else(missing)
+/// The last change of a target.
+pub(super) fn last_change<'a>(
+    tables: &'a Tables,
+    target: &'a Target,
+    is_visible: Visible<'_>,
+) -> Result<&'a Change, String> {
+    let all = tables.history.of(target).filter(|history| is_visible(&history.key));
+    let last = all.filter_map(|history| history.changes.last()).max_by_key(|change| change.index);
+    last.ok_or_else(|| format!("the history has no change of {:?}", target.key.to_string()))
 }
 
 /// The keys that have changed after an index, each with its row at that index.
@@ -61,6 +72,7 @@ fn changed_after<'a>(
     Tables { history, kv, .. }: &'a Tables,
     target: &'a Target,
     index: Index,
+    is_visible: Visible<'_>,
 ) -> Result<BTreeMap<&'a [u8], Option<Arc<KvRow>>>, String> {
     let name = target.key.to_string();
     if history.rule_of(&target.key.0).limits.changes == 0 {
@@ -73,7 +85,7 @@ fn changed_after<'a>(
     let too_old = || format!("the history of {name:?} reaches back only to index {}", floor.0);
     let mut changed = BTreeMap::new();
     let mut is_proven = false;
-    for found in history.of(target) {
+    for found in history.of(target).filter(|found| is_visible(&found.key)) {
         let key = String::from_utf8_lossy(&found.key);
         let next = found.changes.iter().find(|change| change.index > index);
         let Some(next) = next else {
@@ -105,7 +117,8 @@ fn changed_after<'a>(
 fn floor_of(history: &HistoryTables, target: &Target) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
-    let overlaps = |prefix: &Key| target.has(&prefix.0) || target.key.0.starts_with(&prefix.0);
-    let gaps = history.gaps.iter().filter(|(prefix, _)| overlaps(prefix)).map(|(_, floor)| *floor);
+
+    let gaps =
+        history.gaps.iter().filter(|(prefix, _)| target.overlaps(prefix)).map(|(_, floor)| *floor);
     below.map(|rule| rule.floor).chain(gaps).fold(history.rule_of(&target.key.0).floor, Index::max)
 }

@@ -1,23 +1,19 @@
 //! Queries of the history, and dry runs. None of them waits for a change.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::past;
-use super::rows::{Authorship, Before, Change, Rule, Target};
-use super::tables::KeyHistory;
+use super::rows::{Rule, Target};
+use super::trial::{Trial, dry_run};
+use super::versions::{Search, VERSIONS_MAX, Version};
 use crate::acl::{Resource, RowFilter};
+use crate::feed::Journal;
 use crate::ids::{Index, Key};
-use crate::kv::{self, KvCommand, KvRow};
-use crate::outcome::Outcome;
-use crate::store::{Tables, Writer};
-
-/// The most versions of one answer: those of the largest push.
-pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
-/// A list of versions ends when its values have so many bytes.
-const VALUES_BYTES_MAX: usize = 16 << 20;
+use crate::kv::{KvCommand, KvRow};
+use crate::outcome::Refusal;
+use crate::store::Tables;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,6 +29,10 @@ pub enum HistoryQuery {
     Rules,
     /// What a write would change.
     DryRun(KvCommand),
+    /// The same for an undo or a push.
+    Trial(Trial),
+    /// As `Versions`, with an index above `after`.
+    VersionsAfter { target: Target, after: Index, limit: usize, has_values: bool },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,17 +44,7 @@ pub enum HistoryBody {
     Diff(Result<Vec<KeyDiff>, String>),
     /// With the bytes in use.
     Rules(Vec<(Rule, u64)>),
-}
-
-/// A key from one change to the next.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Version {
-    pub key: Key,
-    pub index: Index,
-    /// The time and the author; none if only the value is known.
-    pub made: Option<(u64, Arc<Authorship>)>,
-    /// `Purged` also stands for a value that has left the history.
-    pub value: Before,
+    Trial(Result<Vec<KeyDiff>, Refusal>),
 }
 
 /// None stands for an absent key.
@@ -68,14 +58,24 @@ pub struct KeyDiff {
 /// `now` is the index of the state.
 pub(crate) fn answer(
     tables: &Tables,
+    journal: &Journal,
     now: Index,
     query: &HistoryQuery,
     filter: &RowFilter<'_>,
 ) -> HistoryBody {
-    // An error may name a key.
-    let refused = |target: &Target, why: String| match filter.shows_all_of(target) {
-        true => why,
-        false => format!("the history of {:?} is incomplete", target.key.to_string()),
+    let is_visible = &|key: &[u8]| filter.shows(Resource::Key, key);
+    if let HistoryQuery::Versions { target, .. }
+    | HistoryQuery::VersionsAfter { target, .. }
+    | HistoryQuery::At(target, _)
+    | HistoryQuery::Diff { target, .. } = query
+    {
+        // This marks the answer as filtered by the rights alone, whether hidden keys exist or not.
+        filter.shows_all_of(target);
+    }
+    let versions = |target, (after, before), limit: usize, has_values| {
+        let search =
+            Search { tables, target, after, before, limit: limit.min(VERSIONS_MAX), is_visible };
+        HistoryBody::Versions(search.versions(journal, now, has_values))
     };
     let past = |index: Index| match index > now {
         true => Err(format!("index {} is in the future: the newest is {}", index.0, now.0)),
@@ -83,34 +83,21 @@ pub(crate) fn answer(
     };
     match query {
         HistoryQuery::Versions { target, before, limit, has_values } => {
-            let mut versions = newest_versions(tables, target, (*before, *limit), filter);
-            let mut bytes = 0;
-            versions.retain_mut(|version| {
-                if let Before::Row(row) = &mut version.value {
-                    if !has_values {
-                        *row = Arc::new(row.without_value());
-                    }
-                    bytes += row.value().len();
-                }
-                bytes <= VALUES_BYTES_MAX
-            });
-            HistoryBody::Versions(versions)
+            versions(target, (Index(0), *before), *limit, *has_values)
         }
-        HistoryQuery::At(target, index) => HistoryBody::Rows(past(*index).and_then(|index| {
-            let mut rows =
-                past::rows_at(tables, target, index).map_err(|it| refused(target, it))?;
-            rows.retain(|row| filter.shows(Resource::Key, row.key()));
-            Ok(rows)
-        })),
+        HistoryQuery::VersionsAfter { target, after, limit, has_values } => {
+            versions(target, (*after, Index(u64::MAX)), *limit, *has_values)
+        }
+        HistoryQuery::At(target, index) => HistoryBody::Rows(
+            past(*index).and_then(|index| past::rows_at(tables, target, index, is_visible)),
+        ),
         HistoryQuery::Diff { target, from, to } => {
-            let from = from.map_or_else(|| past::before_last(tables, target), past);
-            HistoryBody::Diff(from.and_then(|from| {
-                let found = past::diff(tables, target, (from, to.map(past).transpose()?));
-                let mut found = found.map_err(|why| refused(target, why))?;
-                found.retain(|difference| filter.shows(Resource::Key, &difference.key));
-                Ok(found)
+            let before_last = || Ok(past::last_change(tables, target, is_visible)?.index_before());
+            HistoryBody::Diff(from.map_or_else(before_last, past).and_then(|from| {
+                past::diff(tables, target, (from, to.map(past).transpose()?), is_visible)
             }))
         }
+        HistoryQuery::Trial(trial) => HistoryBody::Trial(trial.run(tables, now)),
         HistoryQuery::Rules => {
             let groups = tables.history.groups.iter();
             let used = |rule: &Rule, bytes| match rule.prefix.is_empty() {
@@ -122,87 +109,4 @@ pub(crate) fn answer(
         }
         HistoryQuery::DryRun(command) => HistoryBody::Diff(dry_run(tables, now, command)),
     }
-}
-
-fn newest_versions(
-    tables: &Tables,
-    target: &Target,
-    (before, limit): (Index, usize),
-    filter: &RowFilter<'_>,
-) -> Vec<Version> {
-    let (history, limit) = (&tables.history, limit.min(VERSIONS_MAX));
-    // Only the keys with the newest changes can have the newest versions.
-    let newest = |found: &KeyHistory| {
-        let earlier = found.changes.iter().rev().find(|change| change.index < before);
-        let first = found.changes.first().and_then(replaced).map(|(index, _)| index);
-        earlier.map(|change| change.index).or(first.filter(|index| *index < before))
-    };
-    let keys = history.of(target).filter(|found| filter.shows(Resource::Key, &found.key));
-    let mut keys: Vec<_> = keys.map(|found| (Reverse(newest(found)), found)).collect();
-    if keys.len() > limit {
-        keys.select_nth_unstable_by(limit, |a, b| (a.0, &a.1.key).cmp(&(b.0, &b.1.key)));
-        keys.truncate(limit);
-    }
-    let mut versions: Vec<_> = keys.iter().flat_map(|(_, it)| versions_of(tables, it)).collect();
-    if !target.is_prefix && keys.is_empty() {
-        versions.extend(tables.kv.get(&target.key).map(|row| {
-            let (key, value) = (target.key.clone(), Before::Row(row.clone()));
-            Version { key, index: row.modify_index, made: None, value }
-        }));
-    }
-    versions.retain(|version| version.index < before);
-    versions.sort_by(|a, b| (b.index, &a.key).cmp(&(a.index, &b.key)));
-    versions.truncate(limit);
-    versions
-}
-
-/// The index and the value of the version that a change has replaced, if it was one.
-fn replaced(change: &Change) -> Option<(Index, Before)> {
-    let index = match &change.before {
-        _ if change.previous.0 > 0 => change.previous,
-        Before::Row(row) => row.modify_index,
-        Before::Absent | Before::Purged => return None,
-    };
-    Some((index, change.before.clone()))
-}
-
-fn versions_of(tables: &Tables, history: &KeyHistory) -> Vec<Version> {
-    let (key, mut versions) = (Key::from(&*history.key), Vec::<Version>::new());
-    for change in &history.changes {
-        match (versions.last_mut(), replaced(change)) {
-            (Some(last), Some((index, value))) if last.index == index => last.value = value,
-            (_, Some((index, value))) => {
-                versions.push(Version { key: key.clone(), index, made: None, value });
-            }
-            (_, None) => {}
-        }
-        let (index, made) = (change.index, Some((change.wall_ms, change.by.clone())));
-        versions.push(Version { key: key.clone(), index, made, value: Before::Purged });
-    }
-    versions.last_mut().into_iter().for_each(|it| it.value = tables.kv.get(&key).cloned().into());
-    versions
-}
-
-fn dry_run(tables: &Tables, now: Index, command: &KvCommand) -> Result<Vec<KeyDiff>, String> {
-    let row = tables.kv.get(command.key());
-    let mut copy = tables.clone();
-    let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
-    match (kv::apply(&mut writer, command), command) {
-        (Outcome::Refused(why), _) => return Err(why.to_string()),
-        (Outcome::Flag(false), KvCommand::Lock(..)) => {
-            return Err("another session holds the lock".to_owned());
-        }
-        (Outcome::Flag(false), KvCommand::Unlock(..)) => {
-            return Err("the session does not hold the lock".to_owned());
-        }
-        (Outcome::Flag(false), _) => {
-            let index = row.map_or(0, |row| row.modify_index.0);
-            return Err(format!("cas does not match: the index of the key is {index}"));
-        }
-        _ => {}
-    }
-    let changes = writer.keys.into_iter().filter_map(|(before, after)| {
-        Some(KeyDiff { key: before.as_ref().or(after.as_ref())?.key_owned(), before, after })
-    });
-    Ok(changes.collect())
 }

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::acl::{Access, Need, Resource};
 use crate::ids::{Index, Key};
 use crate::kv::{KvRow, KvTables};
+use crate::outcome::Refusal;
 use crate::stamp::{Source, Stamp};
 use crate::store::Tables;
 
@@ -33,6 +34,11 @@ impl Target {
         if self.is_prefix { key.starts_with(&self.key.0) } else { key == self.key.0 }
     }
 
+    /// True if a key with this prefix may be one of its keys.
+    pub fn overlaps(&self, prefix: &Key) -> bool {
+        self.has(&prefix.0) || self.key.0.starts_with(&prefix.0)
+    }
+
     /// The right for all of its keys.
     pub fn need(&self, access: Access) -> Need<'_> {
         let need = Resource::Key.need(access, &self.key);
@@ -43,16 +49,38 @@ impl Target {
         kv.under(&self.key).take_while(|row| self.has(row.key()))
     }
 
-    /// The index of the newest change of the keys that count. The history knows of deletions whose
+    /// The last changes of its keys; a key may appear twice. The history knows of deletions whose
     /// tombstones are gone.
-    pub(crate) fn newest(&self, tables: &Tables, counts: impl Fn(&[u8]) -> bool) -> Index {
+    pub(crate) fn last_changes<'a>(
+        &'a self,
+        tables: &'a Tables,
+    ) -> impl Iterator<Item = (&'a [u8], Index)> {
         let Tables { kv, history, .. } = tables;
         let deleted = kv.tombstones_from(&self.key).take_while(|(key, _)| self.has(&key.0));
         let deleted = deleted.map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
         let recorded = history.of(self).filter_map(|it| Some((&*it.key, it.changes.last()?.index)));
-        let all = self.rows(kv).map(|row| (row.key(), row.modify_index));
-        let all = all.chain(recorded).chain(deleted).filter(|(key, _)| counts(key));
+        self.rows(kv).map(|row| (row.key(), row.modify_index)).chain(recorded).chain(deleted)
+    }
+
+    /// The index of the newest change of the keys that count.
+    pub(crate) fn newest(&self, tables: &Tables, counts: impl Fn(&[u8]) -> bool) -> Index {
+        let all = self.last_changes(tables).filter(|(key, _)| counts(key));
         all.map(|(_, index)| index).max().unwrap_or_default()
+    }
+
+    /// Refuses a write if one of the keys that count has changed after `cas`.
+    pub(crate) fn require_unchanged(
+        &self,
+        tables: &Tables,
+        cas: Index,
+        counts: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), Refusal> {
+        let newest = self.newest(tables, counts).max(tables.backup.history.restored);
+        if newest > cas {
+            let (key, newest) = (self.key.to_string(), newest.0);
+            return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));
+        }
+        Ok(())
     }
 }
 
@@ -74,6 +102,14 @@ const CHANGE_BYTES: u64 = 64;
 const ROW_BYTES: u64 = 96;
 
 impl Change {
+    pub(crate) fn index_before(&self) -> Index {
+        Index(self.index.0.saturating_sub(1))
+    }
+
+    pub(super) fn has_value(&self) -> bool {
+        matches!(self.before, Before::Row(_))
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         let row = match &self.before {
             Before::Row(row) => ROW_BYTES + (row.key().len() + row.value().len()) as u64,

@@ -186,14 +186,50 @@ impl HistoryTables {
         rules.find(|rule| key.starts_with(&rule.prefix.0)).unwrap_or(&NONE)
     }
 
-    /// Forgets the old values of keys. Returns the number of keys.
-    pub(super) fn purge(&mut self, target: &Target) -> usize {
-        let has_value = |change: &Change| matches!(change.before, Before::Row(_));
-        let found = self.of(target).filter(|history| history.changes.iter().any(has_value));
+    /// True if a rule forbids the history of a key.
+    pub fn is_off(&self, key: &[u8]) -> bool {
+        self.has_begun() && self.rule_of(key).limits.changes == 0
+    }
+
+    /// The prefixes with such a rule.
+    pub fn prefixes_off(&self) -> impl Iterator<Item = &Key> {
+        self.groups.iter().filter(|it| it.rule.limits.changes == 0).map(|it| &it.rule.prefix)
+    }
+
+    /// Turns the history off wherever it is off in `earlier`.
+    pub fn keep_off(&mut self, index: Index, earlier: &Self) {
+        let own = Vec::from_iter(self.groups.iter().map(|it| it.rule.prefix.clone()));
+        for prefix in earlier.prefixes_off().chain(own.iter().filter(|it| earlier.is_off(&it.0))) {
+            self.turn_off(index, prefix);
+        }
+    }
+
+    pub fn turn_off(&mut self, index: Index, prefix: &Key) {
+        if !self.is_off(&prefix.0) && self.has_room_for(prefix) {
+            self.set_rule(index, prefix, Some(Limits { changes: 0, ..Limits::default() }));
+        }
+    }
+
+    pub(super) fn has_room_for(&self, prefix: &Key) -> bool {
+        self.groups.len() < RULES_MAX || self.rule_of(&prefix.0).prefix == *prefix
+    }
+
+    pub fn has_old_values(&self, target: &Target) -> bool {
+        self.of(target).flat_map(|history| &history.changes).any(Change::has_value)
+    }
+
+    /// Forgets the old values of the chosen keys. Returns their number.
+    pub(super) fn purge(
+        &mut self,
+        target: &Target,
+        is_chosen: impl Fn(&KeyHistory) -> bool,
+    ) -> usize {
+        let found =
+            self.of(target).filter(|it| is_chosen(it) && it.changes.iter().any(Change::has_value));
         let found: Vec<KeyHistory> = found.cloned().collect();
         let count = found.len();
         for mut history in found {
-            let with_value = history.changes.iter_mut().filter(|change| has_value(change));
+            let with_value = history.changes.iter_mut().filter(|change| change.has_value());
             with_value.for_each(|change| change.before = Before::Purged);
             self.put(history);
         }

@@ -193,7 +193,7 @@ fn the_past_of_a_key_needs_the_rights_of_the_key() {
     cluster.run(Command::History(HistoryCommand::Purge(Target::prefix("a/"))));
     cluster.rights = rights(&[("a/", Access::Write), ("a/secret", Access::Deny)]);
     assert_eq!((at(&cluster, "a/", last), values(&cluster, "a/")), ("a/1=1".into(), "1".into()));
-    assert_eq!(at(&cluster, "a/", index), "the history of \"a/\" is incomplete");
+    assert_eq!(at(&cluster, "a/", index), "", "a gap would reveal the hidden key");
     let diff = cluster.read(query::kv_diff(Target::prefix("a/"), Some(Index(1)), None)).unwrap();
     assert_eq!(Vec::from_iter(diff.iter().map(|it| it.key.to_string())), ["a/1"]);
     let may_ask = |query: Query| acl::may_ask(&Default::default(), &cluster.rights, &query).is_ok();

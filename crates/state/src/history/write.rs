@@ -4,12 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use super::past;
 use super::read::KeyDiff;
-use super::rows::{Limits, Target};
+use super::rows::{Change, Limits, Target};
 use super::tables::{CHANGES_MAX, RULES_MAX};
 use crate::ids::{Index, Key};
 use crate::kv;
 use crate::outcome::{Outcome, Refusal};
-use crate::store::Writer;
+use crate::push::{errors, rules};
+use crate::store::{Tables, Writer};
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +22,15 @@ pub enum HistoryCommand {
     Purge(Target),
     /// Sets the limits of a prefix, or removes them.
     Limit(Key, Option<Limits>),
+    /// Forgets the old values of the keys that were deleted after an index, to free a full disk.
+    PurgeDeleted { after: Index },
+}
+
+impl HistoryCommand {
+    /// True if the feed must not replay the values from before it.
+    pub(crate) fn forgets_values(&self) -> bool {
+        !matches!(self, HistoryCommand::Undo { .. })
+    }
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Outcome {
@@ -32,49 +42,58 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Outcom
 
 /// Returns the number of keys.
 fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize, Refusal> {
-    let history = &mut writer.tables.history;
+    let Tables { history, kv, .. } = &mut *writer.tables;
     match command {
         HistoryCommand::Undo { target, index, cas } => undo(writer, target, *index, *cas),
-        HistoryCommand::Purge(target) => Ok(history.purge(target)),
+        HistoryCommand::Purge(target) => {
+            rules::allow_purge(writer.tables, target)?;
+            errors::purge(writer.tables, Some(target));
+            Ok(writer.tables.history.purge(target, |_| true))
+        }
+        HistoryCommand::PurgeDeleted { after } => Ok(history.purge(&Target::prefix(""), |found| {
+            found.changes.last().is_some_and(|last| last.index > *after)
+                && kv.get(&Key::from(&*found.key)).is_none()
+        })),
         HistoryCommand::Limit(_, Some(limits)) if limits.changes > CHANGES_MAX => {
             Err(Refusal::Invalid(format!("a key has at most {CHANGES_MAX} versions")))
         }
         HistoryCommand::Limit(prefix, limits) => {
-            let is_new = limits.is_some() && history.rule_of(&prefix.0).prefix != *prefix;
-            if is_new && history.groups.len() >= RULES_MAX {
+            if limits.is_some() && !history.has_room_for(prefix) {
                 return Err(Refusal::Invalid(format!("at most {RULES_MAX} prefixes have limits")));
             }
             history.set_rule(writer.index, prefix, *limits);
+            errors::purge(writer.tables, None);
             Ok(0)
         }
     }
 }
 
-fn undo(
+pub(super) fn undo(
     writer: &mut Writer<'_>,
     target: &Target,
     index: Option<Index>,
     cas: Option<Index>,
 ) -> Result<usize, Refusal> {
     let tables = &*writer.tables;
+    rules::require_no_rollout(tables, target)?;
     if let Some(cas) = cas {
-        let has_history = |key: &[u8]| tables.history.rule_of(key).limits.changes > 0;
-        let newest = target.newest(tables, has_history).max(tables.backup.history.restored);
-        if newest > cas {
-            let (key, newest) = (target.key.to_string(), newest.0);
-            return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));
-        }
+        target.require_unchanged(tables, cas, |key| !tables.history.is_off(key))?;
     }
-    let index = index.map_or_else(|| past::before_last(tables, target), Ok);
-    let index = index.map_err(Refusal::Invalid)?;
+    let last = index.is_none().then(|| past::last_change(tables, target, &|_| true));
+    let last = last.transpose().map_err(Refusal::Invalid)?;
+    let index = last.map(Change::index_before).or(index).unwrap_or_default();
     if index >= writer.index {
         return Err(Refusal::Invalid(format!("index {} is in the future", index.0)));
     }
-    let mut differences = past::diff(tables, target, (index, None)).map_err(Refusal::Invalid)?;
+    let mut differences =
+        past::diff(tables, target, (index, None), &|_| true).map_err(Refusal::Invalid)?;
     // A lock must not end, and the key of an ended session must not return.
     differences.retain(|KeyDiff { before, after, .. }| {
         !target.is_prefix || before.iter().chain(after).all(|row| row.session().is_none())
     });
+    if let Some(last) = last {
+        rules::allow_undo_of_last(tables, target, last, &differences)?;
+    }
     for difference in &differences {
         kv::replace(writer, &difference.key, difference.before.as_deref());
     }

@@ -191,6 +191,11 @@ pub struct KvTables {
 }
 
 impl KvTables {
+    /// The index of the last write or delete.
+    pub fn newest_index(&self) -> Index {
+        self.index
+    }
+
     /// How many keys there are.
     pub fn len(&self) -> usize {
         self.rows.len()

@@ -4,19 +4,24 @@
 //! far get them. The last step writes the keys. The leader decides when a step has passed.
 //! Invariant: a push writes all of its keys or none.
 
+pub(crate) mod errors;
 mod progress;
 mod read;
 mod rows;
+pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
+mod witnesses;
 mod write;
 
 pub use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
 
+pub use self::errors::STOPPED_BY_HAND;
 pub use self::progress::{Follower, Goal, HeldReport, NodeReport, progress};
 pub(crate) use self::read::answer;
-pub use self::read::{NodeSteps, PushBody, PushQuery};
+pub use self::read::{NodeSteps, OriginProof, PushBody, PushQuery};
 pub(crate) use self::rows::PushRecord;
 pub use self::rows::{Edit, End, Plan, PushTables, Rollout};
-pub use self::write::PushCommand;
+pub use self::witnesses::{lost_node, lost_service};
+pub use self::write::{PushCommand, check_edits};
 pub(crate) use self::write::{apply, drop_abandoned, stop_all};

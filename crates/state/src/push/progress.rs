@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
+use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus, Written};
 
 use super::rows::PushTables;
 use crate::acl::{Resource, RowFilter};
@@ -89,6 +89,15 @@ pub enum Goal {
     Index(Index),
     /// The values of the rollout with this id.
     Rollout(Index),
+    /// The keys as they were at this index, although later writes have replaced some.
+    Replaced(Index),
+}
+
+impl Goal {
+    /// For a push or an undo that wrote so many keys, of which `intact` are still that way.
+    pub fn written(Written { index, keys }: Written, intact: u64) -> Goal {
+        if intact < keys { Goal::Replaced(Index(index)) } else { Goal::Index(Index(index)) }
+    }
 }
 
 /// Whether a node has reached a goal with all that it applies.
@@ -102,6 +111,7 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
                 version.index >= index.min(*newest).0
                     && version.pushes.iter().all(|id| follower.running.contains(&Index(*id)))
             }
+            Goal::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             Goal::Rollout(id) => version.pushes.contains(&id.0),
         };
         let syncs = held.iter().flat_map(|held| &held.report.syncs);
@@ -125,6 +135,9 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
     }
     if follower.is_down && found.state != NodeState::Current {
         (found.state, found.error) = (NodeState::Down, "the node is down".to_owned());
+    } else if matches!(goal, Goal::Replaced(_)) && found.state == NodeState::Behind {
+        (found.state, found.error) =
+            (NodeState::Failed, "a later write has replaced the values".to_owned());
     } else if found.error.is_empty() && found.state == NodeState::Silent {
         "the leader has no report of it".clone_into(&mut found.error);
     }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tribune_api::push::KeysVersion;
+use tribune_api::push::{KeysOrigin, KeysVersion};
 
+use super::errors;
 use super::progress::Follower;
 use super::rows::{Edit, Rollout, critical_checks};
 use crate::acl::{Resource, RowFilter};
@@ -23,6 +24,11 @@ pub enum PushQuery {
     Steps(Key, NodeName),
     /// The nodes that apply some of its keys.
     Followers(Key),
+    /// How many of the keys that the entry with this index wrote or deleted are still that way, on
+    /// all nodes.
+    Intact(Key, Index),
+    /// The cluster that its keys come from.
+    Origin(Key),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,6 +36,40 @@ pub enum PushBody {
     Rollouts(Vec<Arc<Rollout>>),
     Steps(NodeSteps),
     Followers(Vec<Follower>),
+    Intact(u64),
+    Origin(OriginProof),
+}
+
+/// The origin of a prefix's keys. A node reads the keys apart, perhaps from an earlier cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OriginProof {
+    origin: KeysOrigin,
+    /// The first key, with the index of its creation.
+    first: Option<(Key, Index)>,
+}
+
+impl OriginProof {
+    fn new(tables: &Tables, prefix: &Key) -> OriginProof {
+        let id = tables.system.cluster_id;
+        let origin = KeysOrigin {
+            cluster: if id.is_nil() { String::new() } else { id.to_string() },
+            start_index: tables.index_min().0,
+        };
+        OriginProof { origin, first: tables.kv.under(prefix).next().map(creation) }
+    }
+
+    /// Unknown if these rows are from another state.
+    pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
+        if rows.first().map(creation) == self.first {
+            self.origin.clone()
+        } else {
+            KeysOrigin::default()
+        }
+    }
+}
+
+fn creation(row: &Arc<KvRow>) -> (Key, Index) {
+    (row.key_owned(), row.create_index)
 }
 
 /// What rollouts mean for the keys of a prefix on one node.
@@ -83,9 +123,12 @@ pub(crate) fn answer(
         PushQuery::Rollouts(prefix) => {
             let all = pushes.rollouts.values().rev();
             let found = all.filter(|rollout| longer(&rollout.prefix, prefix).is_some());
-            let mut found: Vec<_> = found.cloned().collect();
+            let shows = |prefix: &Key| filter.shows_all_of(&Target::prefix(prefix.clone()));
+            // This marks the answer as filtered by the rights alone.
+            shows(prefix);
+            let found = found.filter(|rollout| shows(&rollout.prefix));
+            let found = Vec::from_iter(found.map(|it| Arc::new(errors::filtered(it, filter))));
             index = found.iter().filter_map(|it| last_index(it)).fold(index, Index::max);
-            found.retain(|rollout| filter.shows_all_of(&Target::prefix(rollout.prefix.clone())));
             PushBody::Rollouts(found)
         }
         PushQuery::Steps(prefix, node) => {
@@ -104,6 +147,10 @@ pub(crate) fn answer(
             }
             PushBody::Steps(steps)
         }
+        PushQuery::Intact(prefix, written) => {
+            PushBody::Intact(intact(tables, prefix, *written, filter))
+        }
+        PushQuery::Origin(prefix) => PushBody::Origin(OriginProof::new(tables, prefix)),
         PushQuery::Followers(prefix) => {
             let mut found = followers(tables, prefix);
             let count = found.len();
@@ -116,6 +163,16 @@ pub(crate) fn answer(
         }
     };
     (index, body)
+}
+
+fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
+    let target = Target::prefix(prefix.clone());
+    let keys = target.last_changes(tables).filter(|(_, index)| *index == written);
+    let mut keys = BTreeSet::from_iter(keys.map(|(key, _)| key));
+    for rollout in tables.pushes.running().filter(|rollout| rollout.id > written) {
+        rollout.edits_under(&prefix.0).for_each(|edit| _ = keys.remove(edit.row.key()));
+    }
+    keys.into_iter().filter(|key| filter.shows(Resource::Key, key)).count() as u64
 }
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {

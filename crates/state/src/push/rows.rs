@@ -1,14 +1,16 @@
 //! The tables of pushes: parts that have arrived, rollouts, and the prefixes that nodes follow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
+use super::errors::CONFLICT;
 use super::progress::Follower;
+use super::witnesses::Instances;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
-use crate::history::Authorship;
+use crate::history::{Authorship, Target};
 use crate::ids::{CheckId, Index, Key, NodeName};
 use crate::kv::{KvRow, KvTables};
 use crate::table::Table;
@@ -65,6 +67,12 @@ pub struct Rollout {
     /// By key. Once the keys are written, these undo that. After the end they have no values.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
+    /// By their names in lower case. Empty after the end.
+    #[serde(skip)]
+    pub witnesses: Arc<BTreeMap<NodeName, Instances>>,
+    /// The shortest prefix by which a node applies its keys; none if that is unknown.
+    #[serde(skip)]
+    pub scope: Option<Key>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,9 +110,14 @@ impl Rollout {
         self.edits_under(prefix).next().is_some()
     }
 
+    /// True if it changes a key of a target.
+    pub(super) fn changes(&self, target: &Target) -> bool {
+        self.edits_under(&target.key.0).next().is_some_and(|edit| target.has(edit.row.key()))
+    }
+
     /// Names one of its keys that somebody else has changed.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
-        conflict(&self.edits, kv)
+        conflict(&self.edits, |key| kv.get(key))
     }
 
     /// The nodes whose reports its step waits for. In the last step these are all that apply its
@@ -121,12 +134,16 @@ impl Rollout {
         if self.written().is_none() {
             return self.selected().map(|node| follower(node, Some(&self.prefix))).collect();
         }
-        let all = view.pushes().follows.keys().filter(|node| view.catalog().node(node).is_some());
+        let others = view.pushes().follows.keys().filter(|node| {
+            view.catalog().node(node).is_some() && !self.witnesses.contains_key(*node)
+        });
         let was_down = |it: &Follower| {
             it.is_down && self.critical.contains(&(it.node.clone(), SERF_HEALTH.into()))
         };
-        all.map(|node| follower(node, None))
+        others
+            .map(|node| follower(node, None))
             .filter(|it| !it.prefixes.is_empty() && !was_down(it))
+            .chain(self.witnesses.keys().map(|node| follower(node, Some(&self.prefix))))
             .collect()
     }
 
@@ -153,9 +170,12 @@ pub(super) fn critical_checks(
     critical.map(|(node, check)| (node, &check.id))
 }
 
-pub(super) fn conflict(edits: &[Edit], kv: &KvTables) -> Option<String> {
-    let changed = edits.iter().find(|edit| !edit.fits(kv.get(&edit.row.key_owned())))?;
-    Some(format!("another write has changed {:?}", changed.row.key_owned().to_string()))
+pub(super) fn conflict<'a>(
+    edits: &[Edit],
+    row_of: impl Fn(&Key) -> Option<&'a Arc<KvRow>>,
+) -> Option<String> {
+    let changed = edits.iter().find(|edit| !edit.fits(row_of(&edit.row.key_owned())))?;
+    Some(format!("{CONFLICT} {:?}", changed.row.key_owned().to_string()))
 }
 
 /// The parts of a push that is too large for one entry.
@@ -191,6 +211,8 @@ pub(crate) enum PushRecord {
     Rollout(Arc<Rollout>),
     RolloutEdit(Index, Edit),
     Critical(Index, NodeName, CheckId),
+    Witness(Index, NodeName, Instances),
+    Scope(Index, Key),
 }
 
 impl PushTables {
@@ -221,7 +243,17 @@ impl PushTables {
             let edits = rollout.edits.iter().map(|edit| Record::RolloutEdit(*id, edit.clone()));
             let critical = rollout.critical.iter().cloned();
             let critical = critical.map(|(node, check)| Record::Critical(*id, node, check));
-            [Record::Rollout(rollout.clone())].into_iter().chain(edits).chain(critical)
+            let witnesses = rollout
+                .witnesses
+                .iter()
+                .map(|(node, all)| Record::Witness(*id, node.clone(), all.clone()));
+            let scope = rollout.scope.clone().map(|prefix| Record::Scope(*id, prefix));
+            [Record::Rollout(rollout.clone())]
+                .into_iter()
+                .chain(edits)
+                .chain(critical)
+                .chain(witnesses)
+                .chain(scope)
         });
         floor.into_iter().chain(follows).chain(staged).chain(rollouts)
     }
@@ -238,15 +270,21 @@ impl PushTables {
                 }
             }
             PushRecord::RolloutEdit(id, edit) => {
-                if let Some(rollout) = self.rollouts.get_mut(&id) {
-                    Arc::make_mut(&mut Arc::make_mut(rollout).edits).push(edit);
-                }
+                self.change(id, |it| Arc::make_mut(&mut it.edits).push(edit))
             }
             PushRecord::Critical(id, node, check) => {
-                if let Some(rollout) = self.rollouts.get_mut(&id) {
-                    Arc::make_mut(&mut Arc::make_mut(rollout).critical).insert((node, check));
-                }
+                self.change(id, |it| _ = Arc::make_mut(&mut it.critical).insert((node, check)))
             }
+            PushRecord::Witness(id, node, all) => {
+                self.change(id, |it| _ = Arc::make_mut(&mut it.witnesses).insert(node, all))
+            }
+            PushRecord::Scope(id, prefix) => self.change(id, |it| it.scope = Some(prefix)),
+        }
+    }
+
+    fn change(&mut self, id: Index, change: impl FnOnce(&mut Rollout)) {
+        if let Some(rollout) = self.rollouts.get_mut(&id) {
+            change(Arc::make_mut(rollout));
         }
     }
 }

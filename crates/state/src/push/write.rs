@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
 use super::rows::{Edit, End, Plan, Rollout, Staged, conflict, critical_checks};
+use super::rules::UNDO_REASON;
+use super::{errors, rules, witnesses};
 use crate::codec::encoded_bytes;
 use crate::event::Event;
 use crate::history::{Authorship, is_same};
 use crate::ids::{Index, Key, NodeName};
 use crate::kv;
+use crate::kv::KvRow;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::{Tables, Writer};
 
@@ -37,6 +40,32 @@ pub enum PushCommand {
     Stop { prefix: Key, id: Option<Index>, why: String },
     /// Sets the prefixes that nodes apply.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
+    /// As `Finish`, unless a key of the prefix has changed after the index `cas`.
+    FinishIf {
+        id: u64,
+        prefix: Key,
+        staged: u64,
+        edits: Vec<Edit>,
+        plan: Option<Arc<Plan>>,
+        cas: Index,
+    },
+}
+
+impl PushCommand {
+    /// Turns `Finish` into `FinishIf`, if there is a condition.
+    #[must_use]
+    pub fn with_cas(self, cas: Option<Index>) -> PushCommand {
+        match (self, cas) {
+            (PushCommand::Finish { id, prefix, staged, edits, plan }, Some(cas)) => {
+                PushCommand::FinishIf { id, prefix, staged, edits, plan, cas }
+            }
+            (command, _) => command,
+        }
+    }
+
+    pub fn cas(&self) -> Option<Index> {
+        if let PushCommand::FinishIf { cas, .. } = self { Some(*cas) } else { None }
+    }
 }
 
 /// `by` is the author of the entry. It becomes that of a rollout whose keys the entry writes.
@@ -49,9 +78,11 @@ pub(crate) fn apply(
         PushCommand::Part { id, prefix, offset, edits } => {
             stage(writer.tables, *id, prefix, *offset, edits)
         }
-        PushCommand::Finish { id, prefix, staged, edits, plan } => {
+        PushCommand::Finish { id, prefix, staged, edits, plan }
+        | PushCommand::FinishIf { id, prefix, staged, edits, plan, .. } => {
             let all = take_edits(writer.tables, *id, prefix, *staged, edits);
-            all.and_then(|edits| match plan {
+            let allowed = rules::allow_push(writer.tables, prefix, command.cas());
+            all.and_then(|all| allowed.map(|()| all)).and_then(|edits| match plan {
                 Some(plan) if !edits.is_empty() => begin(writer, prefix, edits, plan, by),
                 _ => Ok(write(writer, &edits).len()),
             })
@@ -69,7 +100,7 @@ pub(crate) fn apply(
             let found = writer.tables.pushes.running().find(is_it).map(|it| Rollout::clone(it));
             let missing = || format!("no push in steps runs for {:?}", prefix.to_string());
             // The error may show a value, and more tokens may read a reason.
-            by.reason = found.iter().map(|it| format!("undo of push {}", it.id.0)).collect();
+            by.reason = found.iter().map(|it| format!("{UNDO_REASON}{}", it.id.0)).collect();
             found.map(|it| stop(writer, it, why)).ok_or_else(|| Refusal::Invalid(missing()))
         }
         PushCommand::Follow(nodes) => {
@@ -90,7 +121,7 @@ pub(crate) fn apply(
 /// Drops the parts of pushes whose agent has gone. To be called for each entry.
 pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let (now_ms, staged) = (tables.system.stamp_ms, &mut tables.pushes.staged);
-    let is_old = |(_, it): &(&u64, &Staged)| now_ms.saturating_sub(it.wall_ms) > PAUSE_MS_MAX;
+    let is_old = |(_, it): &(&u64, &Staged)| now_ms.abs_diff(it.wall_ms) > PAUSE_MS_MAX;
     while !staged.is_empty()
         && let Some(id) = staged.iter().find(is_old).map(|(id, _)| *id)
     {
@@ -102,7 +133,7 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().map(|it| Rollout::clone(it)).collect();
     for rollout in running {
-        end(writer, rollout, "a backup was restored".to_owned(), true);
+        end(writer, rollout, errors::RESTORED.to_owned(), true);
     }
 }
 
@@ -146,7 +177,7 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// The edits of a push that change a key, in the order of the keys.
+/// The checked edits of all parts.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -162,6 +193,18 @@ fn take_edits(
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
     edits.extend_from_slice(last);
+    check_edits(prefix, edits, |key| tables.kv.get(key))
+}
+
+/// The edits that change a key, in the order of the keys.
+///
+/// # Errors
+/// If they are too large or invalid, or a key has another index than expected.
+pub fn check_edits<'a>(
+    prefix: &Key,
+    mut edits: Vec<Edit>,
+    row_of: impl Fn(&Key) -> Option<&'a Arc<KvRow>>,
+) -> Result<Vec<Edit>, Refusal> {
     check_size(&edits)?;
     edits.sort_by(|one, other| one.row.key().cmp(other.row.key()));
     let mut previous: &[u8] = &[];
@@ -174,11 +217,11 @@ fn take_edits(
         };
         return Err(Refusal::Invalid(format!("{:?} {why}", String::from_utf8_lossy(key))));
     }
-    if let Some(why) = conflict(&edits, &tables.kv) {
+    if let Some(why) = conflict(&edits, &row_of) {
         return Err(Refusal::Conflict(why));
     }
     edits.retain_mut(|edit| {
-        let row = tables.kv.get(&edit.row.key_owned());
+        let row = row_of(&edit.row.key_owned());
         edit.expected = Some(row.map_or(Index(0), |row| row.modify_index));
         !is_same(row, edit.after())
     });
@@ -228,6 +271,8 @@ fn begin(
         end: None,
         critical: Arc::new(critical.map(|(node, check)| (node.clone(), check.clone())).collect()),
         edits: Arc::new(edits),
+        witnesses: Arc::default(),
+        scope: writer.tables.has_safety_rules().then(|| prefix.clone()),
     };
     pass(writer, rollout, &mut by.clone());
     Ok(keys)
@@ -247,6 +292,9 @@ fn pass(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> u
         by.clone_from(&rollout.by);
         rollout.edits = Arc::new(write(writer, &rollout.edits));
     }
+    if writer.tables.has_safety_rules() {
+        witnesses::add(writer.tables, &mut rollout);
+    }
     put(writer, rollout);
     0
 }
@@ -256,6 +304,9 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, why: &str) -> usize {
     let (error, is_undone, keys) = match (rollout.written(), rollout.conflict(&writer.tables.kv)) {
         (None, _) => (why.to_owned(), true, 0),
         (Some(_), None) => (why.to_owned(), true, write(writer, &rollout.edits).len()),
+        (Some(_), Some(conflict)) if conflict == why && writer.tables.has_safety_rules() => {
+            (format!("{why}, so it is not undone"), false, 0)
+        }
         (Some(_), Some(conflict)) => (format!("{why}. It is not undone: {conflict}"), false, 0),
     };
     end(writer, rollout, error, is_undone);
@@ -266,8 +317,9 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
     rollout.end = Some(End { index: writer.index, error, is_undone });
     let bare = |edit: &Edit| Edit { row: Arc::new(edit.row.without_value()), ..*edit };
     rollout.edits = Arc::new(rollout.edits.iter().map(bare).collect());
-    rollout.critical = Arc::default();
+    (rollout.critical, rollout.witnesses) = Default::default();
     put(writer, rollout);
+    errors::purge(writer.tables, None);
     let pushes = &mut writer.tables.pushes;
     let ended = pushes.rollouts.values().filter_map(|it| Some((it.end.as_ref()?.index, it.id)));
     let ended: BTreeSet<(Index, Index)> = ended.collect();
@@ -277,7 +329,12 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
     }
 }
 
-fn put(writer: &mut Writer<'_>, rollout: Rollout) {
+fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
+    if let Some(scope) = &mut rollout.scope {
+        let applied = writer.tables.pushes.follows.values().flat_map(|prefixes| prefixes.iter());
+        let shortest = applied.filter(|prefix| scope.0.starts_with(&prefix.0)).min();
+        *scope = shortest.unwrap_or(scope).clone();
+    }
     writer.tables.pushes.rollouts.insert(rollout.id, Arc::new(rollout));
     writer.events.push(Event::Rollout);
 }

@@ -18,11 +18,12 @@ use crate::catalog::{
 };
 use crate::connect::PublicCaRoot;
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
-use crate::history::{HistoryBody, HistoryQuery, KeyDiff, Rule, Target, Version};
+use crate::history::{HistoryBody, HistoryQuery, KeyDiff, Rule, Target, Trial, Version};
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use crate::listing::{ListQuery, ListSource, Listed};
-use crate::push::{Follower, NodeSteps, PushBody, PushQuery, Rollout};
+use crate::outcome::Refusal;
+use crate::push::{Follower, NodeSteps, OriginProof, PushBody, PushQuery, Rollout};
 use crate::session::{SessionQuery, SessionRow};
 use crate::summary::Summary;
 use crate::system::{AutopilotRow, FeatureGates, SystemInfo};
@@ -94,6 +95,11 @@ queries! { Query: Body::History(body) => body;
         => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
     kv_dry_run(command: KvCommand) = HistoryQuery::DryRun(command).into()
         => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
+    kv_versions_after(target: Target, after: Index, limit: usize, has_values: bool)
+        = HistoryQuery::VersionsAfter { target, after, limit, has_values }.into()
+        => HistoryBody::Versions: Vec<Version>;
+    kv_trial(trial: Trial) = HistoryQuery::Trial(trial).into()
+        => HistoryBody::Trial: Result<Vec<KeyDiff>, Refusal>;
     history_rules() = HistoryQuery::Rules.into() => HistoryBody::Rules: Vec<(Rule, u64)>;
 }
 
@@ -102,6 +108,9 @@ queries! { Query: Body::Push(body) => body;
         => PushBody::Rollouts: Vec<Arc<Rollout>>;
     node_steps(prefix: Key, node: NodeName) = PushQuery::Steps(prefix, node).into()
         => PushBody::Steps: NodeSteps;
+    intact_keys(prefix: Key, index: Index) = PushQuery::Intact(prefix, index).into()
+        => PushBody::Intact: u64;
+    keys_origin(prefix: Key) = PushQuery::Origin(prefix).into() => PushBody::Origin: OriginProof;
     followers(prefix: Key) = PushQuery::Followers(prefix).into()
         => PushBody::Followers: Vec<Follower>;
 }

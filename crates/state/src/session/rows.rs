@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::lock_delays::SavedDelays;
 use crate::ids::{CheckId, Index, NodeName, SessionId};
 use crate::table::{Set, Table, seconds_of};
 
@@ -56,6 +57,7 @@ pub struct SessionTables {
     by_check: Set<((NodeName, CheckId), SessionId)>,
     /// The index of the newest change.
     pub(crate) index: Index,
+    pub lock_delays: SavedDelays,
 }
 
 impl SessionTables {

@@ -102,8 +102,7 @@ pub struct System {
     pub index_base: u64,
     /// The index of the last change of these settings.
     pub index: Index,
-    /// The newest stamp of any applied entry, in milliseconds since 1970. Stamps never decrease,
-    /// even if only a snapshot is left of the log.
+    /// The cluster's time in milliseconds since 1970, from the stamps of the applied entries.
     pub stamp_ms: u64,
     /// The recoveries of the cluster after a loss of most servers, oldest first.
     pub recoveries: Vec<Recovery>,

@@ -55,6 +55,9 @@ const EXIT_LATER: u8 = 1;
 
 /// Runs the command line of the process.
 pub fn main() -> ExitCode {
+    if let Some(code) = package::init::supervise() {
+        return code;
+    }
     tribune_agent::use_built_in_resolver();
     version::BUILD.install();
     let mut arguments = std::env::args_os();

@@ -19,6 +19,7 @@ use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::txn::{KvOp, MissingKv, TxnCommand, TxnOp, TxnOutcome, TxnResult, Verb};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
+use super::kv::changed::ChangedKeys;
 use crate::http::access::with_txn_reason;
 use crate::http::endpoints::catalog::rules;
 use crate::http::endpoints::kv::RowJson;
@@ -51,6 +52,12 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let meta = (!plan.writes).then(wire::QueryMeta::default);
         return Ok(print(&outcome, meta, layout));
     }
+    let mut trees = Vec::new();
+    for op in &plan.ops {
+        if let TxnOp::Kv(KvOp::Write(KvCommand::DeleteTree(prefix))) = op {
+            trees.push(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await);
+        }
+    }
     let reads_trees = plan.ops.iter().any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
     let (handle, transfer) = (api.clone(), call.transfer);
     let run = async move {
@@ -67,6 +74,9 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     // A tree may have many rows: even counting their bytes can take long.
     let reply = if reads_trees { handle.operation.run_long(run).await? } else { run.await }?;
+    for keys in trees {
+        keys.name(&handle).await;
+    }
     if reply.status == StatusCode::CONFLICT && is_denied(&reply.body) {
         call.notes.denied();
     }

@@ -107,8 +107,11 @@ impl Cluster for MemoryCluster {
             let found = match signal {
                 Signal::ReportUsage(_) | Signal::Usage(_) => false,
                 Signal::Relay(_) | Signal::Election => return Err(ClusterError::UnknownRequest),
-                Signal::Report(_) => true,
-                Signal::Reports { .. } => return Ok(SignalOutcome::Reports(Vec::new(), None)),
+                Signal::Tokens => return Ok(SignalOutcome::Tokens(Vec::new())),
+                Signal::Report(_) | Signal::ReportTokens(..) => true,
+                Signal::Reports { .. } | Signal::Failures => {
+                    return Ok(SignalOutcome::Reports(Vec::new(), None));
+                }
                 Signal::Members { .. } => return Ok(SignalOutcome::Members(Vec::new())),
                 Signal::SessionRenew(id) => self.view().sessions().get(id).is_some(),
                 Signal::Coordinate(update) => {

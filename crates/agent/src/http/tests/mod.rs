@@ -100,7 +100,11 @@ async fn allow_write_http_from_restricts_writes() {
         (r#""::/0""#, "10.1.2.3", false),
     ] {
         let api = api(&format!("http_config {{ allow_write_http_from = [{from}] }}"));
-        assert_eq!(api.may_write(client.parse().unwrap()), expected, "{from} {client}");
+        assert_eq!(
+            crate::http::guards::may_write(&api, client.parse().unwrap()),
+            expected,
+            "{from} {client}"
+        );
     }
 }
 

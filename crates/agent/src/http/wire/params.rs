@@ -35,6 +35,21 @@ impl Params {
         self.find(name).is_some()
     }
 
+    /// True if a switch is present, and not turned off. Consul's own routes use `has` instead.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.has(name) && !self.is_off(name)
+    }
+
+    /// True for a value such as `false` or `0`.
+    pub fn is_off(&self, name: &str) -> bool {
+        let value = self.get(name);
+        ["false", "f", "0", "no", "off"].iter().any(|off| value.eq_ignore_ascii_case(off))
+    }
+
+    pub fn remove(&mut self, name: &str) {
+        self.0.retain(|(key, _)| key != name);
+    }
+
     /// The first value of `name`, if it is present.
     pub fn find(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
@@ -48,9 +63,10 @@ impl Params {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The query string Go would write: sorted by name, escaped.
+    /// The query string Go would write: sorted by name, escaped. It has no token.
     pub fn encode(&self) -> String {
-        let mut pairs: Vec<_> = self.0.iter().collect();
+        let mut pairs: Vec<_> =
+            self.0.iter().filter(|(name, _)| !name.to_lowercase().contains("token")).collect();
         pairs.sort_by(|one, other| one.0.cmp(&other.0));
         let texts: Vec<_> = pairs
             .iter()

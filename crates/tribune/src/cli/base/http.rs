@@ -57,7 +57,7 @@ pub(crate) fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Fa
     }
     let given = |name: &str| flags.text(name).filter(|text| !text.is_empty()).map(str::to_string);
     let has_token = given("token").or_else(|| given("token-file")).is_some();
-    let config = Config::from_lookup(|variable| {
+    let lookup = |variable: &str| {
         let flag = VARIABLES.iter().find(|(name, _)| *name == variable);
         // A flag for the token wins over both variables, even over a file that cannot be read.
         let is_ignored = has_token && variable.starts_with("CONSUL_HTTP_TOKEN");
@@ -65,10 +65,12 @@ pub(crate) fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Fa
         let is_switch = SWITCHES.contains(&variable);
         let has_no_effect = |text: &str| is_ignored || is_switch && is_unclear(text);
         value.or_else(|| console.variable(variable).filter(|text| !has_no_effect(text)))
-    });
+    };
+    let (config, token_file) = (Config::from_lookup(lookup), lookup("CONSUL_HTTP_TOKEN_FILE"));
     let (datacenter, stale) = (given("datacenter"), flags.bool("stale"));
     let proxies = Proxies::from_lookup(|name| console.variable(name));
     config
         .and_then(|config| Client::with_proxies(Config { datacenter, stale, ..config }, &proxies))
+        .map(|client| token_file.iter().fold(client, |client, path| client.with_token_file(path)))
         .map_err(|error| Failure::text(format!("Error connecting to Consul agent: {error}")))
 }

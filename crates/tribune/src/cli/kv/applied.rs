@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use tribune_api::push::{Applied, Listener, NodeProgress, NodeState};
+use tribune_api::push::{Applied, Listener, NodeProgress, NodeState, Written};
 
 use super::requests::{KV, Requests, all_flags, count};
 use super::{one_word, without_slash};
@@ -78,16 +78,16 @@ pub(super) fn read(
     requests.get((KV, prefix), &params)
 }
 
-/// Waits until all nodes have the changes up to an index, or cannot, and says which.
+/// Waits until all nodes have what was written, or else the newest keys, or cannot, and says which.
 pub(super) fn wait(
     console: &mut Console,
     requests: &Requests,
     prefix: &str,
-    index: Option<u64>,
+    written: Option<Written>,
     timeout: Duration,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let applied = settle(console, requests, prefix, index, timeout)?;
+    let applied = settle(console, requests, prefix, written, timeout)?;
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
@@ -105,15 +105,19 @@ fn settle(
     console: &mut Console,
     requests: &Requests,
     prefix: &str,
-    index: Option<u64>,
+    written: Option<Written>,
     timeout: Duration,
 ) -> Result<Applied, Failure> {
     let (began, mut known) = (Instant::now(), Vec::new());
-    let goal = ("applied", index.map(|index| index.to_string()).unwrap_or_default());
+
     loop {
         let is_late = began.elapsed() >= timeout;
         // The servers may be electing a leader.
-        let applied = match read(requests, prefix, goal.clone()) {
+        let answer = match written {
+            Some(written) => requests.wait(requests.client.kv().applied(prefix, written)),
+            None => read(requests, prefix, ("applied", String::new())),
+        };
+        let applied = match answer {
             Err(failure) if is_late || !requests.may_pass() => return Err(failure),
             applied => applied.ok(),
         };

@@ -4,7 +4,9 @@ use serde_json::Value;
 use tribune_api::history::HistoryLimits;
 use tribune_api::push::Written;
 
-use super::requests::{RECURSE, Requests, YES, all_flags, confirm, count, failure, params, target};
+use super::requests::{
+    ALL, RECURSE, Requests, YES, all_flags, confirm, count, failure, params, written_target,
+};
 use super::{one_word, without_slash};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
@@ -16,7 +18,8 @@ pub(crate) const LIMITS: Command = Command {
     help: "
 Shows the limits of the history, or sets those of a prefix. The longest prefix
 of a key counts. Without a prefix they are for all other keys, and their bytes
-limit the whole history. What is beyond a new limit is dropped.
+limit the whole history. What is beyond a new limit is dropped. To erase the
+history of all keys, -history=0 needs -all.
 
     $ {program} kv limits
     $ {program} kv limits -history=0 secrets/
@@ -24,6 +27,7 @@ limit the whole history. What is beyond a new limit is dropped.
 ",
     flags: &[
         Flag::text("age", "How long a change is kept, such as 720h."),
+        ALL,
         Flag::count("bytes", "The most memory for the history of the prefix."),
         FORMAT_FLAG,
         Flag::count("history", "The most changes of each key; 0 keeps none."),
@@ -44,7 +48,7 @@ them when, stay. Backups keep what they have.
 
     $ {program} kv purge app/password
 ",
-    flags: &[RECURSE, YES],
+    flags: &[ALL, RECURSE, YES],
     api: Api::Servers,
     run: Run::Flags(purge),
 };
@@ -52,7 +56,15 @@ them when, stay. Backups keep what they have.
 fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&LIMITS, flags)?;
     let path = ("/v1/kv-limits/", without_slash(one_word(&flags.words)?.unwrap_or_default()));
-    let (query, as_json) = (params(flags, &["age", "bytes", "history"]), wants_json(flags)?);
+    let (mut query, as_json) = (params(flags, &["age", "bytes", "history"]), wants_json(flags)?);
+    let writes = flags.bool("reset") || !query.is_empty();
+    if writes && !flags.words.is_empty() {
+        written_target(flags)?;
+    }
+    // Only this needs the parameter, which agents of an earlier version refuse.
+    if flags.bool("all") && flags.text("history") == Some("0") {
+        query.push(("all", String::new()));
+    }
     let requests = Requests::new(console, flags)?;
     match (flags.bool("reset"), query.is_empty()) {
         (true, false) => return Err(failure("-reset takes no limits")),
@@ -80,7 +92,7 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&PURGE, flags)?;
-    let (key, query) = target(flags)?;
+    let (key, query) = written_target(flags)?;
     confirm(console, flags, &format!("Remove the old values of {key:?} for good?"))?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;

@@ -6,8 +6,8 @@ use std::path::Path;
 use serde_json::json;
 use tribune_api::json::Base64;
 use tribune_api::kv::KvPair;
-use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, Written};
-use tribune_sync::folder::{Files, Folder, Permissions};
+use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_sync::folder::{Files, Folder, FolderError, Permissions};
 use tribune_sync::folder_prefix;
 
 use super::applied::{self, TIMEOUT, WAIT};
@@ -15,6 +15,7 @@ use super::difference::{self, Difference, SHORT};
 use super::folder::{self, is_hidden};
 use super::requests::{
     DRY_RUN, PUSH, REASON, Requests, YES, all_flags, confirm, count, failure, left_out, params,
+    with_params,
 };
 use super::{formats, steps};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
@@ -36,6 +37,7 @@ writes the keys. It exits with 2 if a node does not have the new values.
     $ {program} kv push -percent=10,50,100 -wait app/ ./app
 ",
     flags: &[
+        Flag::bool("all", "Allow -delete with an empty folder, or with the prefix /."),
         Flag::bool("check", "Check the syntax of files; true by default."),
         Flag::bool("delete", "Delete the keys that have no file."),
         DRY_RUN,
@@ -82,15 +84,15 @@ fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
     }
 }
 
-/// The keys that can be files, by their names after the prefix.
-fn read_keys(requests: &Requests, prefix: &str) -> Result<BTreeMap<String, KvPair>, Failure> {
+/// The keys that can be files by their names after the prefix, and the index of the prefix.
+fn read_keys(
+    requests: &Requests,
+    prefix: &str,
+) -> Result<(BTreeMap<String, KvPair>, u64), Failure> {
     let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
-    let keys = requests
-        .list(prefix)?
-        .into_iter()
-        .filter(|pair| !pair.key.ends_with('/'))
-        .filter_map(named);
-    Ok(keys.filter(|(name, _)| !is_hidden(name)).collect())
+    let (pairs, index) = requests.list(prefix)?;
+    let keys = pairs.into_iter().filter(|pair| !pair.key.ends_with('/')).filter_map(named);
+    Ok((keys.filter(|(name, _)| !is_hidden(name)).collect(), index))
 }
 
 fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -101,12 +103,19 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (files, hidden) = folder::read(root).map_err(refused)?;
     let values = values(flags, root, files).map_err(refused)?;
     let requests = Requests::new(console, flags)?;
-    let keys = read_keys(&requests, &prefix)?;
-    if !flags.bool("dry-run") {
-        requests.ended_pushes(&prefix)?;
-    }
+    let (keys, index) = read_keys(&requests, &prefix)?;
     left_out(console, "Hidden", hidden);
     let edits = edits(&prefix, &values, &keys, flags.bool("delete"));
+    if edits.iter().any(|edit| edit.delete) && !flags.bool("all") {
+        refuse_sweeping_delete(&prefix, root, &values)?;
+    }
+    let mut query = params(flags, &["reason", "to", "percent", "hold"]);
+    query.extend(params(flags, &["timeout"]).into_iter().filter(|_| is_in_steps));
+    // Nobody is asked with -yes, so the edits need not travel twice.
+    let tried = if flags.bool("yes") && !flags.bool("dry-run") { &[][..] } else { &edits };
+    if requests.dry_run((PUSH, &prefix), &query, &json!(tried))? {
+        query.push(("cas", index.to_string()));
+    }
     let value = |edit: &KeyEdit| keys.get(&edit.key[prefix.len()..]).map(|pair| &*pair.value.0);
     let shown = edits.iter().map(|it| (&*it.key, value(it), (!it.delete).then_some(&*it.value.0)));
     difference::show(console, &shown.collect::<Vec<Difference<'_>>>(), SHORT);
@@ -114,31 +123,68 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if kept > 0 && !flags.bool("delete") {
         console.line(&format!("Without a file, and kept without -delete: {}", count(kept, "key")));
     }
-    let mut index = None;
+    let mut pushed = None;
     if edits.is_empty() {
         console.line("No differences");
     } else if !flags.bool("dry-run") {
         confirm(console, flags, &format!("Write {}?", count(edits.len(), "key")))?;
-        let mut query = params(flags, &["reason", "to", "percent", "hold"]);
-        query.extend(params(flags, &["timeout"]).into_iter().filter(|_| is_in_steps));
-        let written: Written = requests.send("PUT", (PUSH, &prefix), &query, &json!(edits))?;
+        let push = |edits: &[KeyEdit], query: &_| {
+            with_params(requests.client.kv().push(&prefix, edits), query)
+        };
+        // If nobody has approved a difference, keys that have no file may change at any time.
+        let is_blind = flags.bool("yes") && !flags.bool("delete");
+        let written = requests.wait(async {
+            match push(&edits, &query).await {
+                Err(error) if is_blind && error.status() == Some(409) => {
+                    query.retain(|(name, _)| *name != "cas");
+                    let all = values.keys().map(|name| edit(&prefix, name, &values, &keys));
+                    push(&all.collect::<Vec<_>>(), &query).await
+                }
+                result => result,
+            }
+        })?;
         let keys = count(written.keys, "key");
         if is_in_steps {
             console.line(&format!("Began push {} of {keys} in steps", written.index));
             console.line(&format!("To stop and undo it: tribune kv steps -stop {prefix}"));
             if flags.bool("wait") {
-                return steps::follow(console, &requests, &prefix, written.index);
+                steps::follow(console, &requests, &prefix, written.index)?;
+                return require_values(&requests, &prefix, &values);
             }
             console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
             return Ok(());
         }
         console.line(&format!("Wrote {keys} at index {}", written.index));
-        index = Some(written.index);
+        pushed = Some(written);
     }
-    match flags.bool("wait") && !flags.bool("dry-run") {
-        true => applied::wait(console, &requests, &prefix, index, timeout),
-        false => Ok(()),
+    if flags.bool("wait") && !flags.bool("dry-run") {
+        applied::wait(console, &requests, &prefix, pushed, timeout)?;
+        require_values(&requests, &prefix, &values)?;
     }
+    Ok(())
+}
+
+/// Both are more likely a failed build or an empty variable than intended.
+fn refuse_sweeping_delete(prefix: &str, root: &Path, values: &Files) -> Result<(), Failure> {
+    let why = match (values.is_empty(), prefix.is_empty()) {
+        (true, _) => format!(
+            "{} has no files, so -delete would remove all keys of {prefix:?}",
+            root.display()
+        ),
+        (_, true) => {
+            "with the prefix /, -delete would remove all other keys of the cluster".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(failure(format!("{why}. If you mean that, give -all\nNothing was written")))
+}
+
+/// The servers know only the keys that a push has changed, and not the rest of its folder.
+fn require_values(requests: &Requests, prefix: &str, values: &Files) -> Result<(), Failure> {
+    let differing = edits(prefix, values, &read_keys(requests, prefix)?.0, false);
+    let Some(KeyEdit { key, .. }) = differing.first() else { return Ok(()) };
+    let why = format!("a later write has changed {key:?}, so the nodes no longer match the folder");
+    Err(Failure { code: applied::EXIT_INCOMPLETE, ..failure(why) })
 }
 
 /// The values of a folder by their names.
@@ -167,10 +213,13 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, String> {
             return Err("a push has at most 10,000 keys and 16 MiB".to_owned());
         }
     }
-    if errors.is_empty() { Ok(values) } else { Err(errors.join("\n")) }
+    let advice = match flags.bool("spread") {
+        true => "To push such a file whole, leave out -spread and give -check=false",
+        false => "If your program accepts such a file, give -check=false",
+    };
+    if errors.is_empty() { Ok(values) } else { Err(format!("{}\n{advice}", errors.join("\n"))) }
 }
 
-/// Each edit needs its key to be as it was read.
 fn edits(
     prefix: &str,
     values: &Files,
@@ -178,24 +227,27 @@ fn edits(
     deletes: bool,
 ) -> Vec<KeyEdit> {
     let names: BTreeSet<&String> = values.keys().chain(keys.keys().filter(|_| deletes)).collect();
-    let edit = |name: &String| {
-        let (new, old) = (values.get(name), keys.get(name));
-        (new != old.map(|pair| &pair.value.0)).then(|| KeyEdit {
-            key: format!("{prefix}{name}"),
-            value: Base64(new.cloned().unwrap_or_default()),
-            flags: old.map_or(0, |pair| pair.flags),
-            delete: new.is_none(),
-            index: Some(old.map_or(0, |pair| pair.modify_index)),
-        })
-    };
-    names.into_iter().filter_map(edit).collect()
+    let differs = |name: &&String| values.get(*name) != keys.get(*name).map(|pair| &pair.value.0);
+    names.into_iter().filter(differs).map(|name| edit(prefix, name, values, keys)).collect()
+}
+
+/// It needs its key to be as it was read.
+fn edit(prefix: &str, name: &str, values: &Files, keys: &BTreeMap<String, KvPair>) -> KeyEdit {
+    let (new, old) = (values.get(name), keys.get(name));
+    KeyEdit {
+        key: format!("{prefix}{name}"),
+        value: Base64(new.cloned().unwrap_or_default()),
+        flags: old.map_or(0, |pair| pair.flags),
+        delete: new.is_none(),
+        index: Some(old.map_or(0, |pair| pair.modify_index)),
+    }
 }
 
 fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&PULL_COMMAND, flags)?;
     let (prefix, root) = arguments(flags)?;
     let requests = Requests::new(console, flags)?;
-    let keys = read_keys(&requests, &prefix)?;
+    let (keys, _) = read_keys(&requests, &prefix)?;
     if keys.is_empty() {
         return Err(failure(format!("No key exists below: {prefix}")));
     }
@@ -222,11 +274,10 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-fn write_files(root: &Path, values: &Files, old: &BTreeSet<String>) -> Result<(), String> {
-    let folder = Folder::open(root, "-pull", Permissions::default())?;
-    let changes = folder.compare(values, old)?;
-    folder.check_access(&changes)?;
-    let written = folder.stage(values, &changes, false).and_then(|()| folder.rename(&changes));
-    folder.clean_up();
+fn write_files(root: &Path, values: &Files, old: &BTreeSet<String>) -> Result<(), FolderError> {
+    let mut folder = Folder::open(root, "-pull", Permissions::default())?;
+    folder.lock()?;
+    let written = folder.compare(values, old).and_then(|changes| folder.apply(&changes));
+    folder.finish();
     written
 }

@@ -15,7 +15,8 @@ use crate::cli::base::{Command, Console, Failure, Flag, Parsed};
 pub(super) const KV: &str = "/v1/kv/";
 pub(super) const PUSH: &str = "/v1/kv-push/";
 
-pub(super) const DRY_RUN: Flag = Flag::bool("dry-run", "Only show the difference.");
+pub(super) const ALL: Flag = Flag::bool("all", "Apply it to all keys, in place of a prefix.");
+pub(super) const DRY_RUN: Flag = Flag::bool("dry-run", "Only check it, and show the difference.");
 pub(super) const REASON: Flag = Flag::text("reason", "Why you do it, for the history.");
 pub(super) const RECURSE: Flag =
     Flag::bool("recurse", "Take the key as a prefix, as a final slash does.");
@@ -71,20 +72,39 @@ impl Requests {
         Ok((decode(answer.value)?, answer.meta.index))
     }
 
-    /// The pushes in steps that overlap a prefix, the newest first. One that runs is an error: it
-    /// would write its keys after this command.
-    pub fn ended_pushes(&self, prefix: &str) -> Result<Vec<Rollout>, Failure> {
-        let pushes: Vec<Rollout> = self.get((PUSH, prefix), &Vec::new())?;
-        match pushes.iter().find(|push| push.state == RolloutState::Running) {
-            Some(Rollout { prefix, .. }) => Err(failure(format!(
-                "a push in steps runs. Wait for it, or undo it: tribune kv steps -stop {prefix}"
-            ))),
-            None => Ok(pushes),
+    /// Lets the servers check a write without making it. False if they or the agent have an earlier
+    /// version. Those enforce no rules, so this refuses while a push in steps runs.
+    pub fn dry_run(
+        &self,
+        (route, key): (&str, &str),
+        params: &Params,
+        body: &Value,
+    ) -> Result<bool, Failure> {
+        let (route, params) = (route.replace("/v1/", "/v1/dry-run/"), borrowed(params));
+        match self.runtime.block_on(raw::send_with(
+            &self.client,
+            "PUT",
+            (&route, key),
+            &params,
+            body,
+        )) {
+            Err(error) if matches!(error.status(), Some(404 | 501)) => {}
+            answer => return answer.map(|_| true).map_err(failure),
+        }
+        match self.newest_push(key)? {
+            Some(RolloutState::Running) => {
+                Err(failure("a push in steps runs: see `tribune kv steps`"))
+            }
+            _ => Ok(false),
         }
     }
 
-    /// All keys of a prefix; an error if the token may not read some.
-    pub fn list(&self, prefix: &str) -> Result<Vec<KvPair>, Failure> {
+    pub fn newest_push(&self, prefix: &str) -> Result<Option<RolloutState>, Failure> {
+        Ok(self.get::<Vec<Rollout>>((PUSH, prefix), &Vec::new())?.first().map(|push| push.state))
+    }
+
+    /// All keys of a prefix with their index; an error if the token may not read some.
+    pub fn list(&self, prefix: &str) -> Result<(Vec<KvPair>, u64), Failure> {
         let answer = self.wait(self.client.kv().list(prefix).answer())?;
         if answer.meta.filtered_by_acl {
             return Err(failure(format!("the token may not read all keys below {prefix:?}")));
@@ -92,7 +112,7 @@ impl Requests {
         if answer.value.is_empty() {
             self.require_read(prefix)?;
         }
-        Ok(answer.value)
+        Ok((answer.value, answer.meta.index))
     }
 
     /// A list of keys does not tell a client without a token that it lacks some. This route does.
@@ -149,7 +169,11 @@ pub(super) fn params(flags: &Parsed, names: &[&'static str]) -> Params {
 
 /// A write with the reason of its flags.
 pub(super) fn with_reason<T>(write: Write<T>, flags: &Parsed) -> Write<T> {
-    flags.text("reason").into_iter().fold(write, |write, reason| write.option("reason", reason))
+    with_params(write, &params(flags, &["reason"]))
+}
+
+pub(super) fn with_params<T>(write: Write<T>, params: &Params) -> Write<T> {
+    params.iter().fold(write, |write, (name, value)| write.option(name, value))
 }
 
 /// The key of a command, with the parameter for a prefix.
@@ -159,6 +183,17 @@ pub(super) fn target(flags: &Parsed) -> Result<(&str, Params), Failure> {
         true => Ok((key, vec![("recurse", String::new())])),
         false if key.is_empty() => Err(missing_key()),
         false => Ok((key, Vec::new())),
+    }
+}
+
+/// The same for a write. An empty variable in a script must not mean all keys.
+pub(super) fn written_target(flags: &Parsed) -> Result<(&str, Params), Failure> {
+    let key = without_slash(one_word(&flags.words)?.unwrap_or_default());
+    match (flags.bool("all"), key.is_empty()) {
+        (true, true) => Ok((key, vec![("recurse", String::new())])),
+        (true, false) => Err(failure("-all takes no key or prefix")),
+        (false, true) => Err(failure("Missing KEY argument. For all keys, give -all")),
+        (false, false) => target(flags),
     }
 }
 

@@ -131,14 +131,10 @@ fn end(console: &mut Console, requests: &Requests, push: &Rollout) -> Result<(),
     let what = match push.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
+        // The servers have checked that nobody replaced the values.
         _ => {
-            return applied::wait(
-                console,
-                requests,
-                &push.prefix,
-                Some(push.written),
-                Duration::ZERO,
-            );
+            let written = Some(Written { index: push.written, keys: 0 });
+            return applied::wait(console, requests, &push.prefix, written, Duration::ZERO);
         }
     };
     let text = format!("The push was {what} at step {}: {}", push.step, push.error);

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use tribune_api::history::{KeyDiff, KeyVersion};
-use tribune_api::push::{Rollout, RolloutState, Written};
+use tribune_api::push::RolloutState;
 
 use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, SHORT};
 use super::requests::{
-    DRY_RUN, KV, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, left_out,
-    params, target,
+    ALL, DRY_RUN, KV, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, left_out,
+    params, with_params, written_target,
 };
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
@@ -27,6 +27,7 @@ nothing is written. An undo is a change like any other: you can undo it.
     $ {program} kv undo -index=120 -wait app/
 ",
     flags: &[
+        ALL,
         DRY_RUN,
         Flag::count("index", "Go back to the keys as they were at this index."),
         REASON,
@@ -39,12 +40,14 @@ nothing is written. An undo is a change like any other: you can undo it.
     run: Run::Flags(undo),
 };
 
+const UNDO: &str = "/v1/kv-undo/";
+
 fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&COMMAND, flags)?;
-    let ((key, of_target), timeout) = (target(flags)?, applied::timeout(flags)?);
+    let ((key, of_target), timeout) = (written_target(flags)?, applied::timeout(flags)?);
     let is_prefix = key.ends_with('/') || !of_target.is_empty();
     let requests = Requests::new(console, flags)?;
-    let pushes = requests.ended_pushes(key)?;
+    requests.require_history()?;
     let last = [of_target.clone(), vec![("history", String::new()), ("limit", "1".to_owned())]];
     // Nothing may change after this index, which is before the difference is read.
     let (last, cas) = requests.get_with_index::<Vec<KeyVersion>>((KV, key), &last.concat())?;
@@ -53,16 +56,21 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             let why = "see `tribune kv limits`";
             return Err(failure(format!("The history has no change of {key}: {why}")));
         }
-        Some(last @ KeyVersion { index, author, reason, .. }) => {
+        Some(KeyVersion { index, author, reason, .. }) => {
             console.line(&format!("The last change is at index {index}, by {author}: {reason:?}"));
-            if flags.text("index").is_none() {
-                refuse_after_failed_push(pushes.first(), last)?;
-            }
         }
         None if is_prefix => {}
         None => return Err(failure(format!("No history of: {key}. A prefix needs a final slash"))),
     }
-    let query = [of_target.clone(), vec![("diff", flags.text_or("index", "").to_owned())]].concat();
+    let of_undo = [of_target.clone(), params(flags, &["index", "reason"])].concat();
+    let has_rules = requests.dry_run((UNDO, key), &of_undo, &Value::Null)?;
+    if !has_rules
+        && flags.text("index").is_none()
+        && requests.newest_push(key)? == Some(RolloutState::Undone)
+    {
+        return Err(failure("a push in steps has undone itself already: give -index"));
+    }
+    let query = [of_target, vec![("diff", flags.text_or("index", "").to_owned())]].concat();
     let mut keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;
     if is_prefix {
         let index = flags.text("index").and_then(|index| index.parse().ok());
@@ -82,29 +90,12 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Ok(());
     }
     confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
-    let query = [of_target, params(flags, &["index", "reason"]), vec![("cas", cas.to_string())]];
-    let written: Written =
-        requests.send("PUT", ("/v1/kv-undo/", key), &query.concat(), &Value::Null)?;
+    let undo = requests.client.kv().undo(key).option("cas", cas);
+    let written = requests.wait(with_params(undo, &of_undo))?;
     console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
     match flags.bool("wait") {
-        true => applied::wait(console, &requests, key, Some(written.index), timeout),
+        true => applied::wait(console, &requests, key, Some(written), timeout),
         false => Ok(()),
-    }
-}
-
-/// `kv push || kv undo` must neither take back the last good change, nor bring the bad one back.
-fn refuse_after_failed_push(push: Option<&Rollout>, last: &KeyVersion) -> Result<(), Failure> {
-    match push {
-        Some(Rollout { id, state: RolloutState::Undone, .. })
-            if last.index < *id || last.reason == format!("undo of push {id}") =>
-        {
-            Err(failure(format!(
-                "push {id} in steps has undone itself already. To undo the last change \
-                 all the same, give -index={}",
-                last.index - 1
-            )))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -115,7 +106,7 @@ fn without_history(
     index: u64,
     differences: &[KeyDiff],
 ) -> Result<BTreeSet<String>, Failure> {
-    let written = requests.list(prefix)?.into_iter().filter(|pair| pair.modify_index > index);
+    let written = requests.list(prefix)?.0.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys = BTreeSet::from_iter(written.map(|pair| pair.key));
     differences.iter().for_each(|known| _ = keys.remove(&known.key));
     if !keys.is_empty() {

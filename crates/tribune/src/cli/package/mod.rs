@@ -3,4 +3,5 @@
 
 pub(crate) mod completion;
 pub(crate) mod container;
+pub(crate) mod init;
 pub(crate) mod manual;

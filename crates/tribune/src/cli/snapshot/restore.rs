@@ -1,9 +1,12 @@
 //! `snapshot restore`: everything, or the keys with a prefix.
 
 use std::fs::File;
+use std::io::Seek as _;
 use std::time::Duration;
 
-use tribune_api::operator::backup::RestoreReport;
+use tribune_api::operator::backup::{RestoreReport, SavedBackup, TokenChanges};
+use tribune_api::visible;
+use tribune_client::raw;
 
 use super::is_selected;
 use crate::cli::base::console::runtime;
@@ -16,7 +19,8 @@ pub(crate) const COMMAND: Command = Command {
     arguments: "[options] FILE",
     help: "
 Replaces all data of the running cluster by that of a file, which Tribune or
-Consul has saved. A damaged file changes nothing.
+Consul has saved. A damaged file changes nothing. A server first saves the
+current data. The tokens that you and the agents need keep working.
 
     $ {program} snapshot restore -dry-run backup.snap
     $ {program} snapshot restore backup.snap
@@ -30,6 +34,7 @@ Consul has saved. A damaged file changes nothing.
              deleted. Keys that a session holds stay as they are.",
         ),
         Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
+        Flag::bool("save", "Let a server save the current data first; true by default."),
     ],
     api: Api::Servers,
     run: Run::Flags(run),
@@ -48,17 +53,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     };
     if flags.bool("dry-run") {
-        return dry_run(console, file, prefix, only_acl);
+        return dry_run(console, flags, file, only_acl);
     }
     let client = console.client(flags)?;
-    let restore = async {
-        let file = tokio::fs::File::from_std(file);
-        match prefix {
-            Some(prefix) => client.snapshot().restore_keys(prefix, file).await,
-            None if only_acl => client.snapshot().restore_acl(file).await,
-            None => client.snapshot().restore(file).await,
-        }
+    let (route, mut params) = match prefix {
+        Some(prefix) => ("/v1/snapshot/keys", vec![("prefix", prefix)]),
+        None => (if only_acl { "/v1/snapshot/acl" } else { "/v1/snapshot" }, Vec::new()),
     };
+    let skips_save = prefix.is_none() && flags.text("save").is_some() && !flags.bool("save");
+    params.extend(skips_save.then_some(("save", "false")));
+    let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
     let report = runtime()?.block_on(async {
         let (mut restore, mut seconds) = (std::pin::pin!(restore), 0);
         loop {
@@ -79,18 +83,27 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if report.is_from_consul && prefix.is_none() {
         console.print(&text(&report));
     }
+    // Scripts read the standard output, and those that call it `consul` get Consul's.
+    if !console.is_consul() {
+        console.eprint(&report.tokens.as_ref().map(tokens_text).unwrap_or_default());
+        if let Some(SavedBackup { node, path }) = &report.previous {
+            let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
+            console.error(&format!("The previous data is saved on {node}. To go back, run there:"));
+            console.error(&format!("  tribune snapshot restore{only} {path}"));
+        }
+    }
     Ok(())
 }
 
 fn dry_run(
     console: &mut Console,
-    file: File,
-    prefix: Option<&str>,
+    flags: &Parsed,
+    mut file: File,
     only_acl: bool,
 ) -> Result<(), Failure> {
-    let mut selected = 0;
+    let (prefix, mut selected) = (super::prefix(flags), 0);
     let mut report =
-        super::read(file, |row| selected += u64::from(is_selected(&row, prefix)))?.report;
+        super::read(&file, |row| selected += u64::from(is_selected(&row, prefix)))?.report;
     if let Some(prefix) = prefix {
         report.keep_keys(prefix, selected).map_err(Failure::text)?;
     }
@@ -100,6 +113,12 @@ fn dry_run(
     let source = if report.is_from_consul { "Consul" } else { "Tribune" };
     console.line(&format!("A valid snapshot of {source}, at index {}", report.index));
     console.print(&text(&report));
+    let mut params = Vec::from_iter(prefix.map(|prefix| ("prefix", prefix)));
+    params.extend(only_acl.then_some(("only", "acl")));
+    match file.rewind() {
+        Ok(()) => ask_cluster(console, flags, &params, file)?,
+        Err(_) => console.error(&format!("{NOT_ASKED}: a pipe can be read only once")),
+    }
     console.print(match prefix {
         Some(_) => "\nOther keys with the prefix are deleted. Those that a session holds stay.",
         None if only_acl => "\nThis replaces all tokens, policies, roles and auth methods.",
@@ -108,6 +127,58 @@ fn dry_run(
     console.print(" `snapshot diff` lists the changes.");
     console.print("\nThis was a dry run: nothing was changed.\n");
     Ok(())
+}
+
+const NOT_ASKED: &str = "Permissions and tokens were not checked";
+
+/// Without an agent, a dry run still checks the file.
+fn ask_cluster(
+    console: &mut Console,
+    flags: &Parsed,
+    params: &[(&'static str, &str)],
+    file: File,
+) -> Result<(), Failure> {
+    let (client, file) = (console.client(flags)?, tokio::fs::File::from_std(file));
+    match runtime()?.block_on(raw::restore(&client, "/v1/dry-run/snapshot", params, file)) {
+        Ok(report) => match report.tokens.as_ref().map(tokens_text).filter(|it| !it.is_empty()) {
+            Some(text) => console.print(&format!("\n{text}")),
+            None if report.tokens.is_some() => {
+                console.print("\nThe file has the same tokens as the cluster.\n")
+            }
+            None => {}
+        },
+        Err(why) if why.status() == Some(404) => {
+            console.error(&format!("{NOT_ASKED}: the agent has an earlier version"));
+        }
+        Err(why) if why.status().is_none() => console.error(&format!("{NOT_ASKED}: {why}")),
+        Err(why) => return Err(Failure::text(format!("The restore would fail: {why}"))),
+    }
+    Ok(())
+}
+
+fn tokens_text(changes: &TokenChanges) -> String {
+    const SHOWN_MAX: usize = 20;
+    let mut text = String::new();
+    for (title, tokens) in [
+        ("Tokens that stay, because you or the agents need them", &changes.kept),
+        ("Tokens that stop working, because the file lacks them", &changes.removed),
+        ("Tokens in the backup that become valid, even if they were deleted", &changes.added),
+    ] {
+        text.extend((!tokens.is_empty()).then(|| format!("{title}:\n")));
+        text.extend(
+            tokens.iter().take(SHOWN_MAX).map(|token| format!("  {}\n", visible::line(token))),
+        );
+        text.extend(
+            (tokens.len() > SHOWN_MAX)
+                .then(|| format!("  and {} more\n", tokens.len() - SHOWN_MAX)),
+        );
+    }
+    text
+}
+
+fn shell_word(path: &str) -> String {
+    let is_plain = path.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
+    if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
 fn text(report: &RestoreReport) -> String {

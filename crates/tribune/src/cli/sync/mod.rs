@@ -3,6 +3,7 @@
 mod report;
 pub(crate) mod run;
 
+use std::io::{IsTerminal, stderr};
 use std::path::absolute;
 
 use rustix::process::Signal;
@@ -37,7 +38,10 @@ file; put no quotes around it.
         Flag::text("file", "The file that the template writes."),
         Flag::text("folder", "The folder that gets one file for each key."),
         Flag::text("interval", "The least time between two updates; 200ms by default."),
-        Flag::text("mode", "The mode of the files; 0644 by default."),
+        Flag::text(
+            "mode",
+            "The mode of the files. Without it, files keep theirs; new ones get 0644.",
+        ),
         Flag::bool("once", "Update once, and exit."),
         Flag::text("owner", "The owner of the files: user, user:group or :group."),
         Flag::text("pid-file", "The file with the id of the process for -signal."),
@@ -49,6 +53,8 @@ file; put no quotes around it.
     api: Api::Agent,
     run: Run::Flags(run),
 };
+
+const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, give -prefix=/";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settings = settings(flags).map_err(Failure::with_usage)?;
@@ -70,7 +76,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                     }
                     "" => console.line(&format!("{name} is up to date")),
                     _ if is_once => return Err(Failure::text(format!("Error! {error}"))),
-                    _ => console.error(&format!("Error! {error}")),
+                    _ if stderr().is_terminal() => console.error(&format!("Error! {error}")),
+                    // This goes into a log.
+                    _ => console.error(&format!("Error! {}", block.error_without_values())),
                 }
                 if is_once {
                     return Ok(());
@@ -99,6 +107,7 @@ fn settings(flags: &Parsed) -> Result<SyncSettings, String> {
             "check" | "command" => {
                 json!(["/bin/sh", "-c", text.replace("{}", "\"$TRIBUNE_PATH\"")])
             }
+            "prefix" if text.trim().is_empty() => return Err(EMPTY_PREFIX.to_owned()),
             "file" | "folder" | "template" => {
                 json!(absolute(text).map_err(|error| format!("-{name}: {error}"))?)
             }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -16,13 +15,14 @@ use tribune_api::push::SyncStatus;
 use tribune_client::io_text;
 use tribune_sync::folder::Files;
 use tribune_sync::inputs::Inputs;
-use tribune_sync::{folder_prefix, hash, shortened, signal_named};
+use tribune_sync::{HeldKeys, LostKey, folder_prefix, hash, shortened, signal_named};
 
 use super::report::{Reporter, fetch};
 use crate::cli::base::console::runtime;
 use crate::cli::base::signals::Signals;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 use crate::cli::lock::processes::Processes;
+use crate::cli::package::init::exit_code;
 
 pub(crate) const COMMAND: Command = Command {
     name: "run",
@@ -64,11 +64,16 @@ struct Runner<'a> {
     program: Option<(Child, Processes)>,
     /// Those that the program was last told of.
     variables: Files,
+    /// The keys behind them, by prefix.
+    held: BTreeMap<String, HeldKeys>,
     /// True until a new process has run for one interval: bad keys may end it at once.
     is_on_trial: bool,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if flags.list("prefix").iter().any(|prefix| prefix.trim().is_empty()) {
+        return Err(Failure::with_usage(super::EMPTY_PREFIX));
+    }
     let prefixes = Vec::from_iter(flags.list("prefix").iter().map(|it| folder_prefix(it)));
     let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
         return Err(Failure::with_usage("Give -prefix and a program"));
@@ -90,6 +95,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         stop_time,
         program,
         variables,
+        held: BTreeMap::new(),
         is_on_trial: false,
     };
     runtime()?.block_on(async {
@@ -181,6 +187,7 @@ impl Runner<'_> {
         if !self.inputs.is_complete() {
             return Ok(true);
         }
+        let Some(held) = self.unless_lost(console) else { return Ok(true) };
         let variables = match self.wanted(console) {
             Ok(variables) => variables,
             Err(why) if self.program.is_none() => return Err(why),
@@ -207,11 +214,28 @@ impl Runner<'_> {
                 self.program = Some(started.map_err(failed)?);
             }
         }
-        self.variables = variables;
+        (self.variables, self.held) = (variables, held);
         if !self.is_on_trial {
             self.confirm();
         }
         Ok(true)
+    }
+
+    /// What to remember of the newest keys; none if the cluster may have lost some.
+    fn unless_lost(&mut self, console: &mut Console) -> Option<BTreeMap<String, HeldKeys>> {
+        let all = self.inputs.keys.iter().map(|(prefix, keys)| {
+            let before = self.held.get(prefix).cloned().unwrap_or_default();
+            Ok((prefix.clone(), before.replaced_by(keys.held())?))
+        });
+        let all: Result<_, LostKey> = all.collect();
+        if let Err(why @ LostKey::Lost(_)) = &all {
+            let why = format!(
+                "{why}. The program keeps its variables until then, or until you restart it"
+            );
+            console.error(&format!("Error! {why}"));
+            self.fail(&why, false);
+        }
+        all.ok()
     }
 
     /// Reports the newest keys as applied.
@@ -295,10 +319,8 @@ fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> 
     Processes::spawn(&mut command, io::stdin().is_terminal())
 }
 
-/// As a shell reports it.
 fn exit(status: ExitStatus) -> Result<(), Failure> {
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-    match code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1) {
+    match exit_code(status) {
         0 => Ok(()),
         code => Err(Failure::code(code)),
     }

@@ -155,7 +155,7 @@ fn asked<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let need =
         need(call.params.get("resource"), call.params.get("access"), call.params.get("name"))?;
-    Ok(if call.params.has("recurse") { need.and_below() } else { need })
+    Ok(if call.params.is_on("recurse") { need.and_below() } else { need })
 }
 
 fn need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, HttpError> {

@@ -84,7 +84,8 @@ impl Fragments {
         }
         let mut cache = self.lock();
         for fragment in made {
-            let bytes = fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
+            // It also keeps its rows, after the state has replaced them.
+            let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }
         drop(cache);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use hyper::Method;
 use tribune_api::history::DryRun;
 use tribune_api::messages;
-use tribune_runtime::cluster::Read;
 use tribune_state::history::KeyDiff;
 use tribune_state::kv::KvSet;
 use tribune_state::query;
@@ -26,7 +25,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let value = body.read(bytes_max, messages::kv_value_too_large).await?;
         (condition.command(KvSet { key, value, flags }), write)
     };
-    let read = Read { datacenter: write.datacenter, ..Read::of(&write.caller) };
+    let read = own::read_before(&write);
     let found = api.cluster.read(query::kv_dry_run(command), read.clone()).await?;
     let changes = match &*found {
         Ok(changes) => changes,

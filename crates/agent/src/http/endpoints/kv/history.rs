@@ -1,6 +1,7 @@
 //! The past of keys, undo, and the limits of the history. Writes have paths of their own: an agent
 //! of an earlier version would ignore a parameter, and write.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +10,13 @@ use tribune_api::duration::GoDuration;
 use tribune_api::history::{HistoryLimits, KeyDiff, KeyVersion};
 use tribune_api::json::Base64;
 use tribune_api::time::GoTime;
-use tribune_state::history::{self, Before, HistoryCommand, Limits, Target, VERSIONS_MAX, Version};
+use tribune_runtime::cluster::ClusterError;
+use tribune_state::history::{
+    self, Before, HistoryCommand, Limits, Target, Trial, VERSIONS_MAX, Version,
+};
 use tribune_state::{Command, Index, Key, query};
 
+use super::changed::ChangedKeys;
 use super::own::{self, answer, duration, number, pair, target};
 use crate::http::options::{self, Options};
 use crate::http::wire::mux::clean;
@@ -31,10 +36,19 @@ pub(super) async fn versions(
     let limit = usize::try_from(limit).ok().filter(|limit| (1..=VERSIONS_MAX).contains(limit));
     let limit = limit.ok_or_else(|| HttpError::bad(format!("limit is 1 to {VERSIONS_MAX}")))?;
     let before = Index(number(call, "before")?.unwrap_or(u64::MAX));
-    let has_values = call.params.get("values") != "false";
-    let found =
-        api.read(query::kv_versions(target(call), before, limit, has_values), options).await?;
-    let reply = answer(api, call, found.iter().map(version).collect::<Vec<_>>(), &*found).await?;
+    let has_values = !call.params.is_off("values");
+    let all = query::kv_versions(target(call), before, limit, has_values);
+    let after = Index(number(call, "after")?.unwrap_or_default());
+    let newer = query::kv_versions_after(target(call), after, limit, has_values);
+    let asks_newer = after.0 > 0 && !call.params.has("before");
+    let found = match api.read(if asks_newer { newer } else { all.clone() }, options).await {
+        Err(error) if asks_newer && error == ClusterError::UnknownRequest.into() => {
+            api.read(all, options).await?
+        }
+        found => found?,
+    };
+    let shown = Vec::from_iter(found.iter().filter(|it| it.index > after).map(version));
+    let reply = answer(api, call, shown, &*found).await?;
     Ok(api.meta(found.shared(), options).put(reply))
 }
 
@@ -85,32 +99,58 @@ pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDif
 
 /// Writes a key or a prefix as it was at `index`, or before its last change.
 pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    own::check(&api, &call, &["index", "cas", "recurse", "reason"])?;
+    let target = named_target(&api, &call)?;
     let (index, cas) = (number(&call, "index")?.map(Index), number(&call, "cas")?.map(Index));
     let mut write = options::write_of_keys(&call, &api.config)?;
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
         note.reason = index.map_or("undo".to_owned(), |index| format!("undo to index {}", index.0));
     }
-    let command = HistoryCommand::Undo { target: named_target(&call)?, index, cas };
-    Ok(Reply::json(
-        &own::propose(&api, Command::History(command), &write).await?,
-        api.layout(&call.params),
-    ))
+    let keys = match target.is_prefix {
+        true => Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await),
+        false => None,
+    };
+    let command = Command::History(HistoryCommand::Undo { target, index, cas });
+    let written = own::propose(&api, command, &write).await?;
+    if let Some(keys) = keys {
+        keys.name(&api).await;
+    }
+    Ok(Reply::json(&written, api.layout(&call.params)))
+}
+
+/// What the undo would change.
+pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (index, cas) = (number(&call, "index")?.map(Index), number(&call, "cas")?.map(Index));
+    let trial = Trial::Undo { target: named_target(&api, &call)?, index, cas };
+    let changes = own::try_out(&api, trial, &options::write_of_keys(&call, &api.config)?).await?;
+    answer(&api, &call, Vec::from_iter(changes.iter().map(key_diff)), &changes).await
 }
 
 /// Forgets the old values of a key or a prefix.
 pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    own::check(&api, &call, &["recurse"])?;
-    let command = Command::History(HistoryCommand::Purge(named_target(&call)?));
-    let write = options::write(&call, &api.config)?;
-    Ok(Reply::json(&own::propose(&api, command, &write).await?, api.layout(&call.params)))
+    let (target, write) = (named_target(&api, &call)?, options::write(&call, &api.config)?);
+    let versions = query::kv_versions(target.clone(), Index(u64::MAX), VERSIONS_MAX, false);
+    let written =
+        own::propose(&api, Command::History(HistoryCommand::Purge(target)), &write).await?;
+    if api.operation.audit.is_on()
+        && let Ok(found) = api.cluster.read(versions, own::read_before(&write)).await
+    {
+        if found.len() >= VERSIONS_MAX {
+            call.notes.name("purge", "more keys than these");
+        }
+        let purged = found.iter().filter(|it| it.value == Before::Purged).map(|it| &it.key);
+        BTreeSet::from_iter(purged)
+            .iter()
+            .for_each(|key| call.notes.name("purge key", &key.to_string()));
+    }
+    Ok(Reply::json(&written, api.layout(&call.params)))
 }
 
 /// A write of all keys must say `recurse`: an empty variable in a script must not mean that.
-fn named_target(call: &Call) -> Result<Target, HttpError> {
-    match call.rest.is_empty() && !call.params.has("recurse") {
+fn named_target(api: &Api, call: &Call) -> Result<Target, HttpError> {
+    let target = own::allowed_target(api, call)?;
+    match target.key.is_empty() && !call.params.is_on("recurse") {
         true => Err(HttpError::bad(tribune_api::messages::MISSING_KEY)),
-        false => Ok(target(call)),
+        false => Ok(target),
     }
 }
 
@@ -131,8 +171,7 @@ pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// `PUT` sets the limits of a prefix; those that it does not name stay. `DELETE` removes them.
 pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    own::check(&api, &call, &["history", "age", "bytes"])?;
-    let (prefix, mut limits) = (Key::from(clean(&call.rest).as_ref()), None);
+    let (prefix, mut limits) = (own::allowed_target(&api, &call)?.key, None);
     if call.method == Method::PUT {
         let rules = api.read(query::history_rules(), &Options::parse(&call, &api.config)?).await?;
         let rule = rules.iter().rfind(|(rule, _)| prefix.0.starts_with(&rule.prefix.0));
@@ -141,6 +180,17 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let (age_ms, bytes) = (duration(&call, "age")?, number(&call, "bytes")?);
         if age_ms == Some(0) || bytes.is_some_and(|bytes| !(1..=LIMIT_BYTES_MAX).contains(&bytes)) {
             return Err(HttpError::bad("age and bytes must be positive: history=0 keeps nothing"));
+        }
+        let has_history = rule.is_some_and(|(_, used_bytes)| *used_bytes > 0);
+        if prefix.is_empty()
+            && changes == Some(0)
+            && old.changes > 0
+            && has_history
+            && !call.params.is_on("all")
+        {
+            return Err(HttpError::bad(
+                "this erases the history of all keys: give a prefix, or -all (?all in the API)",
+            ));
         }
         let (changes, bytes) = (changes.unwrap_or(old.changes), bytes.unwrap_or(old.bytes));
         limits = Some(Limits { changes, age_ms: age_ms.unwrap_or(old.age_ms), bytes });

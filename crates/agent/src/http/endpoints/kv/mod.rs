@@ -2,6 +2,7 @@
 //! Invariant: a key is bytes; only its JSON form replaces what is not UTF-8.
 
 mod applied;
+pub mod changed;
 pub mod dry_run;
 pub mod history;
 pub mod node;
@@ -21,6 +22,7 @@ use tribune_runtime::cluster::Write;
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
+use self::changed::ChangedKeys;
 use crate::http::options::{self, Options, parse_u64};
 use crate::http::wire::body::RequestBody;
 use crate::http::wire::mux::clean;
@@ -187,7 +189,16 @@ impl Condition {
 /// `DELETE`: removes a key, optionally with a condition, or all keys with a prefix.
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (command, write) = parse_delete(&api, &call)?;
+    let keys = match &command {
+        KvCommand::DeleteTree(prefix) => {
+            Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await)
+        }
+        _ => None,
+    };
     let outcome = api.cluster.propose(Command::Kv(command), write).await?;
+    if let Some(keys) = keys {
+        keys.name(&api).await;
+    }
     flag(outcome, api.layout(&call.params))
 }
 

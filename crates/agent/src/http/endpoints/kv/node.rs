@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use tribune_runtime::gossip::Members;
 
 use hyper::StatusCode;
 use tokio::time::sleep;
-use tribune_api::push::{NodeKeys, SyncStatus};
+use tribune_api::push::{NodeKeys, NodeKeysWithOrigin, SyncStatus};
 use tribune_runtime::cluster::{ClusterError, Consistency, REPORT_INTERVAL, Read, Wait};
 use tribune_state::acl::{Access, Resource};
 use tribune_state::push::NodeSteps;
@@ -42,11 +43,14 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         tokio::select! {
             _ = keys(Some(wait)) => {}
             () = steps => {}
+            () = cluster_replaced(&api, call.params.get("cluster"), read(None)) => {}
         }
     }
     // A list leaves out what the token may not read, and the node would delete its files.
     require_read(&api, &call, &prefix).await?;
-    let (steps_index, steps) = match steps(None).await {
+    let (steps, proof) =
+        tokio::join!(steps(None), api.cluster.read(query::keys_origin(prefix.clone()), read(None)));
+    let (steps_index, steps) = match steps {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
         // The keys alone are never beyond the selection of a rollout.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => Default::default(),
@@ -55,11 +59,35 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let index = Index(steps.keys_index_min.0.saturating_sub(1));
     let rows = keys(Some(Wait { index, max: PAUSE })).await?;
     let found = rows.shared().answer();
+    let origin = match proof {
+        Err(ClusterError::UnknownRequest) => None,
+        proof => Some(proof.map(|proof| proof.of(&rows)).unwrap_or_default()),
+    };
     let (version, rows) = steps.apply(found.index, &rows).filter(|_| found.at.0 > 0).ok_or(
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "this agent does not have the keys yet"),
     )?;
     let keys = rows.iter().map(|row| pair(row)).collect();
-    answer(&api, &call, NodeKeys { version, steps_index: steps_index.0, keys }, &rows).await
+    let keys = NodeKeys { version, steps_index: steps_index.0, keys };
+    answer(&api, &call, NodeKeysWithOrigin { keys, origin }, &rows).await
+}
+
+/// Returns if the servers may have another cluster than `known`, whose indexes mean nothing there.
+async fn cluster_replaced(api: &Api, known: &str, read: Read) {
+    // The tags of this agent name the cluster that it uses.
+    let own_tags =
+        |members: &Members| members.get(api.config.node.name.as_str()).map(|it| it.tags.clone());
+    let mut members = api.operation.pool.watch();
+    let before = own_tags(&members.borrow());
+    let is_replaced = !known.is_empty()
+        && (api
+            .cluster
+            .read(query::system(), read)
+            .await
+            .is_ok_and(|it| it.cluster_id.to_string() != known)
+            || members.wait_for(|now| own_tags(now) != before).await.is_ok());
+    if !is_replaced {
+        std::future::pending::<()>().await;
+    }
 }
 
 async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpError> {

@@ -1,5 +1,4 @@
-//! What Tribune's own routes for keys share. They are stricter than those of Consul: a parameter
-//! that they do not know is a mistake.
+//! What Tribune's own routes for keys share.
 
 use std::time::Duration;
 
@@ -12,31 +11,25 @@ use tribune_api::json::Base64;
 use tribune_api::kv::KvPair;
 use tribune_api::push::Written;
 use tribune_runtime::clock::whole_ms;
-use tribune_runtime::cluster::{ClusterError, Write};
+use tribune_runtime::cluster::{ClusterError, Read, Write};
 use tribune_state::codec::encoded_bytes;
-use tribune_state::history::Target;
+use tribune_state::history::{KeyDiff, Target, Trial};
 use tribune_state::kv::KvRow;
-use tribune_state::{Command, Outcome, Refusal};
+use tribune_state::{Command, Outcome, Refusal, query};
 
 use crate::http::options::parse_u64;
 use crate::http::wire::mux::clean;
 use crate::http::{Api, Call, HttpError, Reply, access};
 
-/// Clients send these with every request.
-const COMMON: [&str; 9] =
-    ["dc", "datacenter", "token", "pretty", "stale", "consistent", "wait", "ns", "partition"];
+const EARLIER_VERSION: &str = "a server has an earlier version: upgrade all servers";
 /// How long a new cluster may take to learn the versions of its servers.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Refuses other parameters than these, and a path that `block_endpoints` has below `/v1/kv/`.
-pub(super) fn check(api: &Api, call: &Call, known: &[&str]) -> Result<(), HttpError> {
-    let is_known = |name: &&str| known.contains(name) || COMMON.contains(name);
-    if let Some(name) = call.params.names().find(|name| !is_known(name)) {
-        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-        return Err(HttpError::bad(format!("unknown parameter {name:?}: this route has {known}")));
-    }
-    refuse_blocked(api, &target(call).key.to_string())
+/// The target of a write, unless `block_endpoints` has it below `/v1/kv/`.
+pub(super) fn allowed_target(api: &Api, call: &Call) -> Result<Target, HttpError> {
+    let target = target(call);
+    refuse_blocked(api, &target.key.to_string()).map(|()| target)
 }
 
 pub(super) fn refuse_blocked(api: &Api, key: &str) -> Result<(), HttpError> {
@@ -46,7 +39,8 @@ pub(super) fn refuse_blocked(api: &Api, key: &str) -> Result<(), HttpError> {
 /// With `recurse` or a final slash, the path is a prefix.
 pub(super) fn target(call: &Call) -> Target {
     let key = clean(&call.rest);
-    let is_prefix = call.params.has("recurse") || key.last().is_none_or(|last| *last == b'/');
+    let has_slash = key.last().is_none_or(|last| *last == b'/');
+    let is_prefix = !call.params.is_off("recurse") && (has_slash || call.params.has("recurse"));
     Target { key: key.as_ref().into(), is_prefix }
 }
 
@@ -106,15 +100,42 @@ pub(super) async fn propose(
                 continue;
             }
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
-                Err(HttpError::internal("a server has an earlier version: upgrade all servers"))
+                Err(HttpError::internal(EARLIER_VERSION))
             }
-            Ok(Outcome::Refused(Refusal::Invalid(why))) => Err(HttpError::bad(why)),
-            Ok(Outcome::Refused(Refusal::Conflict(why))) => {
-                Err(HttpError::new(StatusCode::CONFLICT, format!("{why}. Nothing was written")))
-            }
-            Ok(Outcome::Refused(why)) => Err(HttpError::internal(why.to_string())),
+            Ok(Outcome::Refused(why)) => Err(refused(why)),
             Ok(_) => Err(ClusterError::UnknownRequest.into()),
             Err(error) => Err(error.into()),
         };
+    }
+}
+
+/// What an undo or a push would change. A refusal is the error of the real call.
+pub(super) async fn try_out(
+    api: &Api,
+    trial: Trial,
+    write: &Write,
+) -> Result<Vec<KeyDiff>, HttpError> {
+    let found = api.cluster.read(query::kv_trial(trial), read_before(write)).await;
+    match found.as_deref() {
+        Err(ClusterError::UnknownRequest) | Ok(Err(Refusal::Level { .. })) => {
+            Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, EARLIER_VERSION))
+        }
+        Err(error) => Err(error.clone().into()),
+        Ok(changes) => changes.clone().map_err(refused),
+    }
+}
+
+/// The options of a read that prepares a write.
+pub(super) fn read_before(write: &Write) -> Read {
+    Read { datacenter: write.datacenter.clone(), ..Read::of(&write.caller) }
+}
+
+pub(super) fn refused(why: Refusal) -> HttpError {
+    match why {
+        Refusal::Invalid(why) => HttpError::bad(why),
+        Refusal::Conflict(why) => {
+            HttpError::new(StatusCode::CONFLICT, format!("{why}. Nothing was written"))
+        }
+        why => HttpError::internal(why.to_string()),
     }
 }

@@ -1,21 +1,25 @@
 //! `/v1/kv-push/`: writes many keys at one index, at once or in steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hyper::StatusCode;
 use tribune_api::push::{self as wire, KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, RolloutState};
 use tribune_api::time::GoTime;
-use tribune_runtime::cluster::Read;
+use tribune_runtime::cluster::{Read, Write};
 use tribune_runtime::entropy::random_u64;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::encoded_bytes;
 use tribune_state::filter::{Filter, NODE};
+use tribune_state::history::Trial;
 use tribune_state::kv::KvRow;
-use tribune_state::push::{Edit, End, Follower, Plan, PushCommand, Rollout};
+use tribune_state::push::{
+    Edit, End, Follower, Plan, PushCommand, Rollout, STOPPED_BY_HAND, check_edits,
+};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Command, Index, Key, NodeName, Query, Tenancy, query};
 
+use super::changed::ChangedKeys;
 use super::own::{self, duration, number};
 use crate::http::options::{self, Options};
 use crate::http::wire::mux::clean;
@@ -37,19 +41,60 @@ const NO_NODE: &str = "no running node matches and applies these keys: see `trib
 const ALL_CRITICAL: &str = "have a critical check already, so a step would prove nothing. Repair \
                             one, or push without steps";
 
-pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    own::check(&api, &call, &["reason", "to", "percent", "hold", "timeout"])?;
-    let (prefix, write) = (own::target(&call).key, options::write_of_keys(&call, &api.config)?);
-    let (steps, layout) = (Steps::parse(&call)?, api.layout(&call.params));
-    if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
-        return Err(HttpError::bad("the prefix of a push in steps must end with a slash"));
+/// A push, or its dry run.
+struct Push {
+    prefix: Key,
+    edits: Vec<Edit>,
+    plan: Option<Arc<Plan>>,
+    cas: Option<Index>,
+    write: Write,
+}
+
+impl Push {
+    async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
+        let (prefix, write) =
+            (own::allowed_target(api, &call)?.key, options::write_of_keys(&call, &api.config)?);
+        let (steps, cas) = (Steps::parse(&call)?, number(&call, "cas")?.map(Index));
+        if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
+            return Err(HttpError::bad("the prefix of a push in steps must end with a slash"));
+        }
+        let sent: Vec<KeyEdit> = json_body(call.body, BODY_BYTES_MAX).await?;
+        sent.iter().for_each(|it| {
+            call.notes.name(if it.delete { "delete key" } else { "set key" }, &it.key)
+        });
+        let edits = edits(api, sent)?;
+        let plan = match steps {
+            Some(steps) => {
+                Some(Arc::new(steps.plan(api, own::read_before(&write), &prefix, &edits).await?))
+            }
+            None => None,
+        };
+        Ok(Push { prefix, edits, plan, cas, write })
     }
-    let edits = edits(&api, json_body(call.body, BODY_BYTES_MAX).await?)?;
-    let read = Read { datacenter: write.datacenter.clone(), ..Read::of(&write.caller) };
-    let plan = match steps {
-        Some(steps) => Some(Arc::new(steps.plan(&api, read, &prefix, &edits).await?)),
-        None => None,
-    };
+}
+
+/// The names of the keys that the push would change.
+pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let layout = api.layout(&call.params);
+    let Push { prefix, mut edits, cas, write, .. } = Push::parse(&api, call).await?;
+    own::try_out(&api, Trial::Push { prefix: prefix.clone(), cas }, &write).await?;
+    if !edits.is_empty() {
+        let rows =
+            api.cluster.read(query::kv_list(prefix.clone()), own::read_before(&write)).await?;
+        edits = changing(&prefix, edits, &rows)?;
+    }
+    Ok(Reply::json(&Vec::from_iter(edits.iter().map(|it| it.row.key_owned().to_string())), layout))
+}
+
+/// The edits that change one of these rows, or add one.
+fn changing(prefix: &Key, edits: Vec<Edit>, rows: &[Arc<KvRow>]) -> Result<Vec<Edit>, HttpError> {
+    let row_of = |key: &Key| rows.get(rows.binary_search_by(|row| row.key().cmp(&key.0)).ok()?);
+    check_edits(prefix, edits, row_of).map_err(own::refused)
+}
+
+pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let layout = api.layout(&call.params);
+    let Push { prefix, edits, plan, cas, write } = Push::parse(&api, call).await?;
     let (id, mut offset) = (random_u64(), 0);
     let (mut part, mut bytes) = (Vec::new(), encoded_bytes(&plan));
     for edit in edits.into_iter().map(Some).chain([None]) {
@@ -65,7 +110,7 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         part.extend(edit);
     }
     let finish = PushCommand::Finish { id, prefix, staged: offset, edits: part, plan };
-    Ok(Reply::json(&own::propose(&api, Command::Push(finish), &write).await?, layout))
+    Ok(Reply::json(&own::propose(&api, Command::Push(finish.with_cas(cas)), &write).await?, layout))
 }
 
 /// Refuses what `/v1/kv/` would refuse, or could not read.
@@ -118,6 +163,9 @@ impl Steps {
             let why = "hold and timeout are for a push in steps: give to or percent";
             return hold_ms.or(timeout_ms).map_or(Ok(None), |_| Err(HttpError::bad(why)));
         }
+        if to.is_some_and(|text| text.trim().is_empty()) {
+            return Err(HttpError::bad("to is empty, which would select all nodes: give a filter"));
+        }
         let filter = to.map(|text| Filter::new(text, &NODE)).transpose();
         let filter = filter.map_err(|error| HttpError::bad(format!("to: {error}")))?;
         let percents = percent.unwrap_or("100").split(',').map(|text| text.trim().parse().ok());
@@ -149,12 +197,8 @@ impl Steps {
         edits: &[Edit],
     ) -> Result<Plan, HttpError> {
         let rows = api.cluster.read(query::kv_list(prefix.clone()), read.clone()).await?;
-        let rows: BTreeMap<_, _> =
-            rows.iter().map(|it| (it.key(), (it.value(), it.flags))).collect();
-        let changed = edits.iter().filter(|Edit { row, is_delete, .. }| {
-            rows.get(row.key()).copied() != (!is_delete).then(|| (row.value(), row.flags))
-        });
-        let changed: BTreeSet<&[u8]> = changed.map(|edit| edit.row.key()).collect();
+        let changed = changing(prefix, edits.to_vec(), &rows)?;
+        let changed: BTreeSet<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
         let concerns = |prefix: &Key| {
             let first = changed.range(prefix.as_bytes()..).next();
             first.is_some_and(|key| key.starts_with(&prefix.0))
@@ -223,12 +267,11 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
 
 /// Stops and undoes the push in steps of a prefix.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    own::check(&api, &call, &["id"])?;
-    let (prefix, id) = (own::target(&call).key, number(&call, "id")?.map(Index));
-    let stop = PushCommand::Stop { prefix, id, why: "it was stopped by hand".to_owned() };
+    let (prefix, id) = (own::allowed_target(&api, &call)?.key, number(&call, "id")?.map(Index));
+    let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
+    let stop = PushCommand::Stop { prefix, id, why: STOPPED_BY_HAND.to_owned() };
     let write = options::write_of_keys(&call, &api.config)?;
-    Ok(Reply::json(
-        &own::propose(&api, Command::Push(stop), &write).await?,
-        api.layout(&call.params),
-    ))
+    let written = own::propose(&api, Command::Push(stop), &write).await?;
+    keys.name(&api).await;
+    Ok(Reply::json(&written, api.layout(&call.params)))
 }

@@ -4,21 +4,26 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
+use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use tribune_api::duration::GoDuration;
 use tribune_api::operator::backup::BackupStatus;
 use tribune_api::time::GoTime;
 use tribune_runtime::clock::wall_ms;
+use tribune_runtime::cluster::{Read, Write};
 use tribune_state::backup::RestoreScope;
-use tribune_state::{Index, Key, query};
+use tribune_state::history::Trial;
+use tribune_state::{Index, Key, Refusal, query};
 
 use crate::backup::restore::CheckedArchive;
 use crate::backup::{archive, resync};
+use crate::http::endpoints::kv::changed::ChangedKeys;
 use crate::http::meta::Meta;
 use crate::http::options::{self, Options};
+use crate::http::wire::body::RequestBody;
 use crate::http::{Api, Call, HttpError, Reply};
 
 /// The most archives that an agent unpacks at a time.
@@ -39,22 +44,21 @@ pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Source: transcripts/status/basic.txt.
 pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    for name in ["prefix", "only", "dry-run", "dry_run"] {
-        if call.params.has(name) {
-            return Err(HttpError::bad(format!(
-                "{name} is no parameter of this route, which replaces all data: see `tribune \
-                 snapshot restore -help`"
-            )));
-        }
-    }
     restore_rows(api, call, RestoreScope::All(Index(0))).await
 }
 
 /// It has a path of its own: an agent that ignored a parameter would replace everything.
 pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let prefix = prefix(&call)?;
+    let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
+    let reply = restore_rows(api.clone(), call, RestoreScope::Keys(prefix)).await;
+    keys.name(&api).await;
+    reply
+}
+
+fn prefix(call: &Call) -> Result<Key, HttpError> {
     let prefix = call.params.find("prefix").filter(|text| !text.is_empty()).map(Key::from);
-    let prefix = prefix.ok_or(HttpError::bad("the parameter prefix is missing"))?;
-    restore_rows(api, call, RestoreScope::Keys(prefix)).await
+    prefix.ok_or(HttpError::bad("the parameter prefix is missing"))
 }
 
 /// Tribune's own route: replaces only the tokens, policies and the like.
@@ -62,19 +66,55 @@ pub async fn restore_acl(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     restore_rows(api, call, RestoreScope::Acl(Index(0))).await
 }
 
-async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
-    static RUNNING: Semaphore = Semaphore::const_new(RESTORES_MAX);
+/// The report of a restore that does not happen. `prefix` and `only=acl` select its scope.
+pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
+    let scope = match (call.params.find("only"), call.params.has("prefix")) {
+        (None, false) => RestoreScope::All(Index(0)),
+        (None, true) => RestoreScope::Keys(prefix(&call)?),
+        (Some("acl"), false) => RestoreScope::Acl(Index(0)),
+        _ => return Err(HttpError::bad("`only` must be acl, and excludes `prefix`")),
+    };
+    let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await?;
+    if let RestoreScope::Keys(prefix) = scope {
+        let trial = api
+            .cluster
+            .read(query::kv_trial(Trial::Push { prefix, cas: None }), Read::of(&call.caller))
+            .await;
+        if let Ok(Err(Refusal::Conflict(why))) = trial.as_deref() {
+            return Err(HttpError::new(StatusCode::CONFLICT, why.clone()));
+        }
+    }
+    Ok(Reply::json(&checked.dry_run(&*api.cluster, &call.caller).await?, api.layout(&call.params)))
+}
+
+async fn read_archive(
+    api: &Api,
+    body: RequestBody,
+    scope: RestoreScope,
+) -> Result<(CheckedArchive, SemaphorePermit<'static>), HttpError> {
+    static RUNNING: Semaphore = Semaphore::const_new(RESTORES_MAX);
     let busy = |_| HttpError::busy("other restores are under way: try again later");
     let permit = RUNNING.try_acquire().map_err(busy)?;
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     let folder = data_dir.unwrap_or_else(std::env::temp_dir);
+    let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
+    let read = move || Ok((CheckedArchive::read(&mut body, scope, &folder)?, permit));
+    spawn_blocking(read).await.map_err(io::Error::from)?
+}
+
+async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    // The rate limits of one client must not break a restore off.
+    let mut write = Write { client: None, ..options::write_of_keys(&call, &api.config)? };
     let shown_prefix =
         if let RestoreScope::Keys(prefix) = &scope { Some(prefix.to_string()) } else { None };
-    let mut body = SyncIoBridge::new(StreamReader::new(call.body.into_parts()));
-    let read = move || (CheckedArchive::read(&mut body, scope, &folder), permit);
-    let (checked, _permit) = spawn_blocking(read).await.map_err(io::Error::from)?;
-    let report = checked?.restore(&*api.cluster, &call.caller).await;
+    let (checked, _permit) = read_archive(&api, call.body, scope).await?;
+    if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
+        note.reason = format!("restore of the backup with index {}", checked.report.index);
+    }
+    let saves = shown_prefix.is_none() && !call.params.is_off("save");
+    let report = checked.restore(&*api.cluster, &write, saves).await;
     let report =
         report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
     if shown_prefix.is_none() {
@@ -85,7 +125,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     for (what, left) in &report.left_out {
         tracing::warn!(count = left.count, "{what} of the snapshot are left out: {}", left.reason);
     }
-    let wants_report = call.params.has("report");
+    let wants_report = call.params.is_on("report");
     Ok(if wants_report { Reply::json(&report, api.layout(&call.params)) } else { Reply::done() })
 }
 

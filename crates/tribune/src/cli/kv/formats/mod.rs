@@ -2,11 +2,14 @@
 //! each value. Items of a list have their numbers as names. `1.10` keeps its digits: it may be a
 //! version.
 
+mod json;
+mod libyaml;
 mod properties;
 mod yaml;
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use toml::de::{DeTable, DeValue};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
@@ -15,11 +18,16 @@ use tribune_config::value::{Data, Value};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Json,
+    /// JSON with a name such as `appsettings.json`.
+    Settings,
     Yaml,
     Toml,
     Properties,
     Hcl,
 }
+
+const DEPTH_MAX: usize = 128;
+const SEVERAL_DOCUMENTS: &str = "it has several documents, which cannot be spread";
 
 /// The values of a file, each with the names on the way to it.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +56,7 @@ impl Format {
     pub fn of(name: &str) -> Option<(&str, Format)> {
         let (stem, extension) = name.rsplit_once('.')?;
         let format = match extension.to_ascii_lowercase().as_str() {
+            "json" if stem.to_ascii_lowercase().contains("settings") => Format::Settings,
             "json" => Format::Json,
             "yaml" | "yml" => Format::Yaml,
             "toml" => Format::Toml,
@@ -61,7 +70,10 @@ impl Format {
     pub fn check(self, content: &[u8]) -> Result<(), String> {
         let text = self.text(content)?;
         match self {
-            Format::Json => parse_json::<serde_json::Value>(&text).map(drop),
+            // The second parser has the clearer errors, but limits numbers and depth.
+            Format::Json | Format::Settings => parse_json::<IgnoredAny>(&text)
+                .map(drop)
+                .or_else(|_| parse_json::<serde_json::Value>(&text).map(drop)),
             Format::Yaml => yaml::check(&text),
             Format::Toml => parse_toml(&text).map(drop),
             Format::Properties => properties::parse(&text).map(drop),
@@ -74,7 +86,9 @@ impl Format {
         self.check(content)?;
         let (text, mut leaves) = (self.text(content)?, Leaves::default());
         match self {
-            Format::Json => spread_json(parse_json(&text)?, Vec::new(), &mut leaves)?,
+            Format::Json | Format::Settings => {
+                spread_json(parse_json(&text)?, Vec::new(), &mut leaves)?
+            }
             Format::Yaml => leaves = yaml::spread(&text)?,
             Format::Toml => spread_toml(&parse_toml(&text)?, Vec::new(), &mut leaves)?,
             Format::Hcl => {
@@ -84,6 +98,9 @@ impl Format {
                     Vec::new(),
                     &mut leaves,
                 )?;
+            }
+            Format::Properties if properties::has_several_documents(&text) => {
+                return Err(SEVERAL_DOCUMENTS.to_owned());
             }
             Format::Properties => {
                 for (name, value) in properties::parse(&text)? {
@@ -105,7 +122,10 @@ impl Format {
     fn text(self, content: &[u8]) -> Result<String, String> {
         let text = match str::from_utf8(content) {
             _ if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") => {
-                return Err("it is UTF-16: save it as UTF-8".to_owned());
+                // libyaml and .NET read UTF-16.
+                let is_read = matches!(self, Format::Json | Format::Settings | Format::Yaml);
+                let text = tribune_api::text::read(content).ok().filter(|_| is_read);
+                text.ok_or("it is UTF-16: save it as UTF-8")?.into_owned()
             }
             Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
             // Java reads such a file as Latin-1.
@@ -114,7 +134,11 @@ impl Format {
             }
             Err(error) => return Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
         };
-        Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        Ok(match self {
+            Format::Json | Format::Settings => json::to_strict(&text, self == Format::Settings),
+            _ => text,
+        })
     }
 }
 
@@ -124,6 +148,7 @@ fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, String>
 
 fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
     match raw.get() {
+        _ if path.len() > DEPTH_MAX => Err(format!("it is nested deeper than {DEPTH_MAX}")),
         text if text.starts_with('{') => parse_json::<BTreeMap<String, &RawValue>>(text)?
             .into_iter()
             .try_for_each(|(name, raw)| spread_json(raw, below(&path, name), leaves)),
@@ -154,7 +179,7 @@ fn spread_toml(value: &DeValue<'_>, path: Vec<String>, leaves: &mut Leaves) -> R
         DeValue::String(text) => leaves.add(path, text.to_string()),
         DeValue::Integer(number) => {
             let whole = i128::from_str_radix(number.as_str(), number.radix());
-            leaves.add(path, whole.map_err(|_| format!("{number} is too large"))?.to_string())
+            leaves.add(path, whole.map_or_else(|_| number.to_string(), |whole| whole.to_string()))
         }
         DeValue::Float(number) => leaves.add(path, number.as_str().to_owned()),
         DeValue::Boolean(truth) => leaves.add(path, truth.to_string()),
@@ -245,6 +270,9 @@ mod tests {
             ("a.yaml", "a: 1\nb: [\n", "line 3"),
             ("a.yaml", "a: 1\n---\nb: 2\n", "several documents"),
             ("a.yaml", &format!("a0: &a0 x\n{}", String::from_iter(laughs)), "more values"),
+            ("a.properties", "a=1\n#---\na=2\n", "several documents"),
+            ("a.json", "[1,]", "trailing comma"),
+            ("appsettings.json", "[,]", "line 1"),
             ("a.toml", "a = 1\nb = \n", "line 2"),
             ("a.hcl", "a = 1\nb = ]\n", "line 2"),
             ("a.properties", "a=1\nb=\\u12\n", "line 2"),
@@ -253,5 +281,21 @@ mod tests {
             let error = spread(name, text).unwrap_err();
             assert!(error.contains(expected), "{name} {text}: {error}");
         }
+    }
+
+    #[test]
+    fn files_are_accepted_as_their_programs_read_them() {
+        let large = "9".repeat(50);
+        for (name, text, expected) in [
+            ("a.yaml", "b:\n  c: &x [\n    1\n  ]\nd: *x", "a/b/c/0=1 a/d/0=1 "),
+            ("a.yaml", "b:\n  c: \"x\ny\"\n", "a/b/c=x y "),
+            ("a.json", "{\"b\": 1e999, // c\n}", "a/b=1e999 "),
+            ("settings.json", "[1,]", "settings/0=1 "),
+            ("a.toml", &format!("b = {large}"), &format!("a/b={large} ")),
+            ("a.properties", "#---\nb=1\n# title\n#---\nc=2", "a/b=1 a/c=2 "),
+        ] {
+            assert_eq!(spread(name, text).as_deref(), Ok(expected), "{text}");
+        }
+        assert_eq!(Format::Json.check(b"\xff\xfe[\0]\0"), Ok(()));
     }
 }

@@ -36,6 +36,21 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     Ok(all)
 }
 
+/// Spring Boot starts another document at `#---` or `!---`, unless that continues a comment.
+///
+/// Source: the Spring Boot 3 reference, "Working With Multi-Document Files".
+pub(super) fn has_several_documents(text: &str) -> bool {
+    let (mut has_value, mut has_ended, mut previous) = (false, false, None);
+    text.split('\n').any(|line| {
+        let first = line.trim_start_matches(BLANKS).chars().next();
+        has_ended |= has_value && matches!(line.trim_end(), "#---" | "!---") && previous != first;
+        previous = first;
+        let is_value = !matches!(first, None | Some('#' | '!'));
+        has_value |= is_value;
+        has_ended && is_value
+    })
+}
+
 fn unescape(text: &str) -> Option<String> {
     let (mut units, mut signs) = (Vec::new(), text.chars());
     while let Some(sign) = signs.next() {

@@ -5,31 +5,35 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
 
-use super::Leaves;
+use super::{Leaves, SEVERAL_DOCUMENTS, libyaml};
 
 const DEPTH_MAX: usize = 64;
 /// The most bytes of all values that have an anchor.
 const ANCHORS_BYTES_MAX: usize = 32 << 20;
 
-fn events(text: &str) -> impl Iterator<Item = Result<Event<'_>, String>> {
-    Parser::new_from_str(text).map(|event| match event {
-        Ok((event, _)) => Ok(event),
-        Err(error) => Err(format!("{} at line {}", error.info(), error.marker().line())),
+/// A file is accepted if it is YAML 1.2, or if libyaml reads it.
+fn events(text: &str) -> Result<Vec<Event<'_>>, String> {
+    let strict: Result<_, _> =
+        Parser::new_from_str(text).map(|it| it.map(|(event, _)| event)).collect();
+    strict.or_else(|error| {
+        libyaml::events(text)
+            .ok_or_else(|| format!("{} at line {}", error.info(), error.marker().line()))
     })
 }
 
 pub(super) fn check(text: &str) -> Result<(), String> {
-    events(text).try_for_each(|event| event.map(drop))
+    events(text).map(drop)
 }
 
 pub(super) fn spread(text: &str) -> Result<Leaves, String> {
-    let mut reader = Reader { events: events(text), anchors: BTreeMap::new(), anchors_bytes: 0 };
+    let mut reader =
+        Reader { events: events(text)?.into_iter(), anchors: BTreeMap::new(), anchors_bytes: 0 };
     let mut documents = Vec::new();
     while let Some(event) = reader.events.next() {
-        documents.extend(reader.node(event?, 0)?);
+        documents.extend(reader.node(event, 0)?);
         documents.retain(|it: &Leaves| it.all.iter().any(|(path, it)| path.len() + it.len() > 0));
         if documents.len() > 1 {
-            return Err("it has several documents, which cannot be spread".to_owned());
+            return Err(SEVERAL_DOCUMENTS.to_owned());
         }
     }
     Ok(documents.pop().unwrap_or_default())
@@ -41,9 +45,9 @@ struct Reader<I> {
     anchors_bytes: usize,
 }
 
-impl<'a, I: Iterator<Item = Result<Event<'a>, String>>> Reader<I> {
+impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
     fn next(&mut self, depth: usize) -> Result<Option<Leaves>, String> {
-        let event = self.events.next().unwrap_or(Ok(Event::StreamEnd))?;
+        let event = self.events.next().unwrap_or(Event::StreamEnd);
         self.node(event, depth + 1)
     }
 
@@ -94,7 +98,7 @@ impl<'a, I: Iterator<Item = Result<Event<'a>, String>>> Reader<I> {
             if !names.insert(name.clone()) {
                 return Err(format!("the name {name:?} is there twice"));
             }
-            let first = self.events.next().unwrap_or(Ok(Event::StreamEnd))?;
+            let first = self.events.next().unwrap_or(Event::StreamEnd);
             match first {
                 Event::SequenceStart(..) if name == "<<" => {
                     let mut all = Leaves::default();

@@ -4,9 +4,13 @@
 //! Invariants: the status names a version only after its rename, and after a failure before the
 //! rename the old files stay.
 
+mod held;
+
 use std::time::Duration;
 
 use tribune_api::push::{KeysVersion, SyncStatus};
+
+pub use self::held::{HeldKeys, LostKey};
 
 /// A failed update is tried again after the first time, which doubles up to the second.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

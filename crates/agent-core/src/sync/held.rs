@@ -1,0 +1,109 @@
+//! Tells keys that somebody deleted from keys that the cluster has lost. A node remembers where its
+//! keys came from, and gives one up only on the word of that cluster, or of a restored backup.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use tribune_api::push::KeysOrigin;
+
+/// The keys of a prefix on a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HeldKeys {
+    /// After the prefix.
+    pub names: BTreeSet<String>,
+    pub index: u64,
+    /// True if a key is from the last restore, and was not created after it.
+    #[serde(skip)]
+    pub has_restored_key: bool,
+    /// None with agents or servers of an earlier version.
+    pub origin: Option<KeysOrigin>,
+}
+
+/// Why a node keeps what it has, although this key is missing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LostKey {
+    /// This passes by itself.
+    #[error("{0:?} is missing, and no server confirms yet that it was deleted")]
+    Unconfirmed(String),
+    #[error(
+        "the cluster seems to have lost its data: nobody deleted {0:?}, but it is missing. To go \
+         on, restore a backup that has the keys, or write them again"
+    )]
+    Lost(String),
+}
+
+impl HeldKeys {
+    /// What to remember once the node has applied the new keys.
+    ///
+    /// # Errors
+    /// If it must not apply them.
+    pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
+        // An earlier version has noted only the names.
+        let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
+        if let Some(missing) = self.names.first().filter(|_| has_only_names && new.names.is_empty())
+        {
+            return Err(LostKey::Lost(missing.clone()));
+        }
+        if let Some(missing) = self.names.difference(&new.names).next()
+            && let Some((before, now)) = self.origin.as_ref().zip(new.origin.as_ref())
+        {
+            if now.cluster.is_empty() {
+                return Err(LostKey::Unconfirmed(missing.clone()));
+            }
+            let is_deleted = match now.cluster == before.cluster {
+                true if now.start_index == before.start_index => new.index >= self.index,
+                true => new.index >= self.index && new.has_restored_key,
+                false => new.has_restored_key,
+            };
+            if !is_deleted {
+                return Err(LostKey::Lost(missing.clone()));
+            }
+        }
+        if new.origin.as_ref().is_none_or(|origin| origin.cluster.is_empty()) {
+            new.origin.clone_from(&self.origin);
+        }
+        Ok(new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a name.
+    fn keys(names: &str, index: u64, cluster: &str, start_index: u64) -> HeldKeys {
+        let origin = KeysOrigin { cluster: cluster.to_owned(), start_index };
+        HeldKeys {
+            names: names.chars().map(String::from).collect(),
+            index,
+            origin: Some(origin),
+            has_restored_key: start_index > 1 && !names.is_empty(),
+        }
+    }
+
+    #[test]
+    fn only_its_own_cluster_or_a_backup_takes_a_key_away() {
+        let held = keys("ab", 10, "x", 1);
+        for (new, is_applied) in [
+            (keys("", 11, "x", 1), true),
+            (keys("a", 9, "x", 1), false),
+            (keys("a", 20, "x", 20), true),
+            (keys("", 20, "x", 20), false),
+            (HeldKeys { has_restored_key: false, ..keys("a", 21, "x", 20) }, false),
+            (keys("", 20, "y", 1), false),
+            (keys("a", 20, "y", 1), false),
+            (keys("abc", 2, "y", 1), true),
+            (keys("a", 5, "y", 5), true),
+            (keys("a", 11, "", 0), false),
+        ] {
+            assert_eq!(held.replaced_by(new.clone()).ok(), is_applied.then_some(new));
+        }
+        assert_eq!(held.replaced_by(keys("ab", 11, "", 0)), Ok(keys("ab", 11, "x", 1)));
+        let upgraded = HeldKeys { names: held.names, ..HeldKeys::default() };
+        assert_eq!(
+            ["", "a"].map(|names| upgraded.replaced_by(keys(names, 5, "y", 1)).is_ok()),
+            [false, true]
+        );
+    }
+}

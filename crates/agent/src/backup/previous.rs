@@ -1,0 +1,84 @@
+//! The backup of the data that a restore is about to replace. A server writes it into its data
+//! directory: the file contains all secrets, so it must not stay on a client agent.
+
+use std::path::absolute;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use tribune_api::operator::backup::SavedBackup;
+use tribune_config::RuntimeConfig;
+use tribune_config::runtime::BackupConfig;
+use tribune_runtime::Cluster;
+use tribune_runtime::cluster::ClusterError;
+use tribune_runtime::server::BackupRequest;
+use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_state::Caller;
+
+use super::restore::RestoreError;
+use super::{destination, save};
+
+const DIRECTORY: &str = "before-restore";
+/// An operator may try several backups before going back to the first state.
+const KEPT: u32 = 5;
+const SAVE_TIME_MAX: Duration = Duration::from_secs(3600);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Starts the task of a server, which ends with it. None if the server stores nothing.
+pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<BackupRequest>> {
+    let directory = config.role.data_dir.as_ref().filter(|_| !config.dev)?.join(DIRECTORY);
+    let (directory, node) = (absolute(&directory).unwrap_or(directory), config.node.name.clone());
+    let settings = BackupConfig {
+        directory: Some(directory.clone()),
+        keep: KEPT,
+        keep_for: Duration::ZERO,
+        ..config.backup.clone()
+    };
+    let (sender, mut requests) = mpsc::channel::<BackupRequest>(1);
+    tokio::spawn(async move {
+        let (mut last_id, mut outcome) = (None, CallOutcome::Pending);
+        while let Some((id, server, reply)) = requests.recv().await {
+            if last_id.replace(id) != Some(id) {
+                destination::prepare(&settings).await;
+                outcome = match save(&server, &settings, long_work.clone()).await {
+                    Ok(file) => {
+                        let path = directory.join(file).display().to_string();
+                        tracing::info!(
+                            path,
+                            "saved the data before a restore: restore this file to go back"
+                        );
+                        CallOutcome::Saved(node.clone(), path)
+                    }
+                    Err(error) => CallOutcome::Failed(format!("{node}: {error}")),
+                };
+            }
+            let _ = reply.send(outcome.clone());
+        }
+    });
+    Some(sender)
+}
+
+/// None if the server stores nothing, or has an earlier version.
+pub(super) async fn request(
+    cluster: &dyn Cluster,
+    caller: &Caller,
+    id: u64,
+) -> Result<Option<SavedBackup>, RestoreError> {
+    let began = Instant::now();
+    let why = loop {
+        match cluster.call(ServerCall::SaveBackup(id), caller.clone()).await {
+            Ok(CallOutcome::Saved(node, path)) => return Ok(Some(SavedBackup { node, path })),
+            Ok(CallOutcome::Pending) | Err(ClusterError::RateLimited) => sleep(POLL_INTERVAL).await,
+            Ok(CallOutcome::Failed(why)) => break why,
+            Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(None),
+            Err(why) => return Err(RestoreError::Unchanged(why.to_string())),
+        }
+        if began.elapsed() > SAVE_TIME_MAX {
+            break "it takes more than an hour".to_owned();
+        }
+    };
+    Err(RestoreError::Unchanged(format!(
+        "cannot save the current data first (-save=false skips that): {why}"
+    )))
+}

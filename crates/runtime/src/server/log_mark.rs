@@ -1,0 +1,42 @@
+//! How far the log of a single server has reached, in a file outside the log's directory. A log
+//! that was overwritten by an older copy is valid in itself, and no other server would notice.
+//!
+//! Invariant: the mark is never ahead of the durable log. It may be behind, or missing.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use tribune_state::View;
+
+const FILE: &str = "log-mark";
+
+/// The Raft id and the position of a single server, which applies only durable entries.
+pub fn of(view: &View) -> Option<(u64, u64)> {
+    let mut servers = view.servers();
+    let only = servers.next().filter(|_| servers.next().is_none())?;
+    Some((only.raft_id, view.at().0))
+}
+
+/// Overwrites the file in place, which also works on a full disk.
+pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .mode(0o600)
+        .open(data_dir.join(FILE));
+    let line = format!("{raft_id:016x} {position:020}\n");
+    // The log reports a disk that fails.
+    let _ = file.and_then(|file| file.write_all_at(line.as_bytes(), 0));
+}
+
+/// The position for the log with this Raft id.
+pub(super) fn read(data_dir: &Path, raft_id: u64) -> Option<u64> {
+    let text = fs::read_to_string(data_dir.join(FILE)).ok()?;
+    text.strip_prefix(&format!("{raft_id:016x} "))?.trim().parse().ok()
+}
+
+pub(super) fn remove(data_dir: &Path) {
+    let _ = fs::remove_file(data_dir.join(FILE));
+}

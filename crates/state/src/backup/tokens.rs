@@ -1,0 +1,222 @@
+//! A restore replaces the tokens, but agents and operators still hold the present ones. This adds
+//! the tokens that they need to the backup's.
+//!
+//! Invariant: a token that is kept loses no rule, and no other token gains any.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_api::operator::backup::TokenChanges;
+
+use crate::acl::templates::{MANAGEMENT_ID, NODE, READ_ONLY_ID};
+use crate::acl::{
+    ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Resource, Rule, digest,
+};
+
+/// A token with the policy of this name may get the certificate for a new node.
+pub const NEW_NODE_POLICY: &str = "tribune-new-node";
+const KEPT: &str = "-kept-";
+const DNS_TEMPLATE: &str = "builtin/dns";
+
+/// True for its copy too, which a restore makes if the backup's policy differs.
+pub fn is_new_node_policy(name: &str) -> bool {
+    name.split(KEPT).next() == Some(NEW_NODE_POLICY)
+}
+
+/// Identifies a token to whoever knows its secret.
+pub fn fingerprint(secret: &str) -> u64 {
+    u64::from_be_bytes(digest(&secret).first_chunk().copied().unwrap_or_default())
+}
+
+/// `in_use` has the fingerprints of the caller's token, and of the tokens that agents have.
+pub fn keep_needed(
+    present: &AclTables,
+    restored: &mut AclTables,
+    in_use: &BTreeSet<u64>,
+) -> TokenChanges {
+    let mut changes = TokenChanges::default();
+    let is_lasting_manager = |tables: &AclTables, row: &AclRow| {
+        may_write(tables, row, Resource::Acl)
+            && row.token().is_some_and(|it| it.expires_ms.is_none())
+    };
+    let has_manager = tokens(present)
+        .filter(|row| is_lasting_manager(present, row))
+        .any(|row| same_token(restored, row).is_some_and(|old| is_lasting_manager(restored, old)));
+    for row in tokens(present) {
+        let is_needed = serves_agents(present, row)
+            || row.token().is_some_and(|it| in_use.contains(&fingerprint(it.secret.expose())))
+            || !has_manager && is_lasting_manager(present, row);
+        // The backup's version counts if it does the job, so that a restore repairs a policy.
+        let does_the_job = |old: &Arc<AclRow>| {
+            may_write(restored, old, Resource::Acl)
+                || !may_write(present, row, Resource::Acl)
+                    && (serves_agents(restored, old) || !serves_agents(present, row))
+        };
+        let usable = same_token(restored, row).filter(|old| does_the_job(old)).cloned();
+        if is_needed && !usable.as_ref().is_some_and(|old| covers((restored, old), (present, row)))
+        {
+            keep(present, restored, row, usable.as_deref());
+            changes.kept.push(label(row));
+        }
+    }
+    let only_in = |one: &AclTables, other: &AclTables| {
+        tokens(one).filter(|row| same_token(other, row).is_none()).map(|row| label(row)).collect()
+    };
+    (changes.removed, changes.added) = (only_in(present, restored), only_in(restored, present));
+    changes
+}
+
+fn tokens(tables: &AclTables) -> impl Iterator<Item = &Arc<AclRow>> {
+    tables.list(AclKind::Token).filter(|row| row.id != ANONYMOUS_ID)
+}
+
+fn same_token<'a>(tables: &'a AclTables, row: &AclRow) -> Option<&'a Arc<AclRow>> {
+    tables.token(&row.token()?.secret)
+}
+
+fn label(row: &AclRow) -> String {
+    format!("{} {}", row.id, row.description).trim_end().to_owned()
+}
+
+/// An agent that is down or not installed yet reports no tokens, so they are known by their rules.
+fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
+    let is_for_agents = |grant: &Grant| {
+        matches!(grant.template(), Some((NODE | DNS_TEMPLATE, ..)))
+            || tables.linked(grant).is_some_and(|policy| is_new_node_policy(&policy.name))
+    };
+    !may_write(tables, token, Resource::Acl)
+        && (tables.all_grants(token).any(is_for_agents) || may_write(tables, token, Resource::Node))
+}
+
+fn may_write(tables: &AclTables, token: &AclRow, resource: Resource) -> bool {
+    rules(tables, token).any(|rule| rule.resource == resource && rule.access == Access::Write)
+}
+
+fn rules<'a>(tables: &'a AclTables, token: &'a AclRow) -> impl Iterator<Item = &'a Rule> {
+    tables.all_grants(token).filter_map(|grant| tables.linked(grant)).flat_map(|row| {
+        match &row.details {
+            Details::Policy(policy) => &policy.rules[..],
+            _ => &[],
+        }
+    })
+}
+
+/// False if the token has gained a permission since the backup: a program may rely on it.
+fn covers((restored, old): (&AclTables, &AclRow), (present, row): (&AclTables, &AclRow)) -> bool {
+    let has_rule =
+        |rule: &Rule| rule.access == Access::Deny || rules(restored, old).any(|it| it == rule);
+    let has_grant = |grant: &Grant| {
+        matches!(grant, Grant::Link { .. }) || restored.all_grants(old).any(|it| it == grant)
+    };
+    may_write(restored, old, Resource::Acl)
+        || rules(present, row).all(has_rule) && present.all_grants(row).all(has_grant)
+}
+
+/// The token gets the grants of its roles directly, since the backup's roles may differ. It also
+/// has the grants of `old`, its version in the backup.
+fn keep(present: &AclTables, restored: &mut AclTables, row: &AclRow, old: Option<&AclRow>) {
+    let grants = present.all_grants(row).filter_map(|grant| match grant {
+        Grant::Link { kind: AclKind::Policy, .. } => {
+            let id = keep_policy(restored, present.linked(grant)?);
+            Some(Grant::Link { kind: AclKind::Policy, id, name: String::new() })
+        }
+        Grant::Link { .. } => None,
+        other => Some(other.clone()),
+    });
+    let grants = grants.chain(old.into_iter().flat_map(AclRow::grants).cloned());
+    let (grants, mut kept) = (BTreeSet::from_iter(grants), row.clone());
+    if let Details::Token(token) = &mut kept.details {
+        token.grants = grants.into_iter().collect();
+    }
+    if let Some(old) = same_token(restored, row) {
+        kept.id.clone_from(&old.id);
+    }
+    restored.put(Arc::new(kept));
+}
+
+/// Returns the id of a policy with the same rules: the backup's, or else a copy.
+fn keep_policy(restored: &mut AclTables, policy: &AclRow) -> String {
+    let rivals =
+        [restored.get(AclKind::Policy, &policy.id), restored.named(AclKind::Policy, &policy.name)];
+    let is_built_in = [MANAGEMENT_ID, READ_ONLY_ID].contains(&policy.id.as_str());
+    if let Some(same) =
+        rivals.iter().flatten().find(|it| is_built_in || it.details == policy.details)
+    {
+        return same.id.clone();
+    }
+    let mut copy = policy.clone();
+    if rivals.iter().any(Option::is_some) {
+        let hash = digest(policy).first_chunk().copied().unwrap_or_default();
+        copy.id = uuid::Builder::from_custom_bytes(hash).into_uuid().to_string();
+        copy.name = format!("{:.100}{KEPT}{:.8}", policy.name, copy.id);
+    }
+    let id = copy.id.clone();
+    restored.put(Arc::new(copy));
+    id
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::acl::{PolicyDetails, TokenDetails};
+
+    /// Each token has its name as its secret, and a policy of that name to write one resource.
+    fn tables(all: &[(&str, Resource)]) -> AclTables {
+        let mut tables = AclTables::default();
+        for &(name, resource) in all {
+            let policy = PolicyDetails {
+                text: String::new(),
+                rules: [resource.write("").rule()].into(),
+                datacenters: Vec::new(),
+            };
+            tables.put(
+                AclRow { name: name.into(), ..AclRow::new(name, Details::Policy(policy)) }.into(),
+            );
+            let grants =
+                vec![Grant::Link { kind: AclKind::Policy, id: name.into(), name: String::new() }];
+            let token = TokenDetails { secret: name.into(), grants, ..TokenDetails::default() };
+            tables.put(AclRow::new(name, Details::Token(token)).into());
+        }
+        tables
+    }
+
+    #[test]
+    fn needed_tokens_keep_their_rules_and_all_others_are_replaced() {
+        use Resource::{Acl, Key, Node};
+        let present = tables(&[
+            ("admin", Acl),
+            ("agent", Node),
+            ("other", Key),
+            ("root", Acl),
+            ("sync", Key),
+        ]);
+        let in_use = BTreeSet::from([fingerprint("sync")]);
+        let mut restored = tables(&[("agent", Key), ("revoked", Key), ("root", Acl)]);
+        let changes = keep_needed(&present, &mut restored, &in_use);
+        let names = [changes.kept, changes.removed, changes.added].map(|all| all.join(" "));
+        assert_eq!(names, ["agent sync", "admin other", "revoked"]);
+        assert!(may_write(&restored, restored.token(&"agent".into()).unwrap(), Node));
+        assert_ne!(
+            restored.named(AclKind::Policy, "agent"),
+            present.named(AclKind::Policy, "agent")
+        );
+
+        let changes = keep_needed(&present, &mut tables(&[("stranger", Acl)]), &in_use);
+        assert_eq!(changes.kept, ["admin", "agent", "root", "sync"]);
+    }
+
+    #[test]
+    fn a_token_in_use_keeps_what_it_gained_and_gets_back_what_it_lost() {
+        let [present, mut restored] =
+            [Resource::Service, Resource::Key].map(|it| tables(&[(NEW_NODE_POLICY, it)]));
+        assert_eq!(keep_needed(&present, &mut restored, &BTreeSet::new()).kept, [NEW_NODE_POLICY]);
+        let token = restored.token(&NEW_NODE_POLICY.into()).unwrap();
+        assert!(
+            [Resource::Service, Resource::Key].iter().all(|it| may_write(&restored, token, *it))
+        );
+        assert_eq!(
+            restored.list(AclKind::Policy).filter(|it| is_new_node_policy(&it.name)).count(),
+            2
+        );
+    }
+}

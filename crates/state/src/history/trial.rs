@@ -1,0 +1,81 @@
+//! Dry runs: they apply a write to a copy of the tables, so they follow the same rules.
+
+use serde::{Deserialize, Serialize};
+
+use super::{KeyDiff, Target};
+use crate::kv::{self, KvCommand};
+use crate::level::LEVEL_SAFETY;
+use crate::store::{Tables, Writer};
+use crate::{Index, Key, Outcome, Refusal, push};
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Trial {
+    Undo {
+        target: Target,
+        index: Option<Index>,
+        cas: Option<Index>,
+    },
+    /// A push without its edits, which may be too large for a query.
+    Push {
+        prefix: Key,
+        cas: Option<Index>,
+    },
+}
+
+impl Trial {
+    /// The keys that the caller must be allowed to write.
+    pub(crate) fn target(&self) -> Target {
+        match self {
+            Trial::Undo { target, .. } => target.clone(),
+            Trial::Push { prefix, .. } => Target::prefix(prefix.clone()),
+        }
+    }
+
+    pub(super) fn run(&self, tables: &Tables, now: Index) -> Result<Vec<KeyDiff>, Refusal> {
+        if !tables.has_safety_rules() {
+            return Err(Refusal::Level { have: tables.system.level.0, need: LEVEL_SAFETY.0 });
+        }
+        let mut copy = tables.clone();
+        let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
+        match self {
+            Trial::Undo { target, index, cas } => {
+                _ = super::write::undo(&mut writer, target, *index, *cas)?
+            }
+            Trial::Push { prefix, cas } => push::rules::allow_push(tables, prefix, *cas)?,
+        }
+        Ok(changes(writer))
+    }
+}
+
+pub(super) fn dry_run(
+    tables: &Tables,
+    now: Index,
+    command: &KvCommand,
+) -> Result<Vec<KeyDiff>, String> {
+    let row = tables.kv.get(command.key());
+    let mut copy = tables.clone();
+    let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
+    match (kv::apply(&mut writer, command), command) {
+        (Outcome::Refused(why), _) => return Err(why.to_string()),
+        (Outcome::Flag(false), KvCommand::Lock(..)) => {
+            return Err("another session holds the lock".to_owned());
+        }
+        (Outcome::Flag(false), KvCommand::Unlock(..)) => {
+            return Err("the session does not hold the lock".to_owned());
+        }
+        (Outcome::Flag(false), _) => {
+            let index = row.map_or(0, |row| row.modify_index.0);
+            return Err(format!("cas does not match: the index of the key is {index}"));
+        }
+        _ => {}
+    }
+    Ok(changes(writer))
+}
+
+fn changes(writer: Writer<'_>) -> Vec<KeyDiff> {
+    let changes = writer.keys.into_iter().filter_map(|(before, after)| {
+        Some(KeyDiff { key: before.as_ref().or(after.as_ref())?.key_owned(), before, after })
+    });
+    changes.collect()
+}
