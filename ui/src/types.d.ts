@@ -188,7 +188,11 @@ type KeyVersion = {
 /** The versions that have one index, with the fields of the first. */
 type Change = KeyVersion & { versions: KeyVersion[] };
 type KeyDiff = { Key: string; Before: KeyRow | null; After: KeyRow | null };
-type SyncStatus = { Name: string; Applied: { Index: number; Pushes: number[] } | null };
+type SyncStatus = {
+  Prefix: string;
+  Name: string;
+  Applied: { Index: number; Pushes: number[] } | null;
+};
 type NodeProgress = {
   Node: string;
   State: string;

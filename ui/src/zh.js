@@ -109,6 +109,10 @@ export default {
   'Download the value': '下载值',
   'Who may write this key?': '谁可以写此键？',
   '{name} has changed meanwhile, or exists already.': '{name} 已被修改或已存在。',
+  'This needs more than {n} changes at once. Nothing was changed.':
+    '此操作需要一次完成超过 {n} 项更改。未做任何更改。',
+  '{n} more nodes cannot apply their configuration.': '另有 {n} 个节点无法应用其配置。',
+  'The node {name} cannot apply its configuration.': '节点 {name} 无法应用其配置。',
   '{n} of {total} keys are done.': '已完成 {n} 个键，共 {total} 个。',
   'Tokens': '令牌',
   'Policies': '策略',

@@ -82,6 +82,7 @@ test('nodes show their errors, and a push in steps is followed and stopped', asy
   await page.visit('dc1/kv/app/?mode=applied');
   await page.sees('1 of 1 nodes has it');
   await page.follow('Now');
+  await page.sees('cannot apply its configuration');
   const steps = new URLSearchParams({ to: 'Node == "dev"', hold: '10m', timeout: '20m' });
   const { Index } = await agent.put(`kv-push/app/?${steps}`, [edit('app/a', 'new')]);
   await page.follow(`Push ${Index} in steps`);
@@ -92,6 +93,10 @@ test('nodes show their errors, and a push in steps is followed and stopped', asy
   await page.press('Stop and undo', 'dialog');
   await page.sees('it was stopped by hand');
   assert.equal(await value('app/a'), 'old');
+  await page.visit('dc1/kv/app/?mode=history');
+  await page.press('Undo the last change');
+  await page.press('Restore', 'dialog');
+  await page.sees('has undone itself already');
 });
 
 test('pages stay usable after a refusal, and with an older agent', async (t) => {

@@ -145,6 +145,8 @@ test('a folder is copied, renamed, exported, deleted and imported', async (t) =>
     await page.getByRole('heading', { level: 1, name }).waitFor();
   }
   assert.deepEqual([await content('copy/'), (await content('new/')) === before], ['', true]);
+  const moved = await agent.get('kv/new/?recurse');
+  assert.equal(new Set(moved.map((row) => row.ModifyIndex)).size, 1, 'a rename is one write');
   const [file] = await Promise.all([page.waitForEvent('download'), page.press('Export')]);
   const text = readFileSync(await file.path(), 'utf8');
   await page.press('Delete');

@@ -5,7 +5,7 @@ import { ask } from '../parts/dialog.js';
 import { download } from '../parts/download.js';
 import { folderLink, go, keyLink } from '../route.js';
 import { t, user, visible } from '../text.js';
-import { read, readVisible, write } from './store.js';
+import { deleteAll, read, readVisible, writeAll } from './store.js';
 
 const NAMED_MAX = 12;
 const FILE_BYTES_MAX = 256 << 20;
@@ -81,10 +81,7 @@ export async function remove(name, isFolder) {
     button: t('Delete'),
     isDangerous: true,
     async run(_, progress) {
-      await write(
-        rows.map((row) => [removal(row)]),
-        progress,
-      );
+      await deleteAll(rows.map(removal), progress);
       go(folderLink(parentOf(name)));
       return t('Done.');
     },
@@ -108,12 +105,11 @@ export async function copy(name, isFolder, moves) {
     ],
     field: { label: t('New name'), value: name },
     button: moves ? t('Rename') : t('Copy'),
-    async run(typed, progress) {
+    async run(typed) {
       const target = typed
         .trim()
         .replace(/^\/+/, '')
         .replace(/\/?$/, (slash) => (isFolder ? '/' : slash));
-      // A second attempt would take the new keys for old ones.
       const isInside = isFolder && target.startsWith(name);
       if (isInside && target !== name) throw new Error(t('A folder cannot go into itself.'));
       const isUnchanged = typed === name.replace(/[\r\n]/g, '');
@@ -121,10 +117,10 @@ export async function copy(name, isFolder, moves) {
         throw new Error(t('Choose another name.'));
       const [rows, present] = await Promise.all([read(name, isFolder), read(target, isFolder)]);
       const there = new Map(present.map((row) => [row.Key, row]));
-      const groups = rows.map((row) => {
+      const changes = rows.flatMap((row) => {
         const Key = target + row.Key.slice(name.length);
         const other = there.get(Key);
-        // An equal key is left from an attempt that broke off.
+        // An equal key loses nothing.
         if (
           other &&
           (other.Value !== row.Value ||
@@ -143,7 +139,7 @@ export async function copy(name, isFolder, moves) {
         };
         return moves ? [put, removal(row)] : [put];
       });
-      await write(groups, progress);
+      await writeAll(changes);
       go(isFolder ? folderLink(target) : keyLink(target));
       return t('Done.');
     },
@@ -237,10 +233,6 @@ export async function importFolder(prefix, file) {
     ],
     button: t('Import'),
     isDangerous: replaced.length > 0,
-    run: (_, progress) =>
-      write(
-        changes.map((it) => [it]),
-        progress,
-      ).then(() => t('Done.')),
+    run: () => writeAll(changes).then(() => t('Done.')),
   });
 }

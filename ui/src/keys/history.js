@@ -40,7 +40,8 @@ export function History({ name }) {
   }
   const from = Number(param('from')) || (isOrigin ? 0 : previous(to));
   /** @param {number} index */
-  const restore = (index) => undo(name, index).then(() => setError(null), setError);
+  const restore = (index, isLast = false) =>
+    undo(name, index, isLast).then(() => setError(null), setError);
   /** @param {string} side @param {string} title @param {number} chosen @returns {Column<Change>} */
   const choice = (side, title, chosen) => ({
     title,
@@ -77,7 +78,7 @@ export function History({ name }) {
       ${
         newest?.Time &&
         html`
-          <${Write} onClick=${() => restore(previous(newest.Index))}>
+          <${Write} onClick=${() => restore(previous(newest.Index), true)}>
             ${t('Undo the last change')}
           <//>
         `
@@ -167,10 +168,11 @@ const differences = (diffs, isSplit) => [
 ];
 
 /** Writes only the difference that was shown: `cas` refuses it after any later change.
- * @param {string} name @param {number} index */
-async function undo(name, index) {
+ * @param {string} name @param {number} index
+ * @param {boolean} isLast True to undo the last change, which the servers refuse after a failed push. */
+async function undo(name, index, isLast) {
   const path = encodePath(name);
-  const { diffs, index: cas } = await readDiff(`kv/${path}?diff=${index}`);
+  const { diffs, index: cas } = await readDiff(`kv/${path}?diff=${isLast ? '' : index}`);
   // The undo of a folder leaves the keys of sessions alone.
   const reversed = diffs
     .filter(
@@ -192,7 +194,7 @@ async function undo(name, index) {
     async run(reason) {
       await send(
         'PUT',
-        `kv-undo/${path}${query({ index, cas: cas ?? 0, reason, recurse: !name })}`,
+        `kv-undo/${path}${query({ index: isLast ? null : index, cas: cas ?? 0, reason, recurse: !name })}`,
       );
       go(viewLink(name, { mode: 'history' }), true);
       return t('Done.');

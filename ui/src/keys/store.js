@@ -4,8 +4,9 @@ import { encodePath, fitsPath, query } from '../route.js';
 import { t, visible } from '../text.js';
 
 /** One transaction, within the agent's default limits. */
-const CHANGES_MAX = 64;
+const CHANGES_MAX = 128;
 const TRANSACTION_CHARS_MAX = 400_000;
+const PUSH_KEYS_MAX = 10_000;
 
 /** @param {string | null | undefined} base64 */
 export const toBytes = (base64) =>
@@ -74,29 +75,43 @@ async function transact(changes, reason = '') {
   }
 }
 
-/** Writes groups of changes in order. A group is one transaction, unless it is too large for one.
- * @param {KeyChange[][]} groups @param {(text: string) => void} progress */
-export async function write(groups, progress) {
-  const size = (/** @type {KeyChange[]} */ group) =>
-    group.reduce((sum, it) => sum + 3 * it.Key.length + (it.Value?.length ?? 0) + 100, 0);
-  for (let done = 0; done < groups.length;) {
-    const batch = [...groups[done]];
-    let end = done + 1;
-    while (
-      end < groups.length &&
-      batch.length + groups[end].length <= CHANGES_MAX &&
-      size(batch) + size(groups[end]) <= TRANSACTION_CHARS_MAX
-    )
-      batch.push(...groups[end++]);
+/** Writes all changes or none. A push takes more than a transaction, but it needs the permission
+ * for their whole common folder. @param {KeyChange[]} changes */
+export async function writeAll(changes) {
+  if (changes.length === 0) return;
+  if (changes.length === 1) return writeOne(changes[0]);
+  const size = changes.reduce(
+    (sum, it) => sum + 3 * it.Key.length + (it.Value?.length ?? 0) + 100,
+    0,
+  );
+  if (changes.length <= CHANGES_MAX && size <= TRANSACTION_CHARS_MAX) return transact(changes);
+  if (changes.length > PUSH_KEYS_MAX)
+    throw new Error(
+      t('This needs more than {n} changes at once. Nothing was changed.', { n: PUSH_KEYS_MAX }),
+    );
+  const body = changes.map(({ Verb, ...edit }) => ({ ...edit, Delete: Verb === 'delete-cas' }));
+  await send('PUT', `kv-push/${encodePath(commonFolder(changes))}`, { body });
+}
+
+/** The nearest folder that has all these keys, and fits a path. @param {{Key: string}[]} rows */
+export function commonFolder(rows) {
+  let folder = rows[0].Key.replace(/[^/]*$/, '');
+  while (!fitsPath(folder) || !rows.every((it) => it.Key.startsWith(folder)))
+    folder = folder.replace(/[^/]*\/$/, '');
+  return folder;
+}
+
+/** Deletes any number of keys, in several transactions.
+ * @param {KeyChange[]} changes @param {(text: string) => void} progress */
+export async function deleteAll(changes, progress) {
+  for (let n = 0; n < changes.length; n += CHANGES_MAX) {
+    const done = t('{n} of {total} keys are done.', { n, total: changes.length });
+    progress(done);
     try {
-      if (size(batch) <= TRANSACTION_CHARS_MAX) await transact(batch);
-      else for (const change of batch) await writeOne(change);
+      await writeAll(changes.slice(n, n + CHANGES_MAX));
     } catch (error) {
-      if (error instanceof Error)
-        error.message += `\n${t('{n} of {total} keys are done.', { n: done, total: groups.length })}`;
+      if (error instanceof Error) error.message += `\n${done}`;
       throw error;
     }
-    done = end;
-    progress(t('{n} of {total} keys are done.', { n: done, total: groups.length }));
   }
 }

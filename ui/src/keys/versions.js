@@ -1,11 +1,12 @@
 // What the pages about the history of keys share with the first page.
 // No request has `recurse`: an agent of an older version ignores `history`, and would send all values.
-import { may } from '../api.js';
-import { html } from '../lib.js';
+import { get, may } from '../api.js';
+import { html, useRef } from '../lib.js';
 import { useLive } from '../live.js';
 import { Table } from '../parts/table.js';
 import { encodePath, fitsPath, folderLink, keyLink, link, param, query } from '../route.js';
 import { clock, t, user } from '../text.js';
+import { commonFolder } from './store.js';
 
 /** The versions of one request. One change of a folder can have many. */
 const VERSIONS_MAX = 100;
@@ -109,15 +110,22 @@ export const changeColumns = (name, href) => [
 /** The nearest key or folder that has all keys of a change. @param {Change} change */
 function placeOf({ Key, versions }) {
   if (versions.length === 1 && fitsPath(Key)) return Key;
-  let folder = versions.length === VERSIONS_MAX ? '' : Key.replace(/[^/]*$/, '');
-  while (!fitsPath(folder) || !versions.every((it) => it.Key.startsWith(folder)))
-    folder = folder.replace(/[^/]*\/$/, '');
-  return folder;
+  return versions.length === VERSIONS_MAX ? '' : commonFolder(versions);
 }
 
 /** It shows nothing after a refusal: the first page is about other things. */
 export function LatestChanges() {
-  const [{ data }] = useLive([historyPath('')], false);
+  const known = useRef(/** @type {KeyVersion[]} */ ([]));
+  // Only the first request may have to scan the history.
+  async function load() {
+    const earlier = known.current;
+    const after = earlier[0]?.Index ?? 0;
+    /** @type {KeyVersion[]} */
+    const found = (await get(`${historyPath('')}&stale&after=${after}`)) ?? [];
+    const newer = found.filter((it) => it.Index > after);
+    return (known.current = [...newer, ...earlier].slice(0, VERSIONS_MAX));
+  }
+  const [{ data }] = useLive([load], false);
   const rows = changesOf(data)?.changes.slice(0, LATEST_MAX);
   /** @param {Change} row */
   const href = (row) => viewLink(placeOf(row), { mode: 'history', to: row.Index });

@@ -1,7 +1,7 @@
 // What is wrong, the worst first, each with the page that explains it.
 import { lacks, may, token } from '../api.js';
 import { RunningPushes } from '../keys/applied.js';
-import { LatestChanges } from '../keys/versions.js';
+import { LatestChanges, viewLink } from '../keys/versions.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '../parts/basics.js';
@@ -19,7 +19,7 @@ const SHOWN_MAX = 20;
 const cause = (check) => check && [meaning(check), since(check) && ` (${since(check)})`];
 
 /** @template Row
- * @param {Page<Row> | undefined} page @param {(row: Row) => Problem | []} show
+ * @param {Pick<Page<Row>, 'Rows' | 'Total'> | undefined} page @param {(row: Row) => Problem | []} show
  * @param {(n: number) => string} more @param {string} href @returns {Problem[]} */
 function ofList(page, show, more, href) {
   const count = page ? page.Total - page.Rows.length : 0;
@@ -94,6 +94,15 @@ const ofFlapping = (check) => ({
     node: user(check.Node),
   }),
   why: t('Its status has changed at least four times in ten minutes.'),
+});
+
+/** @param {NodeProgress} report @returns {Problem} */
+const ofRefusal = (report) => ({
+  id: `configuration ${report.Node}`,
+  status: 'warning',
+  href: viewLink(report.Syncs[0].Prefix, { mode: 'applied' }),
+  what: rich('The node {name} cannot apply its configuration.', { name: bold(report.Node) }),
+  why: user(report.Error, 600),
 });
 
 /** @param {Loaded<Autopilot>} servers @param {Certificates | undefined} certificates
@@ -172,20 +181,30 @@ function ofCluster({ data, error }, certificates, backup) {
 
 export function NowPage() {
   const isOperator = may('operator:read');
-  const [services, nodes, flapping, servers, certificates, backup] = useLive([
+  const [services, nodes, flapping, servers, certificates, backup, applied] = useLive([
     `list/services?status=failing&limit=${SHOWN_MAX}`,
     `list/nodes?status=failing&limit=${SHOWN_MAX}`,
     `list/checks?status=flapping&limit=${SHOWN_MAX}`,
     isOperator && 'operator/autopilot/state',
     isOperator && 'operator/certificates',
     isOperator && 'operator/backup',
+    'kv/?applied&failed',
   ]);
   useKeptFocus();
   /** @param {Service} service */
   const isNamed = (service) =>
     nodes.data?.Rows.some((/** @type {CatalogNode} */ node) => isDueTo(service, node));
+  /** @type {NodeProgress[]} */
+  const reports = applied.data?.Nodes ?? [];
+  const refusing = reports.filter((it) => it.State === 'failed');
   const problems = [
     ...ofCluster(servers, certificates.data, backup.data),
+    ...ofList(
+      { Rows: refusing.slice(0, SHOWN_MAX), Total: refusing.length },
+      ofRefusal,
+      (n) => t('{n} more nodes cannot apply their configuration.', { n }),
+      viewLink('', { mode: 'applied' }),
+    ),
     ...ofList(
       nodes.data,
       (row) => ofNode(row, services.data?.Rows ?? []),
@@ -287,7 +306,7 @@ export function NowPage() {
         </ul>
       `
     }
-    <${LatestChanges} />
+    <${LatestChanges} key=${token.value} />
     ${
       !isBlind &&
       lacks('operator:read') &&
