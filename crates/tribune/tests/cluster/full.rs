@@ -25,17 +25,17 @@ const VALUE_BYTES: usize = 512 * 1024;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// A file system in memory.
-struct SmallDisk(PathBuf);
+pub struct SmallDisk(pub PathBuf);
 
 impl SmallDisk {
-    fn make(mount: PathBuf) -> Option<SmallDisk> {
+    pub fn make(mount: PathBuf) -> Option<SmallDisk> {
         std::fs::create_dir_all(&mount).ok()?;
         let disk = SmallDisk(mount);
         disk.mount("", DISK_MIB)?;
         Some(disk)
     }
 
-    fn mount(&self, how: &str, mib: u64) -> Option<()> {
+    pub fn mount(&self, how: &str, mib: u64) -> Option<()> {
         let options = format!("{how}size={mib}m");
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&self.0);
@@ -147,4 +147,15 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
     let mount = std::env::temp_dir().join(format!("tribune-full-{}", std::process::id()));
     let disk = SmallDisk::make(mount.clone()).expect("root may mount a tmpfs");
     filled_up(&disk, &mount.join("data"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn deleting_all_keys_frees_a_full_disk_in_spite_of_their_history() {
+    let dir = crate::temp_dir();
+    let disk = SmallDisk::make(dir.path().join("disk")).expect("root may mount a tmpfs");
+    let agent = start(&server(&disk.0.join("data")));
+    fill(&agent);
+    assert!(is_good(&agent.connect().unwrap().send("DELETE", "/v1/kv/?recurse", b"")));
+    tribune_testkit::wait_until_equal("a write", &Some(200), || Ok(write(&agent))).unwrap();
 }

@@ -105,3 +105,16 @@ fn a_truncated_file_of_registrations_is_noticed() {
     std::fs::write(&path, bytes).expect("written");
     start(&server(dir));
 }
+
+#[test]
+fn a_log_that_an_older_copy_has_overwritten_is_noticed() {
+    let dir = used(false);
+    let files = std::fs::read_dir(dir.path().join("log")).unwrap().map(|it| it.unwrap().path());
+    let copy = Vec::from_iter(files.map(|path| (std::fs::read(&path).unwrap(), path)));
+    stop(start(&server(dir.path())));
+    copy.into_iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    let error = server(dir.path()).start().unwrap_err().to_string();
+    assert!(error.contains("older copy"), "{error}");
+    let agent = start(&server(dir.path()).arg("-accept-missing=log"));
+    assert_eq!(get(&agent, "/v1/kv/k249?raw").1, "v");
+}

@@ -15,6 +15,7 @@ mod backup;
 mod balancer;
 mod commands;
 mod disk;
+mod drill;
 mod encryption;
 mod end;
 mod full;

@@ -54,14 +54,17 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
             json!({ "Node": "node1", "Coord": { "Vec": [0, 0, 0, 0, 0, 0, 0, 0] } })
         }
         "/v1/agent/check/register" => json!({ "Name": "c", "TTL": "1h", "ServiceID": "web" }),
-        "/v1/internal/acl/authorize" | "/v1/kv-push/" => json!([]),
+        "/v1/internal/acl/authorize" | "/v1/kv-push/" | "/v1/dry-run/kv-push/" => json!([]),
         "/v1/agent/sync" => json!({ "Name": "folder", "Prefix": "web" }),
         "/v1/agent/service/register" => json!({ "Name": "web" }),
         _ => json!({}),
     };
-    if pattern.starts_with("/v1/kv-") {
+    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot", "/rotate"].into_iter().any(has) {
         // These refuse parameters that they do not know.
         return (format!("{pattern}{rest}?pretty"), body);
+    }
+    if pattern.starts_with("/v1/node/") {
+        return (format!("{pattern}{rest}?enable=false"), body);
     }
     let more = match pattern {
         "/v1/feed" => "&topic=service:web",

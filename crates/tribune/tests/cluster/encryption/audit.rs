@@ -161,3 +161,25 @@ fn a_token_that_floods_leaves_room_for_another_one_and_unknown_tokens_gain_nothi
     assert_eq!(unknown.by_ref().filter(|status| *status == 429).take(20).count(), 20);
     assert_eq!(read("root"), 200);
 }
+
+#[test]
+fn the_standard_output_names_each_changed_key_and_is_never_rotated() {
+    let dir = temp_dir();
+    let link = dir.path().join("stdout");
+    std::os::unix::fs::symlink("/proc/self/fd/1", &link).unwrap();
+    let sink = format!("sink \"a\" {{ path = {link:?} rotate_bytes = 1 }}");
+    let agent =
+        AgentCommand::dev(program_path()).config(&format!("audit {{ enabled = true {sink} }}"));
+    let mut agent = agent.start().unwrap();
+    for (method, path, body, names) in [
+        ("PUT", "kv-push/a/", r#"[{"Key":"a/1"},{"Key":"a/2"}]"#, r#""set key a/1","set key a/2""#),
+        ("DELETE", "kv/a/1?recurse", "", r#""delete key a/1""#),
+        ("PUT", "kv-undo/a/", "", r#""set key a/1""#),
+        ("PUT", "kv-purge/a/", "", r#""purge key a/1""#),
+        ("PUT", "txn", r#"[{"KV":{"Verb":"set","Key":"\u009b"}}]"#, r#""set key \u009b""#),
+    ] {
+        eventually(agent.http, "", method, &format!("/v1/{path}"), body);
+        agent.process.wait_for_log(&format!("\"names\":[{names}]")).unwrap();
+    }
+    assert!(link.is_symlink());
+}

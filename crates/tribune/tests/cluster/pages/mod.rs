@@ -3,7 +3,7 @@
 mod page;
 mod play;
 mod shell;
-mod stage;
+pub mod stage;
 mod targets;
 
 use std::collections::BTreeSet;
@@ -53,6 +53,7 @@ pages! {
     rust "rust"
     security "security/README"
     security_audit "security/audit"
+    security_lost_servers "security/lost-servers"
     ui "ui/README": "needs curl"
     watching "watching": "needs curl"
     when_servers_fail "when-servers-fail": "needs curl"

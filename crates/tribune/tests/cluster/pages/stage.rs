@@ -100,7 +100,7 @@ impl Stage {
 }
 
 /// A network for this page alone, with all usual ports free at its first address.
-fn reserve_network() -> (Ipv4Addr, UdpSocket) {
+pub fn reserve_network() -> (Ipv4Addr, UdpSocket) {
     // Any start is right. This one rarely meets another process, or a network that was just used.
     static PAGES: AtomicU32 = AtomicU32::new(0);
     let first =

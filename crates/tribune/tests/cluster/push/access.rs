@@ -124,3 +124,68 @@ fn a_token_without_rights_sees_neither_history_nor_reports() {
     let refusal = push(http, &format!("token={insider}"), &[("one", "4")]).expect_err("a refusal");
     assert_has(&refusal.to_string(), "403");
 }
+
+#[test]
+fn answers_reveal_neither_hidden_keys_nor_the_token() {
+    let fleet = Fleet::start(1, CLOSED);
+    let http = fleet.servers[0].http;
+    let (_, secret) = reader(http, "other/");
+    let answers = || {
+        [
+            "kv/app/?diff",
+            "kv/app/?history",
+            "kv/app/?at=1",
+            "kv/app/?diff=1",
+            "kv/a?at&diff",
+            &format!("kv/a?at={secret}"),
+        ]
+        .map(|path| {
+            let answer =
+                request(http, "GET", &format!("/v1/{path}&token={secret}"), &[], None).expect(path);
+            assert!(!answer.text().contains(&secret), "{path}");
+            assert!(
+                answer.status != 400 || answer.header("X-Content-Type-Options").is_some(),
+                "{path}"
+            );
+            (
+                answer.status,
+                answer.text(),
+                answer.header("X-Consul-Results-Filtered-By-ACLs").is_some(),
+            )
+        })
+    };
+    let before = answers();
+    ["old", "new"]
+        .iter()
+        .for_each(|value| _ = push(http, ROOT, &[("one", value)]).expect("a push"));
+    run(http, 0, &["kv purge", "-token=root", "-yes", "app/"]);
+    assert_eq!(answers(), before);
+}
+
+#[test]
+fn a_token_file_is_read_again_and_a_dry_run_needs_the_permission_to_write() {
+    let fleet = Fleet::start(1, CLOSED);
+    let (http, file) = (fleet.servers[0].http, fleet.path("token"));
+    let (accessor, first) = reader(http, "app/");
+    std::fs::write(&file, first).expect("a file");
+    let (token, folder) = (
+        format!("-token-file={}", file.display()),
+        format!("-folder={}", fleet.path("etc").display()),
+    );
+    let _sync = super::spawn(http, &["sync", &token, "-prefix=app/", &folder]);
+    push(http, ROOT, &[("one", "old")]).expect("a push");
+    await_file(&fleet.path("etc/one"), "old");
+    std::fs::write(&file, reader(http, "app/").1).expect("a file");
+    send(http, "DELETE", &format!("/v1/acl/token/{accessor}?{ROOT}"), "").expect("a delete");
+    push(http, ROOT, &[("one", "new")]).expect("a push");
+    await_file(&fleet.path("etc/one"), "new");
+
+    let source = fleet.source(&[("one", "newer")]);
+    assert_has(&run(http, 1, &["kv push", &token, "-dry-run", "app/", &source]), "key:write");
+    assert_has(&run(http, 1, &["kv undo", &token, "-dry-run", "app/"]), "key:write");
+    fleet.source(&[("one", &"x".repeat(600_000))]);
+    assert_has(
+        &run(http, 1, &["kv push", "-token=root", "-dry-run", "app/", &source]),
+        "the limit is",
+    );
+}

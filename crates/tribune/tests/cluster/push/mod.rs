@@ -3,6 +3,7 @@
 mod access;
 mod files;
 mod history;
+mod machine;
 mod programs;
 mod steps;
 mod templates;
@@ -102,13 +103,13 @@ fn run(http: SocketAddr, code: i32, words: &[&str]) -> String {
 }
 
 #[track_caller]
-fn finish(mut process: Process, code: i32) -> String {
+pub fn finish(mut process: Process, code: i32) -> String {
     assert_eq!(process.wait().expect("its end").code(), Some(code), "{}", process.log());
     process.log()
 }
 
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");
 }
 
@@ -144,12 +145,12 @@ fn await_states(http: SocketAddr, query: &str, states: &[&str]) {
 }
 
 /// One field of each row.
-fn column(rows: &Value, field: &str) -> Vec<Value> {
+pub fn column(rows: &Value, field: &str) -> Vec<Value> {
     rows.as_array().expect("a list").iter().map(|row| row[field].clone()).collect()
 }
 
 /// Empty if there is no such file.
-fn read(path: &Path) -> String {
+pub fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 

@@ -1,0 +1,101 @@
+//! What must hold after each step of the drill.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tribune_testkit::{WAIT_MAX, command, wait_until};
+
+use super::site::{BAD, SERVERS, Site, files};
+use crate::push::{column, read};
+
+pub fn check(site: &Site) {
+    wait_until("a working cluster", || works(site)).expect("in time");
+    let keys = site.get(site.entry, "kv/app/?recurse").expect("the keys");
+    let value = STANDARD.encode(format!("{}\n", site.version));
+    assert_eq!(column(&keys, "Value"), vec![value; files(&site.version).len()]);
+    for host in site.agents.keys() {
+        assert_eq!(version_on(site, *host).expect("one version"), site.version);
+        for reload in read(&site.path(&format!("{host}.seen"))).lines() {
+            let seen = Vec::from_iter(reload.split(' '));
+            assert!(seen[0].starts_with("good"), "the program of {host} has seen {reload:?}");
+            assert_eq!(seen, vec![seen[0]; files(seen[0]).len()], "the program of {host}");
+        }
+    }
+    for log in site.running.values().map(|agent| agent.log()) {
+        assert!(!log.contains(BAD) && !log.contains(&site.token), "a secret is in:\n{log}");
+    }
+    let answers = ["kv/?history&limit=10000", "kv/secret/?diff", "kv/vault/?history", "kv-push/"];
+    let answers = answers.map(|path| site.send(site.entry, "GET", path, "").expect(path).text());
+    site.purged.iter().for_each(|value| assert_lacks(&answers.concat(), value));
+}
+
+/// The operator's token works everywhere, each agent has its own, and all nodes are current.
+fn works(site: &Site) -> Result<()> {
+    let health = site.get(site.entry, "operator/autopilot/health")?;
+    ensure!(column(&health["Servers"], "Voter") == [true; SERVERS.len()], "{health}");
+    let applied = site.get(site.entry, "kv/app/?applied")?;
+    ensure!(column(&applied["Nodes"], "State") == vec!["current"; site.agents.len()], "{applied}");
+    let critical = site.get(site.entry, "health/state/critical")?;
+    ensure!(column(&critical, "Node").is_empty(), "{critical}");
+    for host in site.agents.keys() {
+        let own = site.get(*host, "agent/sync")?;
+        ensure!(own[0]["Applied"].is_object() && own[0]["Error"] == "", "{own}");
+        ensure!(version_on(site, *host)? == site.version, "{host} has another version");
+    }
+    for host in site.running.keys() {
+        site.get(*host, "acl/token/self")?;
+        let question =
+            format!("+short +tries=1 -p 8600 @{} consul.service.consul", site.address(*host));
+        let answer = command("dig").args(question.split(' ')).output()?;
+        ensure!(answer.stdout.starts_with(b"127."), "DNS fails on {host}");
+    }
+    Ok(())
+}
+
+/// The version of a node's files; an error unless they are one whole version.
+pub fn version_on(site: &Site, host: u8) -> Result<String> {
+    let root = site.path(&format!("{host}/etc"));
+    let (found, version) = (listing(&root, "")?, std::fs::read_to_string(root.join("top"))?);
+    let is_whole =
+        found == files(&version) && found.iter().all(|it| read(&root.join(it)) == version);
+    ensure!(is_whole, "{host} has a mix: {found:?}");
+    Ok(version.trim().to_owned())
+}
+
+fn listing(root: &Path, folder: &str) -> Result<Vec<String>> {
+    let mut all = Vec::new();
+    for entry in std::fs::read_dir(root.join(folder))? {
+        match format!("{folder}{}", entry?.file_name().display()) {
+            name if name.contains(".tribune-") => {}
+            name if root.join(&name).is_dir() => all.extend(listing(root, &format!("{name}/"))?),
+            name => all.push(name),
+        }
+    }
+    all.sort();
+    Ok(all)
+}
+
+/// What the feed replays of a key after an index, up to this value.
+pub fn replay(site: &Site, key: &str, from: u64, last: &str) -> Result<String> {
+    let mut stream = TcpStream::connect((site.address(site.entry), 8500))?;
+    stream.set_read_timeout(Some(WAIT_MAX))?;
+    let query = format!("topic=key:{key}&values=both&from={from}&token={}", site.token);
+    write!(stream, "GET /v1/feed?{query} HTTP/1.0\r\n\r\n")?;
+    let (mut lines, mut events) = (BufReader::new(stream), String::new());
+    while !events.contains(&STANDARD.encode(last)) {
+        ensure!(lines.read_line(&mut events)? > 0, "{events}");
+    }
+    Ok(events)
+}
+
+#[track_caller]
+pub fn assert_lacks(text: &str, value: &str) {
+    assert!(
+        !text.contains(value) && !text.contains(&STANDARD.encode(value)),
+        "{value} is in {text}"
+    );
+}
