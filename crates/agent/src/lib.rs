@@ -37,7 +37,7 @@ mod wan_pool;
 mod watches;
 
 pub use tribune_runtime::disk::private_file;
-pub use tribune_runtime::server::recovery;
+pub use tribune_runtime::server::{node_accessor, recovery};
 pub use tribune_runtime::tls as certificates;
 pub use tribune_state::backup::tokens::NEW_NODE_POLICY;
 
@@ -45,6 +45,7 @@ pub use self::host::resolver::use_built_in_resolver;
 pub use self::log::Log;
 pub use self::run::run;
 pub use self::self_registration::Build;
+pub use self::tls::try_certificates;
 
 /// Why the agent cannot start, reload or go on: a text for its operator.
 type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use rustls::NamedGroup;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use serde_json::Value as Json;
 use tribune_client::tls::TlsFiles;
 
@@ -180,7 +180,7 @@ fn with_curves(
 
 /// The named suites of TLS 1.2, and all of TLS 1.3, as in Go.
 fn with_suites(names: &[String]) -> Result<CryptoProvider, TlsSettingsError> {
-    let mut provider = ring::default_provider();
+    let mut provider = CryptoProvider::clone(&tribune_client::tls::provider());
     if names.is_empty() {
         return Ok(provider);
     }
@@ -210,7 +210,7 @@ mod tests {
     fn groups_of_the_key_exchange_can_be_selected() {
         let groups = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-            let provider = with_curves(ring::default_provider(), &names).ok()?;
+            let provider = with_curves(with_suites(&[]).ok()?, &names).ok()?;
             Some(provider.kx_groups.iter().map(|group| group.name()).collect::<Vec<_>>())
         };
         assert_eq!(groups(&["X25519MLKEM768", "X25519"]), Some(vec![NamedGroup::X25519]));

@@ -32,7 +32,7 @@ use crate::access::AgentAccess;
 const FILE: &str = "agent-certificate.pem";
 /// The wait after a failure doubles between these.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Shorter waits are usual while a cluster starts.
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How often the agent reads the clock, which may be set.

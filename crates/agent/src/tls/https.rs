@@ -6,11 +6,11 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
-use tribune_client::tls::{TlsFiles, identity, roots};
+use rustls::ServerConfig;
+use rustls::sign::SingleCertAndKey;
+use tribune_client::tls::{TlsFiles, certified, identity, roots};
 use tribune_config::{TlsListener, tls_provider};
-use tribune_runtime::tls::OwnCertificate;
+use tribune_runtime::tls::{ClientVerifier, OwnCertificate};
 
 use super::versions;
 use crate::Failure;
@@ -33,17 +33,19 @@ pub fn server(
     let builder = builder.with_protocol_versions(versions(&listener.version_min));
     let builder = builder.map_err(|error| unfit(&error))?;
     let builder = if listener.verify_incoming {
-        let roots = roots(&files)?.unwrap_or_else(RootCertStore::empty);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
-        builder.with_client_cert_verifier(verifier.map_err(|error| unfit(&error))?)
+        let roots = roots(&files)?
+            .filter(|it| !it.is_empty())
+            .ok_or_else(|| unfit(&"ca_file and ca_path have no certificate"))?;
+        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
+            roots,
+            provider.signature_verification_algorithms,
+        )))
     } else {
         builder.with_no_client_auth()
     };
     let mut config = match identity(&files)? {
         None => builder.with_cert_resolver(automatic.clone()),
-        Some((chain, key)) => {
-            builder.with_single_cert(chain, key).map_err(|error| unfit(&error))?
-        }
+        Some(own) => builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified(&own)?))),
     };
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))

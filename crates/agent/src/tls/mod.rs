@@ -10,12 +10,12 @@ mod tests;
 
 use std::sync::Arc;
 
-use rustls::sign::CertifiedKey;
+use rustix::fs::{Access, access};
 use rustls::{ALL_VERSIONS, RootCertStore, SupportedProtocolVersion, version};
 use tokio::sync::watch;
-use tribune_client::tls::{TlsFiles, identity, roots};
-use tribune_config::{RuntimeConfig, tls_provider};
-use tribune_runtime::tls::{OwnCertificate, PortTls, PortTlsSettings, server_name};
+use tribune_client::tls::{TlsFiles, certified, identity, roots};
+use tribune_config::{RuntimeConfig, TlsListener, tls_provider};
+use tribune_runtime::tls::{OwnCertificate, PortTls, PortTlsSettings, server_name, trial};
 
 use self::expiry::UsedCertificate;
 use crate::Failure;
@@ -77,8 +77,8 @@ impl AgentTls {
             (tls_provider(&rpc.files, "internal_rpc")?, TlsFiles::from(&rpc.files));
         let gets_certificate = auto_encrypt::is_on(config);
         let own = match identity(&files)?.filter(|_| !gets_certificate) {
-            Some((chain, key)) => {
-                let own = CertifiedKey::from_der(chain, key, &provider)?;
+            Some(identity) => {
+                let own = certified(&identity)?;
                 Arc::new(OwnCertificate(watch::Sender::new(Some(own.into()))))
             }
             None => self.automatic.clone(),
@@ -99,6 +99,34 @@ impl AgentTls {
             has_auto_encrypt: gets_certificate
                 || (config.role.server && security.signs_certificates),
         })?)
+    }
+}
+
+/// Tries the certificates for `validate`. Files that cannot be opened may be on another machine.
+/// Returns a warning if the agent may work in spite of a fault.
+///
+/// # Errors
+/// If the agent would not start, or its peers would refuse it.
+pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
+    let are_here = |it: &TlsListener| {
+        [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file]
+            .into_iter()
+            .flatten()
+            .all(|path| access(path, Access::READ_OK).is_ok())
+    };
+    let (tls, rpc, is_server) = (AgentTls::default(), &config.rpc_tls, config.role.server);
+    if !config.network.https.is_empty() && are_here(&config.https) {
+        https::server(&config.https, "https", &tls.automatic)?;
+    }
+    if !are_here(&rpc.files) || !rpc.is_required(is_server) {
+        return Ok(None);
+    }
+    // A client agent cannot know which CAs its servers trust.
+    let has_peers = config.role.bootstrap_expect > 1
+        || !config.role.bootstrap && config.role.bootstrap_expect == 0;
+    match trial(&tls.port_of(config)?, is_server) {
+        Some(why) if is_server && has_peers => Err(why.into()),
+        warning => Ok(warning),
     }
 }
 

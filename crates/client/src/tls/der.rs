@@ -1,19 +1,41 @@
-//! The elements of DER that `tls` takes apart or writes itself. webpki reads certificates.
+//! The elements of DER that `tls` takes apart or writes itself. webpki validates certificates.
 //!
 //! Source: ITU-T X.690, sections 8.1 and 10.1.
 
 /// The tag of a list of elements.
 pub(super) const SEQUENCE: u8 = 0x30;
 
-/// Splits a sequence of at most 64 KiB off: its content, and what follows it.
-pub(super) fn split_sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = match bytes {
-        [SEQUENCE, length @ ..=0x7f, rest @ ..] => (u16::from(*length), rest),
-        [SEQUENCE, 0x81, length, rest @ ..] => (u16::from(*length), rest),
-        [SEQUENCE, 0x82, high, low, rest @ ..] => (u16::from_be_bytes([*high, *low]), rest),
-        _ => return None,
-    };
-    rest.split_at_checked(usize::from(length))
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Element<'a> {
+    pub tag: u8,
+    pub content: &'a [u8],
+    /// With its tag and length.
+    pub whole: &'a [u8],
+}
+
+/// None unless the bytes are whole elements of at most 64 KiB each.
+pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
+    let mut all = Vec::new();
+    while let [tag, rest @ ..] = bytes {
+        let (head, length) = match rest {
+            [length @ ..=0x7f, ..] => (2, u16::from(*length)),
+            [0x81, length, ..] => (3, u16::from(*length)),
+            [0x82, high, low, ..] => (4, u16::from_be_bytes([*high, *low])),
+            _ => return None,
+        };
+        let (whole, rest) = bytes.split_at_checked(head + usize::from(length))?;
+        all.push(Element { tag: *tag, content: whole.get(head..)?, whole });
+        bytes = rest;
+    }
+    Some(all)
+}
+
+/// The elements of a sequence that fills the bytes.
+pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<Element<'_>>> {
+    match *elements(bytes)? {
+        [Element { tag: SEQUENCE, content, .. }] => elements(content),
+        _ => None,
+    }
 }
 
 /// An element with these parts as its content. None above 64 KiB.
@@ -40,17 +62,17 @@ mod tests {
         fn what_is_written_is_read(length in 0_usize..700, rest: [u8; 3]) {
             let content = vec![7; length];
             let written = element(SEQUENCE, &[&content, &rest]).unwrap();
-            let read = [written.as_slice(), &rest].concat();
-            let (found, after) = split_sequence(&read).unwrap();
-            prop_assert_eq!(found, [content.as_slice(), &rest].concat());
-            prop_assert_eq!(after, rest);
+            let read = written.repeat(2);
+            let found = elements(&read).unwrap();
+            prop_assert_eq!(found[0].content, [content.as_slice(), &rest].concat());
+            prop_assert_eq!(found[1].whole, written);
         }
 
         #[test]
         fn any_bytes_are_read_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 1..9)) {
-            let _ = split_sequence(&bytes);
+            let _ = sequence(&bytes);
             bytes[0] = SEQUENCE;
-            let _ = split_sequence(&bytes);
+            let _ = sequence(&bytes);
         }
     }
 }

@@ -4,7 +4,12 @@
 mod any_server;
 #[cfg(any(test, not(feature = "ring")))]
 mod basic;
+pub mod chain;
+mod constraints;
+#[cfg(feature = "curves")]
+mod curves;
 mod der;
+mod fields;
 mod named_server;
 mod provider;
 mod system_roots;
@@ -16,12 +21,15 @@ use std::sync::Arc;
 
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use self::any_server::AnyServer;
+pub use self::fields::{readable, reissue};
+pub use self::provider::provider;
 use crate::error::{Cause, ErrorKind, is_tls};
 
 /// Files for TLS. By default the system's roots are trusted and no certificate is presented.
@@ -98,7 +106,7 @@ impl Credentials {
                 RootCertStore::empty()
             })
         };
-        let provider = provider::provider();
+        let provider = provider();
         let provider = if verify { provider } else { any_server::with_all_curves(&provider) };
         let builder = ClientConfig::builder_with_provider(provider);
         #[expect(clippy::expect_used, reason = "each provider has suites for these versions")]
@@ -113,10 +121,12 @@ impl Credentials {
             builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer))
         };
         // `identity` has checked that the key fits.
-        let with_identity = self.identity.as_ref().and_then(|(chain, key)| {
-            builder.clone().with_client_auth_cert(chain.clone(), key.clone_key()).ok()
-        });
-        (with_identity.unwrap_or_else(|| builder.with_no_client_auth()), unread)
+        let own = self.identity.as_ref().and_then(|identity| certified(identity).ok());
+        let config = match own {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+            None => builder.with_no_client_auth(),
+        };
+        (config, unread)
     }
 }
 
@@ -258,18 +268,28 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
             key_file,
             format!("it is not the key of the first certificate in {cert_file:?}"),
         ),
-        rustls::Error::InvalidCertificate(_) => TlsError::new(
+        rustls::Error::InvalidCertificate(why) => TlsError::new(
             cert_file,
-            "it is damaged, or of X.509 version 1: make a new one with `tribune tls cert create`",
+            format!("it has an unknown critical extension or a malformed field: {why}"),
         ),
         _ => TlsError::new(
             key_file,
-            "it is no P-256, P-384, Ed25519 or RSA key of 2048 to 4096 bits",
+            "it is no P-256, P-384, P-521, Ed25519 or RSA key of 2048 to 4096 bits",
         ),
     };
-    rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider::provider())
-        .map_err(unfit)?;
-    Ok(Some((chain, key)))
+    let identity = (chain, key);
+    certified(&identity).map_err(unfit)?;
+    Ok(Some(identity))
+}
+
+/// # Errors
+/// If the key is of an unknown kind, or does not fit the certificate.
+pub fn certified((chain, key): &Identity) -> Result<CertifiedKey, rustls::Error> {
+    let first = chain.iter().take(1).map(readable).collect();
+    Ok(CertifiedKey {
+        cert: chain.clone(),
+        ..CertifiedKey::from_der(first, key.clone_key(), &provider())?
+    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::der::{SEQUENCE, element, split_sequence};
+use super::chain::{self, Role};
+use super::readable;
 
 #[derive(Debug)]
 struct NamedServer {
@@ -38,29 +39,6 @@ impl NamedServer {
     }
 }
 
-/// A certificate in the form that webpki reads. Those of version 1 lack the number of the version;
-/// old programs and `openssl x509 -signkey` make them. The signature does not fit the new form. It
-/// shows nothing anyway, since it is by the certificate's own key: the handshake proves that the
-/// server has that.
-///
-/// Source: RFC 5280, section 4.1.
-fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
-    as_version_3(certificate).map_or_else(|| certificate.clone(), CertificateDer::from)
-}
-
-/// None if the certificate names its version.
-fn as_version_3(certificate: &[u8]) -> Option<Vec<u8>> {
-    let (whole, _) = split_sequence(certificate)?;
-    let (fields, signature) = split_sequence(whole)?;
-    if fields.first() == VERSION_3.first() {
-        return None;
-    }
-    element(SEQUENCE, &[&element(SEQUENCE, &[VERSION_3, fields])?, signature])
-}
-
-/// The first field of a certificate. It counts from 0.
-const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
-
 impl ServerCertVerifier for NamedServer {
     fn verify_server_cert(
         &self,
@@ -70,7 +48,7 @@ impl ServerCertVerifier for NamedServer {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let certificate = &readable(certificate);
+        let (original, certificate) = (certificate, &readable(certificate));
         let verified = self.usual.verify_server_cert(certificate, others, server, ocsp, now);
         let refused = match &verified {
             Err(Error::InvalidCertificate(refused)) => refused,
@@ -86,7 +64,9 @@ impl ServerCertVerifier for NamedServer {
                 | CertificateError::NotValidForNameContext { .. }
         );
         if !may_be_named || !self.is_named(certificate) {
-            return verified;
+            chain::verify(original, others, &self.roots, Role::Server, now)?;
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, server)?;
+            return Ok(ServerCertVerified::assertion());
         }
         match verify_server_name(&ParsedCertificate::try_from(certificate)?, server) {
             // An old certificate has no name to compare. The user has named this very one.
@@ -131,6 +111,7 @@ mod tests {
     use rustls::version::{TLS12, TLS13};
     use tokio_rustls::TlsAcceptor;
 
+    use super::super::der::{SEQUENCE, element, sequence};
     use super::super::provider::provider;
     use super::super::{Credentials, shake};
     use super::*;
@@ -169,10 +150,9 @@ mod tests {
         let mut params = CertificateParams::default();
         params.not_after = rcgen::date_time_ymd(until, 1, 1);
         let newer = params.self_signed(pair).unwrap();
-        let (whole, _) = split_sequence(newer.der()).unwrap();
-        let (fields, signature) = split_sequence(whole).unwrap();
-        let fields = element(SEQUENCE, &[fields.strip_prefix(VERSION_3).unwrap()]).unwrap();
-        let algorithm = element(SEQUENCE, &[split_sequence(signature).unwrap().0]).unwrap();
+        let parts = sequence(newer.der()).unwrap();
+        let (fields, algorithm) =
+            (element(SEQUENCE, &[&parts[0].content[5..]]).unwrap(), parts[1].whole.to_vec());
         let signature = element(0x03, &[&[0], &pair.sign(&fields).unwrap()]).unwrap();
         element(SEQUENCE, &[&fields, &algorithm, &signature]).unwrap().into()
     }

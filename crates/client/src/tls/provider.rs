@@ -9,13 +9,15 @@ use rustls::crypto::CryptoProvider;
 
 #[cfg(any(test, not(feature = "ring")))]
 use super::basic;
+#[cfg(feature = "curves")]
+use super::curves::provider as own;
 
 /// The provider for connections of the client.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(own()))
 }
 
-#[cfg(feature = "ring")]
+#[cfg(all(feature = "ring", not(feature = "curves")))]
 fn own() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, PublicKeyData,
-    SanType, SerialNumber, SignatureAlgorithm, SigningKey,
+    GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints,
+    PublicKeyData, SanType, SerialNumber,
 };
-use rustls::SignatureScheme;
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, PrivateKeyDer, UnixTime, alg_id};
 use rustls::sign::Signer;
+use rustls::{RootCertStore, SignatureScheme};
 use time::OffsetDateTime;
+use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::{provider, reissue};
+use x509_parser::extensions::ParsedExtension;
 
-use super::CertificateInfo;
+use super::{CertificateInfo, TlsFault};
 use crate::entropy::random_u64;
 
 /// A certificate is valid from this long ago, for machines whose clocks are behind.
@@ -31,6 +33,8 @@ pub enum AuthorityError {
     Unusable(&'static str),
     #[error("the certificate would end after the year 9999")]
     TooLong,
+    #[error("no peer would accept it: {0}")]
+    Refused(String),
 }
 
 /// A certificate and its private key.
@@ -71,7 +75,8 @@ pub enum LeafUse {
 
 /// A CA with its key.
 pub struct Authority {
-    issuer: Issuer<'static, CaKey>,
+    certificate: CertificateDer<'static>,
+    key: CaKey,
     not_after_s: i64,
 }
 
@@ -101,7 +106,7 @@ impl Authority {
     /// If there is no CA with this key, or it has expired.
     pub fn load(certificates: &[u8], key: &[u8]) -> Result<Authority, AuthorityError> {
         let key = CaKey::parse(key).ok_or(AuthorityError::Unusable(
-            "its key file has no RSA, P-256, P-384 or Ed25519 key in PEM form",
+            "its key file has no RSA, P-256, P-384, P-521 or Ed25519 key in PEM form",
         ))?;
         let is_of_key = |der: &CertificateDer<'_>| {
             x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
@@ -116,7 +121,7 @@ impl Authority {
         if not_after_s <= OffsetDateTime::now_utc().unix_timestamp() {
             return Err(AuthorityError::Unusable("it has expired"));
         }
-        Ok(Authority { issuer: Issuer::from_ca_cert_der(&der, key)?, not_after_s })
+        Ok(Authority { certificate: der, key, not_after_s })
     }
 
     /// A certificate with a new key.
@@ -143,12 +148,43 @@ impl Authority {
         }
         params.subject_alt_names.extend(spec.addresses.iter().copied().map(SanType::IpAddress));
         params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
+        let key_id = self.key_id();
+        params.use_authority_key_identifier_extension = key_id.is_some();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if spec.used_by == LeafUse::Agent {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        Ok(params.signed_by(key, &self.issuer)?.pem())
+        // rcgen cannot write every name or sign with every key, so it makes only a draft.
+        let mut stand_in = CertificateParams::default();
+        stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
+        let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
+        let signed = reissue(draft.der(), &self.certificate, &self.key.algorithm, |body| {
+            self.key.signer.sign(body).ok()
+        });
+        let signed = signed.ok_or(AuthorityError::Unusable("the certificate is too large"))?;
+        self.verify(&signed, params.not_after).map_err(|error| {
+            AuthorityError::Refused(
+                TlsFault::of(&error).unwrap_or(TlsFault::Unusable).explain(&spec.common_name, ""),
+            )
+        })?;
+        let form = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        Ok(pem::encode_config(&pem::Pem::new("CERTIFICATE", signed.to_vec()), form))
+    }
+
+    fn key_id(&self) -> Option<Vec<u8>> {
+        let (_, ca) = x509_parser::parse_x509_certificate(&self.certificate).ok()?;
+        ca.iter_extensions().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+            _ => None,
+        })
+    }
+
+    fn verify(&self, leaf: &CertificateDer<'_>, at: OffsetDateTime) -> Result<(), rustls::Error> {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.certificate.clone())?;
+        let at =
+            UnixTime::since_unix_epoch(Duration::from_secs(at.unix_timestamp().unsigned_abs()));
+        chain::verify(leaf, &[], &roots, Role::Client, at)
     }
 }
 
@@ -175,41 +211,29 @@ fn params(
 /// rcgen reads only PKCS #8, and Consul and OpenSSL write other forms too. rustls reads them all.
 struct CaKey {
     signer: Box<dyn Signer>,
-    algorithm: &'static SignatureAlgorithm,
+    algorithm: AlgorithmIdentifier,
     public: Vec<u8>,
 }
 
 impl CaKey {
     fn parse(pem: &[u8]) -> Option<CaKey> {
         use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
-        let key = any_supported_type(&PrivateKeyDer::from_pem_slice(pem).ok()?).ok()?;
+        let key = provider()
+            .key_provider
+            .load_private_key(PrivateKeyDer::from_pem_slice(pem).ok()?)
+            .ok()?;
         let info = key.public_key()?;
         let public = SubjectPublicKeyInfo::from_der(&info).ok()?.1.subject_public_key.data.to_vec();
         let algorithms = [
-            (SignatureScheme::ECDSA_NISTP256_SHA256, &rcgen::PKCS_ECDSA_P256_SHA256),
-            (SignatureScheme::ECDSA_NISTP384_SHA384, &rcgen::PKCS_ECDSA_P384_SHA384),
-            (SignatureScheme::RSA_PKCS1_SHA256, &rcgen::PKCS_RSA_SHA256),
-            (SignatureScheme::ED25519, &rcgen::PKCS_ED25519),
+            (SignatureScheme::ECDSA_NISTP256_SHA256, alg_id::ECDSA_SHA256),
+            (SignatureScheme::ECDSA_NISTP384_SHA384, alg_id::ECDSA_SHA384),
+            (SignatureScheme::ECDSA_NISTP521_SHA512, alg_id::ECDSA_SHA512),
+            (SignatureScheme::RSA_PKCS1_SHA256, alg_id::RSA_PKCS1_SHA256),
+            (SignatureScheme::ED25519, alg_id::ED25519),
         ];
         let (signer, algorithm) = algorithms
             .into_iter()
             .find_map(|(scheme, algorithm)| Some((key.choose_scheme(&[scheme])?, algorithm)))?;
         Some(CaKey { signer, algorithm, public })
-    }
-}
-
-impl PublicKeyData for CaKey {
-    fn der_bytes(&self) -> &[u8] {
-        &self.public
-    }
-
-    fn algorithm(&self) -> &'static SignatureAlgorithm {
-        self.algorithm
-    }
-}
-
-impl SigningKey for CaKey {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        self.signer.sign(message).map_err(|_| rcgen::Error::RemoteKeyError)
     }
 }

@@ -1,6 +1,7 @@
 //! Why two agents cannot use a connection, in words for the logs of both.
 
 use rustls::{AlertDescription as Alert, CertificateError, Error};
+use tribune_client::tls::chain::ChainError;
 
 /// The numbers are sent, and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,12 +15,25 @@ pub(crate) enum TlsFault {
     Unusable = 6,
     NoAutoEncrypt = 7,
     NoCommonSettings = 8,
+    Usage = 9,
+    Constraints = 10,
+    Algorithm = 11,
 }
 
 impl TlsFault {
     pub fn of_number(number: u8) -> TlsFault {
         use TlsFault::*;
-        let all = [NoTls, NoCertificate, OtherCa, Expired, NotServer, NoAutoEncrypt];
+        let all = [
+            NoTls,
+            NoCertificate,
+            OtherCa,
+            Expired,
+            NotServer,
+            NoAutoEncrypt,
+            Usage,
+            Constraints,
+            Algorithm,
+        ];
         all.into_iter().find(|fault| *fault as u8 == number).unwrap_or(Unusable)
     }
 
@@ -27,6 +41,14 @@ impl TlsFault {
     pub fn of(error: &Error) -> Option<TlsFault> {
         use CertificateError::*;
         Some(match error {
+            _ if ChainError::of(error) == Some(ChainError::Constraints) => TlsFault::Constraints,
+            _ if ChainError::of(error) == Some(ChainError::WeakKey) => TlsFault::Algorithm,
+            Error::InvalidCertificate(
+                UnsupportedSignatureAlgorithmContext { .. }
+                | UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+            ) => TlsFault::Algorithm,
+            Error::InvalidCertificate(InvalidPurpose)
+            | Error::AlertReceived(Alert::UnsupportedCertificate) => TlsFault::Usage,
             Error::InvalidCertificate(UnknownIssuer | BadSignature)
             | Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => TlsFault::OtherCa,
             Error::InvalidCertificate(
@@ -62,7 +84,7 @@ impl TlsFault {
             ),
             TlsFault::OtherCa => format!(
                 "the certificate of {who} is from an unknown CA; add that CA to ca_file on the \
-                 other side, or replace the certificate, and reload"
+                 other side, or add intermediate CAs to cert_file, and reload"
             ),
             TlsFault::Expired => format!(
                 "the certificate of {who} has expired or is not valid yet; check the clocks, or \
@@ -73,9 +95,21 @@ impl TlsFault {
                  server; make one with `tribune tls cert create -server -dc={datacenter} \
                  -domain={domain}`"
             ),
+            TlsFault::Usage => format!(
+                "the certificate of {who} is not meant for both clients and servers; it and its \
+                 CAs need the extended key usages serverAuth and clientAuth"
+            ),
+            TlsFault::Constraints => format!(
+                "the certificate of {who} violates the name constraints or basic constraints of \
+                 one of its CAs"
+            ),
+            TlsFault::Algorithm => format!(
+                "the certificate of {who} is signed with an algorithm that is weak or not \
+                 supported, such as SHA-1, Ed448, or RSA below 2048 bits"
+            ),
             TlsFault::Unusable => format!(
-                "the certificate of {who} is damaged, or not meant for both clients and servers; \
-                 make one with `tribune tls cert create`"
+                "the certificate of {who} or one of its CAs has a field that is not accepted, such \
+                 as an unknown critical extension; run `tribune validate` on its machine"
             ),
             TlsFault::NoAutoEncrypt => {
                 format!("{who} asks for a certificate; set auto_encrypt.allow_tls on the servers")

@@ -6,6 +6,7 @@ mod certificate;
 mod fault;
 mod port;
 pub mod signatures;
+mod trial;
 mod verifiers;
 
 pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
@@ -13,4 +14,6 @@ pub use self::certificate::{CertificateInfo, OwnCertificate, server_name};
 pub(crate) use self::fault::TlsFault;
 pub(crate) use self::port::{PeerRole, Purpose};
 pub use self::port::{PortTls, PortTlsSettings};
+pub use self::trial::trial;
+pub use self::verifiers::ClientVerifier;
 pub(crate) use self::verifiers::LaterVerifier;

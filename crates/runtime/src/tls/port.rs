@@ -11,8 +11,9 @@ use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use tribune_client::tls::chain::{self, Role};
 use tribune_state::connect::CaRoot;
 
 use super::verifiers::{LaterVerifier, ServerVerifier};
@@ -132,10 +133,10 @@ impl PortTls {
             let mut roots = RootCertStore::empty();
             let pems = built_in.iter().map(|root| root.root_cert.as_bytes());
             roots.add_parsable_certificates(pems.flat_map(CertificateDer::from_pem_slice));
-            let info = CertificateInfo::parse(self.verify(chain, roots.into(), now)?);
+            let info = CertificateInfo::parse(verify(chain, &roots, now)?);
             info.map(PeerRole::Node).ok_or(TlsFault::Unusable)
         };
-        let role = match (self.verify(chain, roots.clone(), now), purpose) {
+        let role = match (verify(chain, roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => ParsedCertificate::try_from(certificate)
                 .and_then(|parsed| verify_server_name(&parsed, &self.name))
                 .map_or(Err(TlsFault::NotServer), |()| Ok(PeerRole::Any)),
@@ -144,6 +145,10 @@ impl PortTls {
                 by_built_in().and(Err(TlsFault::NotServer))
             }
             (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => by_built_in(),
+            // The constraints of the configured CA say nothing about the built-in one.
+            (Err(fault @ TlsFault::Constraints), Purpose::Requests) if *has_auto_encrypt => {
+                by_built_in().or(Err(fault))
+            }
             (Err(fault), _) => Err(fault),
         };
         let needs_none = is_open && (purpose == Purpose::Requests || roots.is_empty());
@@ -157,21 +162,17 @@ impl PortTls {
         };
         self.verifier.verify_server_cert(first, others, &self.name, &[], now).is_ok()
     }
+}
 
-    /// The first certificate of a chain that leads to one of these roots.
-    fn verify<'a, 'der>(
-        &self,
-        chain: &'a [CertificateDer<'der>],
-        roots: Arc<RootCertStore>,
-        now: UnixTime,
-    ) -> Result<&'a CertificateDer<'der>, TlsFault> {
-        let (first, others) = chain.split_first().ok_or(TlsFault::NoCertificate)?;
-        let builder =
-            WebPkiClientVerifier::builder_with_provider(roots, self.settings.provider.clone());
-        let verifier = builder.build().map_err(|_| TlsFault::OtherCa)?;
-        let verified = verifier.verify_client_cert(first, others, now);
-        verified.map(|_| first).map_err(|error| TlsFault::of(&error).unwrap_or(TlsFault::Unusable))
-    }
+/// The first certificate of a chain that leads to one of these roots.
+pub(super) fn verify<'a, 'der>(
+    chain: &'a [CertificateDer<'der>],
+    roots: &RootCertStore,
+    now: UnixTime,
+) -> Result<&'a CertificateDer<'der>, TlsFault> {
+    let (first, others) = chain.split_first().ok_or(TlsFault::NoCertificate)?;
+    let verified = chain::verify(first, others, roots, Role::Client, now);
+    verified.map(|()| first).map_err(|error| TlsFault::of(&error).unwrap_or(TlsFault::Unusable))
 }
 
 /// No TLS.

@@ -1,14 +1,16 @@
-//! What rustls checks during a handshake between agents.
+//! What rustls checks during a handshake between agents, or with a client of HTTPS.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::readable;
 
 /// The peer must prove that it has the key of its certificate.
 macro_rules! verify_signatures {
@@ -19,7 +21,7 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signed, &self.algorithms)
+            verify_tls12_signature(message, &readable(certificate), signed, &self.algorithms)
         }
 
         fn verify_tls13_signature(
@@ -28,7 +30,7 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signed, &self.algorithms)
+            verify_tls13_signature(message, &readable(certificate), signed, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -54,12 +56,43 @@ impl ServerCertVerifier for ServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (parsed, algorithms) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, others, now, algorithms)?;
+        chain::verify(certificate, others, &self.roots, Role::Server, now)?;
         if self.verifies_name {
-            verify_server_name(&parsed, name)?;
+            verify_server_name(&ParsedCertificate::try_from(&readable(certificate))?, name)?;
         }
         Ok(ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+/// Demands a certificate from one of the CAs.
+#[derive(Debug)]
+pub struct ClientVerifier {
+    roots: RootCertStore,
+    subjects: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientVerifier {
+    pub fn new(roots: RootCertStore, algorithms: WebPkiSupportedAlgorithms) -> ClientVerifier {
+        ClientVerifier { subjects: roots.subjects(), roots, algorithms }
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        chain::verify(certificate, others, &self.roots, Role::Client, now)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     verify_signatures!();

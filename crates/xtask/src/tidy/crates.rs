@@ -145,7 +145,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("state", &["api"]),
     ("archive", &["state", "api"]),
     ("agent-core", &["state", "storage", "api"]),
-    ("runtime", &["replica", "agent-core", "gossip", "state", "storage"]),
+    ("runtime", &["replica", "agent-core", "gossip", "state", "storage", "client"]),
     ("balancer", &["api"]),
     ("sync", &["client", "agent-core", "state", "api"]),
     ("config", &["sync", "client", "balancer", "agent-core", "state", "api"]),

@@ -1,6 +1,7 @@
 //! TLS between agents, the keys of gossip, `setup`, the audit log and `-hardened`.
 
 mod audit;
+mod chains;
 mod keyring;
 mod refusals;
 mod rollout;
