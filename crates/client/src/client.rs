@@ -465,7 +465,7 @@ impl Client {
         if let Some(token) =
             call.token.as_ref().or(of_file.as_ref()).or(self.shared.config.token.as_ref())
         {
-            request = request.header("X-Consul-Token", token.secret());
+            request = request.header("X-Consul-Token", token.header()?);
         }
         if let Some(auth) = self.shared.config.basic_auth.as_ref().map(Token::secret) {
             request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(auth)));

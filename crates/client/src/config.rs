@@ -44,6 +44,11 @@ impl Token {
     pub fn secret(&self) -> &str {
         &self.0
     }
+
+    pub(crate) fn header(&self) -> Result<hyper::header::HeaderValue, Error> {
+        let why = "the token has a line end or another control character";
+        self.0.parse().map_err(|_| Error::Invalid(why.to_owned()))
+    }
 }
 
 impl fmt::Debug for Token {

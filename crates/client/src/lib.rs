@@ -56,6 +56,9 @@ pub use self::call::{Answer, Meta, Read, WAIT_DEFAULT, Write};
 pub use self::client::Client;
 pub use self::config::{ADDRESS_DEFAULT, Config, Timeouts, Token, token_file};
 pub use self::connection::proxy::Proxies;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub use self::connection::{outside, race};
 pub use self::download::Download;
 pub use self::error::{Cause, Error, ErrorKind, io_text};
 pub use self::lock::{Lock, LockGuard};

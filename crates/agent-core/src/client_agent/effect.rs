@@ -16,6 +16,8 @@ pub enum RequestKind {
     Write,
     /// A read, or a change of the leader's data that may be repeated.
     Read,
+    /// Only one server ever gets it, as a login: a provider accepts a code once.
+    Once,
     /// A write that the agent repeats itself. Like a stale read, it ends at once while no server is
     /// reachable.
     Sync,

@@ -153,7 +153,7 @@ impl<W> ServerRequests<W> {
         match kind {
             RequestKind::Wait => drop(self.waits.insert(body.clone(), number)),
             RequestKind::Write | RequestKind::Sync => drop(self.writes.insert(number)),
-            RequestKind::Read | RequestKind::Stale | RequestKind::Stream => {}
+            RequestKind::Read | RequestKind::Once | RequestKind::Stale | RequestKind::Stream => {}
         }
         self.bytes += body.len();
         let callers = BTreeMap::from([(caller_number, caller)]);
@@ -275,7 +275,7 @@ impl<W> ServerRequests<W> {
             }
             // What the earlier server works on may end there, unless it is in doubt. A waiting
             // query would take too long.
-            if was_doubted || request.sent_to.is_empty() {
+            if was_doubted && request.kind != RequestKind::Once || request.sent_to.is_empty() {
                 moved.push(*number);
             }
         }
@@ -294,7 +294,7 @@ impl<W> ServerRequests<W> {
         for (number, request) in &mut self.requests {
             if request.sent_to.remove(&connection) && request.sent_to.is_empty() {
                 request.losses += 1;
-                let may_repeat = request.losses < LOSSES_MAX;
+                let may_repeat = request.losses < LOSSES_MAX && request.kind != RequestKind::Once;
                 let wait = if may_repeat { self.server_wait } else { Duration::ZERO };
                 lost.push((*number, (now + wait).min(request.begun_at + answer_wait)));
             }

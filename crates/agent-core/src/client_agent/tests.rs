@@ -207,6 +207,7 @@ fn the_requests_of_a_silent_server_go_to_another_one_too() {
     requests.answered_status(seconds(1), number, true);
     let read = requests.begin(seconds(2), RequestKind::Read, "read".into(), 1).number;
     let write = requests.begin(seconds(2), RequestKind::Write, "write".into(), 2).number;
+    let login = requests.begin(seconds(2), RequestKind::Once, "login".into(), 3).number;
     requests.take_effects();
     assert_eq!(requests.next_deadline(), Some(seconds(2) + SLOW_AFTER));
     requests.tick(seconds(2) + SLOW_AFTER);
@@ -219,6 +220,8 @@ fn the_requests_of_a_silent_server_go_to_another_one_too() {
     assert_ne!(address, other);
     requests.connected(silent_at, second);
     assert_eq!(sent(&requests.take_effects(), second), [read, write]);
+
+    assert!(!requests.answered(first, login).expect("an answer").is_uncertain);
 
     // The first answer counts, whoever gives it.
     assert!(requests.answered(first, read).expect("an answer").is_uncertain);
@@ -507,4 +510,13 @@ proptest! {
         prop_assert_eq!(requests.bytes(), 0);
         prop_assert!(model.open.len() == 1, "{:?}", model.open);
     }
+}
+
+#[test]
+fn a_login_is_lost_with_its_connection() {
+    let mut requests = requests(2);
+    let (first, _) = connect(&mut requests, seconds(1));
+    requests.begin(seconds(1), RequestKind::Once, "login".into(), 1);
+    requests.closed(seconds(1), first);
+    assert_eq!(failed(requests.take_effects()), [(1, Failure::Lost)]);
 }

@@ -15,7 +15,7 @@ use super::{Method, jwt};
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
 
 /// What selectors and names can use.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Claims {
     pub value: BTreeMap<String, String>,
@@ -23,7 +23,7 @@ pub(super) struct Claims {
     pub serviceaccount: ServiceAccount,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ServiceAccount {
     pub namespace: String,
@@ -32,10 +32,12 @@ pub(super) struct ServiceAccount {
 }
 
 impl Claims {
-    /// The claims of a JWT that the method names. Missing ones are empty.
+    /// The claims of a JWT that the method names. A null claim is absent.
     pub fn mapped(method: &Method, all: &Value) -> Result<Claims, String> {
-        let find =
-            |name: &str| if name.starts_with('/') { all.pointer(name) } else { all.get(name) };
+        let find = |name: &str| {
+            let found = if name.starts_with('/') { all.pointer(name) } else { all.get(name) };
+            found.filter(|it| !it.is_null())
+        };
         let text = |name: &str, value: &Value| match value {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.clone()),
@@ -44,13 +46,34 @@ impl Claims {
         };
         let mut claims = Claims::default();
         for (from, to) in &method.config.claim_mappings {
-            claims.value.insert(to.clone(), text(from, find(from).unwrap_or(&Value::Null))?);
+            let Some(value) = find(from) else { continue };
+            claims.value.insert(to.clone(), text(from, value)?);
         }
         for (from, to) in &method.config.list_claim_mappings {
-            let texts = jwt::list(find(from)).iter().map(|value| text(from, value));
+            let Some(values) = find(from) else { continue };
+            let texts = jwt::list(Some(values)).iter().map(|value| text(from, value));
             claims.list.insert(to.clone(), texts.collect::<Result<_, _>>()?);
         }
         Ok(claims)
+    }
+
+    /// With an empty value for each absent claim.
+    fn completed(&self, method: &Method) -> Claims {
+        let mut all = self.clone();
+        for name in method.config.claim_mappings.values() {
+            all.value.entry(name.clone()).or_default();
+        }
+        for name in method.config.list_claim_mappings.values() {
+            all.list.entry(name.clone()).or_default();
+        }
+        all
+    }
+
+    /// `x in value` sees that a claim is absent. For `value.x` it is empty: an absent key of a map
+    /// would pass both `matches` and `!= ""`.
+    fn pass(&self, method: &Method, filter: &Filter) -> bool {
+        let all = self.completed(method);
+        filter.matches_by_depth(|depth| if depth == 1 { self } else { &all }, &Budget::default())
     }
 
     /// Has a valid name for each variable.
@@ -72,6 +95,7 @@ impl Claims {
         template: &str,
         form: fn(&str) -> String,
     ) -> Result<String, String> {
+        let values = self.completed(method).value;
         let (mut text, mut rest) = (String::new(), template);
         while let Some((before, after)) = rest.split_once("${") {
             let failed = |why: &str| {
@@ -90,7 +114,7 @@ impl Claims {
                 "serviceaccount.namespace" => account.map(|account| &account.namespace),
                 "serviceaccount.name" => account.map(|account| &account.name),
                 "serviceaccount.uid" => account.map(|account| &account.uid),
-                name => name.strip_prefix("value.").and_then(|name| self.value.get(name)),
+                name => name.strip_prefix("value.").and_then(|name| values.get(name)),
             };
             let value =
                 value.ok_or_else(|| failed(&format!("unknown variable accessed: {name}")))?;
@@ -130,7 +154,7 @@ pub(super) fn bind(
 ) -> Result<Option<Grant>, String> {
     let applies = rule.method.eq_ignore_ascii_case(&method.name)
         && selector(rule)?.is_none_or(|filter| {
-            unmapped(method, &filter).is_none() && filter.matches(claims, &Budget::default())
+            unmapped(method, &filter).is_none() && claims.pass(method, &filter)
         });
     applies.then(|| grant(method, rule, claims, datacenter)).transpose()
 }

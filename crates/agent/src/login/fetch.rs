@@ -1,25 +1,35 @@
 //! One request to a provider, with a limit of time and size. It follows no redirect.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Request, Uri};
-use hyper_util::rt::TokioIo;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Request, StatusCode, Uri};
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_util::task::AbortOnDropHandle;
-use tribune_client::tls::{Credentials, shake};
+use tribune_client::outside::{self, Limits};
+use tribune_client::tls::Credentials;
 
 use crate::Failure;
 
-/// A client agent waits a little longer for the server.
-const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// Hundreds of keys fit.
-const FETCH_BYTES_MAX: usize = 1 << 20;
+const LIMITS: Limits = Limits { time: Duration::from_secs(5), bytes: 1 << 20 };
+/// Kubernetes offers its keys only in the second type.
+const TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.1";
+/// The only words of a provider that an error repeats. Source: RFC 6749, section 5.2.
+const CODES: [&str; 6] = [
+    "invalid_client",
+    "unauthorized_client",
+    "invalid_request",
+    "invalid_grant",
+    "invalid_scope",
+    "unsupported_grant_type",
+];
+
+#[derive(Debug, thiserror::Error)]
+#[error("it answers {status}{}", code.map(|it| format!(" ({it})")).unwrap_or_default())]
+pub(super) struct Refusal {
+    pub status: StatusCode,
+    pub code: Option<&'static str>,
+}
 
 pub(super) struct Endpoint {
     url: Uri,
@@ -49,28 +59,27 @@ impl Endpoint {
         authorization: Option<&str>,
         body: Option<(&str, String)>,
     ) -> Result<Value, String> {
-        let answer = tokio::time::timeout(FETCH_TIME_MAX, self.send(authorization, body)).await;
-        let answer =
-            answer.unwrap_or_else(|_| Err(format!("no answer within {FETCH_TIME_MAX:?}").into()));
-        answer.map_err(|error| {
-            let place = format!("{}{}", self.authority(), self.url.path());
-            tracing::warn!(place, %error, "the provider of an auth method fails");
-            format!("the provider at {place} fails: {error}")
-        })
+        self.send(authorization, body).await.map_err(|error| self.report(&error))
+    }
+
+    /// Logs an error, and returns its text for the caller.
+    pub fn report(&self, error: &Failure) -> String {
+        let place = format!("{}{}", self.authority(), self.url.path());
+        tracing::warn!(place, %error, "the provider of an auth method fails");
+        format!("the provider at {place} fails: {error}")
     }
 
     fn authority(&self) -> &str {
         self.url.authority().map_or("", |host| host.as_str())
     }
 
-    async fn send(
+    /// The error is a [`Refusal`] if the provider has answered with one.
+    pub async fn send(
         &self,
         authorization: Option<&str>,
         body: Option<(&str, String)>,
     ) -> Result<Value, Failure> {
-        let target = self.url.path_and_query().map_or("/", |target| target.as_str());
-        let mut request =
-            Request::get(target).header(HOST, self.authority()).header(ACCEPT, "application/json");
+        let mut request = Request::get(self.url.clone()).header(ACCEPT, TYPES);
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
@@ -78,43 +87,19 @@ impl Endpoint {
             Some((kind, body)) => {
                 request.method("POST").header(CONTENT_TYPE, kind).body(body.into())?
             }
-            None => request.body(Full::default())?,
+            None => request.body(Default::default())?,
         };
-        let has_tls = self.url.scheme_str() == Some("https");
-        let host = self.url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let stream = TcpStream::connect((
-            host,
-            self.url.port_u16().unwrap_or(if has_tls { 443 } else { 80 }),
-        ))
-        .await?;
-        if !has_tls {
-            return exchange(stream, request).await;
+        let answer = outside::send(request, &self.trusted, LIMITS).await?;
+        let json =
+            serde_json::from_str(&tribune_api::text::read(answer.body()).unwrap_or_default());
+        if !answer.status().is_success() {
+            let code = json
+                .ok()
+                .and_then(|json| CODES.into_iter().find(|it| *it == text(&json, "/error")));
+            return Err(Refusal { status: answer.status(), code }.into());
         }
-        exchange(
-            shake(Arc::new(self.trusted.client_config(true).0), &[host], stream).await?,
-            request,
-        )
-        .await
+        Ok(json.map_err(|_| "its answer is not JSON")?)
     }
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<Value, Failure> {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let answer = sender.send_request(request).await?;
-    if !answer.status().is_success() {
-        return Err(format!("it answers {}", answer.status()).into());
-    }
-    let body = Limited::new(answer.into_body(), FETCH_BYTES_MAX).collect().await;
-    let body = body
-        .map_err(|_| format!("its answer is incomplete, or longer than {FETCH_BYTES_MAX} bytes"))?;
-    let bytes = body.to_bytes();
-    let text = tribune_api::text::read(&bytes).unwrap_or_default();
-    Ok(serde_json::from_str(&text).map_err(|_| "its answer is not JSON")?)
 }
 
 /// The text at a JSON pointer; empty if there is none.

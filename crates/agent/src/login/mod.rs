@@ -1,7 +1,7 @@
 //! Login on a server. An auth method turns the credential of another system into claims, and
 //! binding rules turn claims into the grants of a new token.
 //!
-//! Invariant: no credential, and nothing that a provider answers, appears in an error.
+//! Invariant: no credential, and no free text of a provider, appears in an error.
 //! Source: Consul 2.1 documentation, "ACL auth methods"; recording acl/login.
 
 mod binding;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tribune_state::acl::Credential;
 
 use super::binding::Claims;
-use super::fetch::{Endpoint, text};
+use super::fetch::{Endpoint, Refusal, text};
 use super::keys::{decode, encode};
 use super::provider::{Providers, RENEW_AFTER};
 use super::{Identity, Method, jwt};
@@ -82,33 +82,31 @@ pub(super) async fn finish(
     let provider = providers.of(method, RENEW_AFTER).await?;
     let at = |name| Endpoint::new(text(&provider.discovery, name), &config.discovery_ca);
     let verifier = verifier(method, &key, &state).unwrap_or_default();
-    let mut fields = vec![
+    let fields = [
         ("grant_type", "authorization_code"),
         ("code", code.expose()),
         ("redirect_uri", &state.redirect_uri),
         ("code_verifier", &verifier),
     ];
-    let client = [
-        ("client_id", config.client_id.as_str()),
-        ("client_secret", config.client_secret.expose()),
-    ];
-    let ways = jwt::list(provider.discovery.get("token_endpoint_auth_methods_supported"));
-    let has_basic = ways.is_empty() || ways.contains(&"client_secret_basic".into());
-    let basic = format!(
-        "Basic {}",
-        BASE64_STANDARD.encode(client.map(|(_, text)| escaped(text)).join(":"))
-    );
-    fields.extend(client.into_iter().filter(|_| !has_basic));
-    let body = Some(("application/x-www-form-urlencoded", form(&fields)));
-    let tokens = at("/token_endpoint")?.json(has_basic.then_some(&basic), body).await?;
+    let tokens = redeem(&at("/token_endpoint")?, method, &provider.discovery, &fields).await?;
     let mut claims = jwt::verify(providers, method, &text(&tokens, "/id_token").into()).await?;
     if text(&claims, "/nonce") != state.nonce {
         return Err("the ID token belongs to another login".to_owned());
     }
     if let Ok(endpoint) = at("/userinfo_endpoint") {
-        let more = endpoint
-            .json(Some(&format!("Bearer {}", text(&tokens, "/access_token"))), None)
-            .await?;
+        let bearer = format!("Bearer {}", text(&tokens, "/access_token"));
+        let more = match endpoint.send(Some(&bearer), None).await {
+            // AD FS and Entra ID refuse an access token that is for the application itself.
+            Err(why)
+                if why
+                    .downcast_ref()
+                    .is_some_and(|it: &Refusal| matches!(it.status.as_u16(), 400..=405)) =>
+            {
+                tracing::info!(%why, "userinfo is refused: only the ID token's claims count");
+                Value::Null
+            }
+            more => more.map_err(|why| endpoint.report(&why))?,
+        };
         if let (Value::Object(claims), Value::Object(more)) = (&mut claims, more)
             && more.get("sub") == claims.get("sub")
         {
@@ -126,6 +124,38 @@ pub(super) async fn finish(
         url(logout, &[("client_id", &config.client_id), ("post_logout_redirect_uri", back)])
             .unwrap_or_default();
     Ok(Identity { claims: Claims::mapped(method, &claims)?, meta: state.meta, logout_url })
+}
+
+/// A client is registered for one of the two ways to send its secret, and discovery does not say
+/// which. A provider that refuses the client has not used up the code.
+async fn redeem(
+    endpoint: &Endpoint,
+    Method { config, .. }: &Method,
+    discovery: &Value,
+    fields: &[(&str, &str)],
+) -> Result<Value, String> {
+    let client = [
+        ("client_id", config.client_id.as_str()),
+        ("client_secret", config.client_secret.expose()),
+    ];
+    let basic = format!(
+        "Basic {}",
+        BASE64_STANDARD.encode(client.map(|(_, text)| escaped(text)).join(":"))
+    );
+    let send = |is_basic: bool| {
+        let body = if is_basic { form(fields) } else { form(&[fields, &client].concat()) };
+        endpoint.send(is_basic.then_some(&basic), Some(("application/x-www-form-urlencoded", body)))
+    };
+    let ways = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
+    let is_basic = ways.is_empty() || ways.contains(&"client_secret_basic".into());
+    let is_about_client = |it: &Refusal| {
+        matches!(it.status.as_u16(), 400 | 401 | 403) && it.code != Some("invalid_grant")
+    };
+    let tokens = match send(is_basic).await {
+        Err(why) if why.downcast_ref().is_some_and(is_about_client) => send(!is_basic).await,
+        tokens => tokens,
+    };
+    tokens.map_err(|why| endpoint.report(&why))
 }
 
 fn key(method: &Method, client_nonce: &Credential) -> hmac::Key {

@@ -2,7 +2,10 @@
 //! Invariant: a request that reached a connection is repeated only when it cannot change anything,
 //! so no write is ever sent twice by this file.
 
+#[cfg(feature = "internals")]
+pub mod outside;
 pub(crate) mod proxy;
+pub mod race;
 
 use std::error::Error;
 use std::io;
@@ -17,7 +20,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -227,7 +230,13 @@ fn without_tls(cause: Cause) -> Cause {
 
 async fn dial_tcp(host: &str, port: u16, time_max: Duration) -> Result<TcpStream, Cause> {
     let place = || format!("dial tcp {}", host_and_port(host, port));
-    let dialled = dial(TcpStream::connect((host, port)), time_max).await;
+    let connecting = async {
+        let addresses = Vec::from_iter(lookup_host((host, port)).await?);
+        race::connect(addresses)
+            .await
+            .map_err(|last| last.map_or_else(|| io::Error::other("no such host"), |(_, why)| why))
+    };
+    let dialled = dial(connecting, time_max).await;
     let stream = dialled.map_err(|cause| cause.within(&place()))?;
     // Small requests must not wait for the acknowledgement of the one before.
     stream.set_nodelay(true)?;

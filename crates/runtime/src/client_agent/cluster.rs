@@ -52,12 +52,17 @@ pub(super) fn check_rate(shared: &Shared, has_limit: bool) -> Result<(), Cluster
 
 /// A server of an earlier version cannot read a token, and needs none.
 pub(super) async fn with_token<T, F: Future<Output = Result<T, ClusterError>>>(
+    shared: &Arc<Shared>,
     caller: &Caller,
     request: impl Fn(Caller) -> F,
 ) -> Result<T, ClusterError> {
     match request(caller.clone()).await {
         Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
-            request(Caller::Anonymous).await
+            let rules =
+                Box::pin(super::reads::request_rules(shared, caller, Consistency::Stale)).await;
+            let has_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
+            // The agent may have moved to an upgraded server meanwhile.
+            request(if has_tokens { caller.clone() } else { Caller::Anonymous }).await
         }
         result => result,
     }
@@ -188,7 +193,7 @@ impl Cluster for ClientAgent {
             // A server of an earlier version cannot read a note.
             if outcome == Err(ClusterError::UnknownRequest) {
                 let without_note = |caller| send(Write { caller, note: None, ..write.clone() });
-                outcome = with_token(&write.caller, without_note).await;
+                outcome = with_token(&self.shared, &write.caller, without_note).await;
             }
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have logged out.
@@ -212,7 +217,10 @@ impl Cluster for ClientAgent {
         caller: Caller,
     ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
         Box::pin(async move {
-            with_token(&caller, |caller| send_signal(&self.shared, signal.clone(), caller)).await
+            with_token(&self.shared, &caller, |caller| {
+                send_signal(&self.shared, signal.clone(), caller)
+            })
+            .await
         })
     }
 
@@ -229,7 +237,7 @@ impl Cluster for ClientAgent {
             let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
             check_rate(&self.shared, true)?;
             admit(&self.shared, Priority::Write, work.len())?;
-            match request_reply(&self.shared, RequestKind::Read, work.into()).await?.as_ref() {
+            match request_reply(&self.shared, RequestKind::Once, work.into()).await?.as_ref() {
                 Reply::Login(outcome) => Ok(outcome.clone()),
                 _ => Err(ClusterError::UnknownRequest),
             }
@@ -262,7 +270,10 @@ impl Cluster for ClientAgent {
 
     fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
         Box::pin(async move {
-            with_token(&read.caller, |caller| export(self.shared.clone(), &read, caller)).await
+            with_token(&self.shared, &read.caller, |caller| {
+                export(self.shared.clone(), &read, caller)
+            })
+            .await
         })
     }
 

@@ -45,7 +45,7 @@ pub(super) fn stale_wait(shared: &Shared) -> Duration {
 pub(super) async fn read_rows(shared: &Arc<Shared>, query: Query, read: Read) -> ReadResult {
     check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
     check_rate(shared, read.source != Source::Agent)?;
-    with_token(&read.caller, |caller| read_as(shared, &query, &read, caller)).await
+    with_token(shared, &read.caller, |caller| read_as(shared, &query, &read, caller)).await
 }
 
 async fn read_as(shared: &Arc<Shared>, query: &Query, read: &Read, caller: Caller) -> ReadResult {

@@ -14,13 +14,19 @@ use super::compile::{Check, Program, Step};
 use super::pattern::Budget;
 use crate::shared_strings::OTHER_FIELDS;
 
-pub(super) fn matches<R: Serialize + ?Sized>(program: &Program, row: &R, budget: &Budget) -> bool {
+/// `row` gives the row for a selector with so many parts.
+pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
+    program: &Program,
+    row: &impl Fn(usize) -> &'a R,
+    budget: &Budget,
+) -> bool {
     match program {
         Program::Or(parts) => parts.iter().any(|part| matches(part, row, budget)),
         Program::And(parts) => parts.iter().all(|part| matches(part, row, budget)),
         Program::Not(inner) => !matches(inner, row, budget),
         Program::Test { steps, check, negated } => {
-            ValueTest { steps, test: Test::Check(check), negated: *negated, budget }.at(row)
+            ValueTest { steps, test: Test::Check(check), negated: *negated, budget }
+                .at(row(steps.len()))
         }
     }
 }

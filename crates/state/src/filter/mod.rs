@@ -86,7 +86,16 @@ impl Filter {
 
     /// True if a row of the filter's model passes it. Once the budget is exceeded, no row does.
     pub fn matches(&self, row: &impl Serialize, budget: &Budget) -> bool {
-        let passes = |program: Arc<_>| eval::matches(&program, row, budget);
+        self.matches_by_depth(|_| row, budget)
+    }
+
+    /// The same, with a row that depends on the number of parts in a selector.
+    pub fn matches_by_depth<'a, R: Serialize + 'a>(
+        &self,
+        row: impl Fn(usize) -> &'a R,
+        budget: &Budget,
+    ) -> bool {
+        let passes = |program: Arc<_>| eval::matches(&program, &row, budget);
         self.0.loaded().is_some_and(passes) && !budget.is_exceeded()
     }
 

@@ -13,24 +13,24 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use super::*;
 
 /// Signs JWTs.
-pub struct Issuer(rcgen::KeyPair);
+pub struct Issuer(pub rcgen::KeyPair);
 
 impl Issuer {
     pub fn new() -> Issuer {
         Issuer(rcgen::KeyPair::generate().expect("a key"))
     }
 
-    pub fn trust(&self, root: &User) {
+    pub(super) fn trust(&self, root: &User) {
         let keys = [self.0.public_key_pem()];
         let config = json!({ "JWTValidationPubKeys": keys, "ExpirationLeeway": "999999h" });
         method(root, "jwt", config);
     }
 
-    pub fn login(&self, at: &User, claims: &Value) -> Answer {
+    pub(super) fn login(&self, at: &User, claims: &Value) -> Answer {
         login(at, &self.sign("ES256", claims))
     }
 
-    fn sign(&self, algorithm: &str, claims: &Value) -> String {
+    pub fn sign(&self, algorithm: &str, claims: &Value) -> String {
         let mut all = json!({ "user": "Web", "exp": 4_000_000_000_u64 });
         all.as_object_mut().expect("fields").extend(claims.as_object().cloned().expect("fields"));
         let message = [json!({ "alg": algorithm }), all]
@@ -94,7 +94,12 @@ impl Provider {
         let page =
             self.pages.lock().expect("pages").get(request.split(' ').nth(1).unwrap_or("")).cloned();
         *self.requests.lock().expect("requests") += &request;
+        // As strict as real providers and their firewalls are.
+        let is_refused =
+            ["authorization: Basic", "GET /userinfo"].iter().any(|it| request.contains(it))
+                || !["user-agent:", "jwk-set+json"].iter().all(|it| request.contains(it));
         let (status, body) = page.map_or((503, String::new()), |body| (200, body));
+        let status = if is_refused { 401 } else { status };
         write!(
             stream.get_mut(),
             "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}",
@@ -210,6 +215,7 @@ fn a_person_logs_in_by_browser() {
     provider.serve("/keys", &issuer.keys());
     let discovery = json!({
         "issuer": url, "jwks_uri": format!("{url}/keys"),
+        "userinfo_endpoint": format!("{url}/userinfo"),
         "authorization_endpoint": format!("{url}/page"), "token_endpoint": format!("{url}/token"),
     });
     provider.serve("/.well-known/openid-configuration", &discovery);
@@ -242,7 +248,8 @@ fn a_person_logs_in_by_browser() {
     let person = root.with(&std::fs::read_to_string(dir.path().join("token")).unwrap());
     assert_eq!(service_of(&person.get("/v1/acl/token/self")), "web");
     let requests = provider.requests.lock().unwrap();
-    let verifier = requests.split_once("code_verifier=").unwrap().1.as_bytes();
+    let verifier =
+        requests.rsplit_once("code_verifier=").unwrap().1.split('&').next().unwrap().as_bytes();
     assert_eq!(
         BASE64.encode(ring::digest::digest(&ring::digest::SHA256, verifier)),
         sent["code_challenge"]
@@ -270,4 +277,47 @@ fn a_selector_with_an_unmapped_name_lets_nobody_in() {
     assert_eq!(issuer.login(&root, &json!({})).status, 200);
     map("other");
     assert_eq!(issuer.login(&root, &json!({})).status, 403);
+}
+
+#[test]
+fn each_operator_handles_absent_null_and_empty_claims() {
+    let ((_agent, root), issuer) = (closed(""), Issuer::new());
+    let config = json!({
+        "JWTValidationPubKeys": [issuer.0.public_key_pem()],
+        "ClaimMappings": { "x": "x" }, "ListClaimMappings": { "xs": "x" },
+    });
+    root.write("/v1/acl/auth-method", &json!({ "Name": "m", "Type": "jwt", "Config": config }));
+    // Whether it matches an absent, a null, an empty and a full claim.
+    let rules = [
+        ("x in value", "--++"),
+        ("x not in value", "++--"),
+        ("x in list", "--++"),
+        ("value is empty", "++--"),
+        ("value.x == a", "---+"),
+        ("value.x != ``", "---+"),
+        ("a in value.x", "---+"),
+        ("value.x matches a", "---+"),
+        ("value.x not matches a", "+++-"),
+        ("a in list.x", "---+"),
+        ("a not in list.x", "+++-"),
+        ("list.x is not empty", "---+"),
+        ("x in value and value.x != a", "--+-"),
+    ];
+    for (number, (selector, _)) in rules.iter().enumerate() {
+        let mut rule = json!({ "AuthMethod": "m", "BindType": "service", "Selector": selector });
+        rule["BindName"] = format!("rule{number}x").into();
+        root.write("/v1/acl/binding-rule", &rule);
+    }
+    let claims = [
+        json!({}),
+        json!({ "x": null, "xs": null }),
+        json!({ "x": "", "xs": [] }),
+        json!({ "x": "a", "xs": ["a"] }),
+    ];
+    let tokens = claims.map(|claims| issuer.login(&root, &claims).text());
+    for (number, (selector, expected)) in rules.into_iter().enumerate() {
+        let found =
+            tokens.iter().map(|it| if it.contains(&format!("rule{number}x")) { '+' } else { '-' });
+        assert_eq!(String::from_iter(found), expected, "{selector}");
+    }
 }
