@@ -41,7 +41,7 @@ export async function send(method, path, { body, signal: ends, secret = token.va
   const request = `${method} /v1/${path}`;
   let answer, text;
   try {
-    answer = await fetch(`/v1/${path}`, {
+    answer = await fetch(settings.api + path, {
       method,
       body: body instanceof Blob ? body : toBody(body),
       headers: secret ? { 'X-Consul-Token': secret } : {},

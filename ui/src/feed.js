@@ -1,5 +1,6 @@
 // Tells a page when its data changes. `EventSource` cannot send a header, so this uses `fetch`.
 import { token } from './api.js';
+import { settings } from './route.js';
 
 /** The agent sends a bookmark every five seconds. */
 const SILENCE_MS_MAX = 6000;
@@ -11,9 +12,11 @@ const SILENCE_MS_MAX = 6000;
 export function openFeed(topic, index, ends) {
   const query = new URLSearchParams({ topic, from: index, values: 'hash', stale: '' });
   const headers = token.peek() ? { 'X-Consul-Token': token.peek() } : undefined;
-  const reader = fetch(`/v1/feed?${query}`, { headers, cache: 'no-store', signal: ends }).then(
-    (answer) => (answer.ok ? answer.body?.getReader() : undefined),
-  );
+  const reader = fetch(`${settings.api}feed?${query}`, {
+    headers,
+    cache: 'no-store',
+    signal: ends,
+  }).then((answer) => (answer.ok ? answer.body?.getReader() : undefined));
   const read = () =>
     reader.then(async (it) => (await it?.read())?.done === false).catch(() => false);
   let next = read();

@@ -9,6 +9,7 @@ type Page<Row> = { Total: number; Counts: Counts; Rows: Row[] };
 /** What the agent writes into index.html. */
 type Settings = {
   base: string;
+  api: string;
   datacenter: string;
   node: string;
   domain: string;
@@ -229,6 +230,7 @@ type AclRow = {
   Rules?: string;
   Policies?: AclLink[];
   Roles?: AclLink[];
+  CreateTime?: string;
   ExpirationTime?: string;
   AuthMethod?: string;
   ModifyIndex?: number;

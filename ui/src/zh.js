@@ -125,6 +125,7 @@ export default {
   'Search': '搜索',
   'Whoever depends on it loses these rights at once.': '依赖它的人将立即失去这些权限。',
   'identities': '身份',
+  'created': '创建时间',
   'valid until': '有效期至',
   'Somebody else changed this meanwhile. If you save again, this replaces their version:':
     '其他人已修改了此项。再次保存将替换对方的版本：',

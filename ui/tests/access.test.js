@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { once } from 'node:events';
-import { createServer } from 'node:http';
+import { createServer, request } from 'node:http';
 import { after, test } from 'node:test';
 
 import { ACL, Agent, ROOT_TOKEN, newAddress } from './agents.js';
@@ -183,4 +183,39 @@ test('single sign-on returns to the page, and leaves no code in the address', as
   await page.locator('.account .name').getByText(/./).waitFor();
   await Promise.all([page.waitForResponse(/acl\/logout/), page.press('Log out', 'header')]);
   await assert.rejects(agent.get('acl/token/self', token), /403/);
+});
+
+test('tokens show their variables and dates, under the path of a proxy', async (context) => {
+  const proxy = createServer((asked, answer) => {
+    if (!asked.url.startsWith('/tools/')) return answer.writeHead(404).end();
+    const options = {
+      method: asked.method,
+      headers: { ...asked.headers, 'x-forwarded-prefix': '/tools' },
+    };
+    const sent = request(agent.url + asked.url.slice('/tools'.length), options, (got) =>
+      got.pipe(answer.writeHead(got.statusCode, got.headers)),
+    );
+    asked.pipe(sent).on('error', () => answer.destroy());
+    answer.on('close', () => sent.destroy());
+  }).listen(0, '127.0.0.1');
+  context.after(() => proxy.close().closeAllConnections());
+  await once(proxy, 'listening');
+  const url = `http://127.0.0.1:${proxy.address().port}/tools`;
+  await agent.put('acl/token', {
+    Description: 'till',
+    TemplatedPolicies: [
+      { TemplateName: 'builtin/service', TemplateVariables: { Name: 'checkout' } },
+    ],
+  });
+  const page = await open(browser, { url }, 'dc1/acls/tokens', { token: ROOT_TOKEN });
+  await page.sees('builtin/service checkout');
+  await page.follow('till');
+  await page.sees('created');
+  assert.deepEqual(page.faults, []);
+  await page.close();
+  assert.equal((await fetch(`${url}/ui/`, { method: 'HEAD' })).status, 200);
+  const foreign = await fetch(`${agent.url}/ui/`, {
+    headers: { 'x-forwarded-prefix': '//elsewhere' },
+  });
+  assert.doesNotMatch(await foreign.text(), /elsewhere/);
 });

@@ -35,7 +35,7 @@ const identities = (row) =>
     .flatMap(([, all]) => /** @type {any} */ (all) ?? [])
     .map(
       (it) =>
-        it.ServiceName ?? it.NodeName ?? `${it.TemplateName} ${it.TemplateVariables?.Name ?? ''}`,
+        it.ServiceName ?? it.NodeName ?? `${it.TemplateName} ${it.TemplateVariables?.name ?? ''}`,
     )
     .join(', ');
 
@@ -180,6 +180,7 @@ function Row({ list, id }) {
       [t('Policies'), anchors('policies', row.Policies)],
       [t('Roles'), anchors('roles', row.Roles)],
       [t('identities'), identities(row) && user(identities(row), 1000)],
+      [t('created'), row.CreateTime && clock(row.CreateTime)],
       [t('valid until'), row.ExpirationTime && clock(row.ExpirationTime)],
     ])}
     ${

@@ -123,7 +123,7 @@ function commands(name) {
   const tag = param('tag');
   const host = location.hostname.replace(/[[\]]/g, '');
   const dnsName = quoted([tag, name, 'service', settings.domain].filter(Boolean).join('.'));
-  const url = `${location.origin}/v1/health/service/${encodeURIComponent(name)}${query({ passing: 'true', tag })}`;
+  const url = `${location.origin}${settings.api}health/service/${encodeURIComponent(name)}${query({ passing: 'true', tag })}`;
   const header = settings.hasAcl ? ' -H "X-Consul-Token: $CONSUL_HTTP_TOKEN"' : '';
   return html`
     ${

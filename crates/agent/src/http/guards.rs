@@ -36,6 +36,10 @@ pub(super) fn action(
         let reply = Reply::bytes(StatusCode::OK, TYPE_JSON_UTF8, Bytes::new());
         return Err(reply.with_text(ALLOW, &route.allow()).into());
     }
+    // Monitors ask this way whether the UI is up. The HTTP library leaves the body out.
+    if call.method == Method::HEAD && route.pattern == super::routes::UI_PATTERN {
+        call.method = Method::GET;
+    }
     let action = route.action(&call.method).ok_or_else(|| {
         let text = messages::method_not_allowed(call.method.as_str());
         let reply = Reply::text(StatusCode::METHOD_NOT_ALLOWED, text);

@@ -113,7 +113,8 @@ pub const TARGETS_BYTES_MAX: usize = 64 << 20;
 const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.
-const HEADERS_READ: [HeaderName; 7] = [
+const HEADERS_READ: [HeaderName; 8] = [
+    HeaderName::from_static(crate::ui::PROXY_PREFIX),
     HeaderName::from_static("last-event-id"),
     hyper::header::IF_NONE_MATCH,
     ACCEPT,

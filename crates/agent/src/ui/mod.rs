@@ -23,6 +23,8 @@ pub use self::plain::escape;
 use crate::http::wire::reply::TYPE_HTML;
 use crate::http::{Api, Call, HttpError, Reply};
 
+/// The header in which a reverse proxy names the path under which it serves the agent.
+pub const PROXY_PREFIX: &str = "x-forwarded-prefix";
 const INDEX: &str = "index.html";
 /// The folders of the files. A path in them is never a page.
 const FOLDERS: [&str; 2] = ["src", "vendor"];
@@ -78,7 +80,12 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         let text = format!("ui_config.dir {:?} has no {INDEX}", config.ui.dir);
         return Err(HttpError::internal(text));
     };
-    let base = &config.ui.content_path;
+    let (prefix, own) = (proxy_prefix(call), &config.ui.content_path);
+    let base = &if own.starts_with(&format!("{prefix}/")) {
+        own.clone()
+    } else {
+        format!("{prefix}{own}")
+    };
     let plain = if call.rest.is_empty() {
         match tokio::time::timeout(PLAIN_TIME_MAX, plain::content(api, &call.caller)).await {
             Ok(Ok(html)) => html,
@@ -97,7 +104,7 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     for (number, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
         match part {
             "base" => html.push_str(base),
-            "settings" => html.push_str(&escape(&settings(config))),
+            "settings" => html.push_str(&escape(&settings(config, base, prefix))),
             "plain" => html.push_str(&plain),
             _ if number % 2 == 1 => html.push_str(&format!("%%{part}%%")),
             _ => html.push_str(part),
@@ -107,11 +114,31 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     Ok(reply.with(CACHE_CONTROL, HeaderValue::from_static("no-store")))
 }
 
+/// Empty unless it is a plain path: the page sends its token there.
+fn proxy_prefix(call: &Call) -> &str {
+    let is_plain = |part: &str| {
+        !part.is_empty()
+            && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it))
+    };
+    let prefix = call
+        .headers
+        .get(PROXY_PREFIX)
+        .and_then(|it| it.to_str().ok())
+        .unwrap_or_default()
+        .trim_end_matches('/');
+    if prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain)) {
+        prefix
+    } else {
+        ""
+    }
+}
+
 /// What the UI must know before it has a token.
-fn settings(config: &RuntimeConfig) -> String {
+fn settings(config: &RuntimeConfig, base: &str, prefix: &str) -> String {
     let dns_port = config.settings.get::<i64>("ports.dns");
     let settings = json!({
-        "base": config.ui.content_path,
+        "base": base,
+        "api": format!("{prefix}/v1/"),
         "datacenter": config.node.datacenter,
         "node": config.node.name,
         "domain": config.dns.domain.trim_end_matches('.'),
