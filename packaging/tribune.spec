@@ -45,5 +45,5 @@ fi
 /usr/share/man/man1/*
 %license /usr/share/doc/tribune
 %dir %attr(750, root, tribune) /etc/tribune.d
-%config(noreplace) /etc/tribune.d/tribune.hcl
+%config(missingok, noreplace) /etc/tribune.d/tribune.hcl
 %dir %attr(700, tribune, tribune) /var/lib/tribune

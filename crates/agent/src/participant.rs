@@ -286,6 +286,8 @@ async fn server_config(
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
         calls: CallSettings {
+            other_primary: Some(config.node.primary_datacenter.clone())
+                .filter(|it| *it != config.node.datacenter),
             backups: crate::backup::previous::start(config, operation.long_work.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),

@@ -1,7 +1,7 @@
 //! Reads flags, files, folders and fragments, and merges their settings in their order.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tribune_api::text::{self, NotText};
 use tribune_client::io_text;
@@ -157,6 +157,7 @@ impl Sources<'_> {
                 if own.get("paths_relative_to_file") {
                     begin_paths_at(Path::new(name).parent().unwrap_or(Path::new("")), &mut own);
                 }
+                self.yield_sample(Path::new(name), &mut own);
                 self.settings.merge(own);
             }
             Err(SyntaxError { position, message }) => {
@@ -167,6 +168,26 @@ impl Sources<'_> {
                 self.findings.source(format!("failed to parse {name}: {reason}"));
             }
         }
+    }
+
+    /// The sample file of the packages is read after the file of `setup`, and would turn each
+    /// machine into a single server. It keeps its data directory, unless the other one is in use.
+    fn yield_sample(&mut self, file: &Path, own: &mut Settings) {
+        let is_sample = file.ends_with("tribune.hcl")
+            && own.get::<i64>("bootstrap_expect") == 1
+            && own.get::<String>("bind_addr") == "127.0.0.1";
+        let data = file.with_file_name("data");
+        let follows_setup = self.settings.get("paths_relative_to_file")
+            && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&data);
+        if !is_sample || !follows_setup {
+            return;
+        }
+        let mut ignored = vec!["server", "bootstrap_expect", "bind_addr"];
+        ignored.extend(self.environment.is_dir(&data).unwrap_or(false).then_some("data_dir"));
+        ignored.iter().for_each(|key| own.unset(key));
+        let (file, keys) = (file.display(), ignored.join(", "));
+        self.findings
+            .warn(format!("{file}: {keys} are ignored in favour of the files of `tribune setup`"));
     }
 
     fn unopened(&mut self, path: &Path, error: &io::Error) {

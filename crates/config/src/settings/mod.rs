@@ -32,6 +32,11 @@ impl Settings {
         self.dev
     }
 
+    pub(crate) fn unset(&mut self, key: &str) {
+        self.values.remove(key);
+        self.origins.remove(key);
+    }
+
     /// Adds a value of the same source or of a later one.
     pub fn set(&mut self, key: &'static str, later: Json) {
         match (self.values.entry(key).or_default(), later) {

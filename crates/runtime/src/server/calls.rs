@@ -41,6 +41,8 @@ pub struct CallSettings {
     pub lan_keys: Option<PoolKeys>,
     pub wan_keys: Option<PoolKeys>,
     pub lifetimes: Lifetimes,
+    /// The primary datacenter, if it is another one.
+    pub other_primary: Option<String>,
     /// None if the server stores nothing.
     pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
@@ -181,7 +183,7 @@ async fn add_node(
         None => return Err(NOT_REGISTERED.to_owned()),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
     };
-    let accessor = accessor_of(node);
+    let accessor = node_accessor(node);
     let grants = vec![
         Grant::Node { name: node.clone(), datacenter },
         Grant::Template { template: "builtin/dns".to_owned(), name: None, datacenters: Vec::new() },
@@ -204,12 +206,12 @@ async fn add_node(
     Err(format!(
         "the node name {node:?} is not new; choose another one, or set acl.tokens.agent to a \
          token with node:write for it. If this machine replaces one that was set up in the same \
-         way, run `tribune acl token delete -accessor-id={accessor}`, and remove the node with \
-         PUT /v1/catalog/deregister. It then joins within a minute or two"
+         way, run `tribune operator readmit {node}`"
     ))
 }
 
-fn accessor_of(node: &str) -> String {
+/// The accessor of the token that a node gets when it is added.
+pub fn node_accessor(node: &str) -> String {
     let name = format!("tribune node {}", node.to_lowercase());
     let hash = digest::digest(&digest::SHA256, name.as_bytes());
     let bytes = hash.as_ref().first_chunk().copied().unwrap_or_default();

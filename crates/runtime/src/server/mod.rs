@@ -23,7 +23,7 @@ mod start;
 pub(crate) mod tests;
 
 pub use self::accepted_agents::ClientConnections;
-pub use self::calls::{BackupRequest, CallSettings};
+pub use self::calls::{BackupRequest, CallSettings, node_accessor};
 pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};
 pub use self::handle::Server;
 pub use self::identity::{Identity, IdentityError};

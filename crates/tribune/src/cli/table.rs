@@ -103,6 +103,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     operator::list_peers::COMMAND,
     operator::raft::REMOVE_PEER,
     operator::raft::TRANSFER_LEADER,
+    operator::readmit::COMMAND,
     operator::usage::COMMAND,
     operator::usage::INSTANCES,
     recover::COMMAND,

@@ -42,7 +42,11 @@ pub(super) fn write(release: &Release<'_>) -> Result<()> {
     let manifest = json!({ "schemaVersion": 2, "config": config, "layers": [layer] });
     let (mut manifest, _) = blob(layout, "manifest.v1+json", manifest.to_string().into())?;
     let name = format!("tribune:{VERSION}");
-    manifest["annotations"] = json!({ "org.opencontainers.image.ref.name": name });
+    manifest["annotations"] = json!({
+        "org.opencontainers.image.ref.name": name,
+        // Docker with containerd's store looks an image up by its full name.
+        "io.containerd.image.name": format!("docker.io/library/{name}"),
+    });
     for (file, content) in [
         ("oci-layout", json!({ "imageLayoutVersion": "1.0.0" })),
         ("index.json", json!({ "schemaVersion": 2, "manifests": [manifest] })),

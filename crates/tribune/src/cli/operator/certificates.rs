@@ -37,7 +37,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console
             .wait(raw::send(&client, "PUT", &route, "", &Value::Null), "Error rotating the CA")?;
         if !as_json {
-            console.line("The built-in CA has a new root.\n");
+            console.print("The built-in CA has a new root.\n\n");
         }
     }
     let failure = "Error querying certificates";

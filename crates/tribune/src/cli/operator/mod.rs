@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod feature;
 pub(crate) mod list_peers;
 pub(crate) mod raft;
+pub(crate) mod readmit;
 pub(crate) mod usage;
 
 use super::base::Command;

@@ -1,7 +1,8 @@
 //! `setup`: the folders of a cluster with access control, TLS and encrypted gossip.
 //!
 //! Invariants: the key of the CA is in no folder of an agent. A later run changes only the gossip
-//! key in a configuration. The plan is written last, so a first run that fails can be repeated.
+//! key and `retry_join` in a configuration. The plan is written last, so a run that fails can be
+//! repeated.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -33,11 +34,12 @@ start with them form a cluster with access control, TLS and encrypted gossip.
 
     $ {program} setup -servers=10.0.0.1,10.0.0.2,10.0.0.3 -out=cluster
 
-Run it again with the same -out to add a server, or to renew the certificates
-that expire within 60 days.
+Run it again with the same -out to add or remove a server, or to renew the
+certificates that expire within 60 days.
 ",
     flags: &[
         Flag::list("servers", "Addresses or host names of the servers, separated by commas."),
+        Flag::list("remove", "Servers to drop from the folders, separated by commas."),
         Flag::text("out", "Folder to write into. It keeps the key of the CA."),
         Flag::text("datacenter", "Datacenter; dc1 by default."),
         Flag::text("domain", "Domain of the cluster; consul by default."),
@@ -61,13 +63,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let out = Folder(
         out.ok_or_else(|| Failure::with_usage("setup needs -out, and takes no arguments"))?.into(),
     );
-    let (named, valid_for) = (servers(flags)?, valid_for(flags, 365)?);
+    let (named, valid_for) = (servers(flags, "servers")?, valid_for(flags, 365)?);
     let earlier = earlier_plan(&out, flags)?;
     let management = earlier.is_none().then(Uuid::new_v4);
     let mut plan = earlier.map_or_else(|| new_plan(flags, &named), Ok)?;
+    let removed = change_servers(&mut plan, named, flags)?;
     let has_new_key = change_gossip_key(&out, &mut plan, flags)? && management.is_none();
-    let known = plan.servers.clone();
-    plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
     let (ca, first_tokens) =
         (authority(&out, management.is_some())?, management.map(|it| plan.first_tokens(it)));
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
@@ -94,6 +95,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         first_tokens.iter().try_for_each(|tokens| folder.write(FIRST_TOKENS, tokens))?;
         let config = is_new.then(|| plan.server_config(server, management.is_some()));
         note(&folder, folder.complete(&ca, config)?.or(is_renewed.then_some(RENEWED)), server);
+        note(&folder, folder.update_joins(&plan, &removed)?, server);
     }
     let clients = Folder(out.0.join(CLIENTS));
     let is_new = management.is_some() || clients.read(CONFIG)?.is_none();
@@ -102,6 +104,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         clients.complete(&ca, is_new.then(|| plan.client_config()))?,
         "every other machine",
     );
+    note(&clients, clients.update_joins(&plan, &removed)?, "every other machine");
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
     if has_new_key {
         console.line("All folders have the new gossip key.");
@@ -109,7 +112,32 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !has_new_key || !changes.is_empty() {
         console.print(&summary(console.program(), &out, &changes, management));
     }
+    for server in &removed {
+        let folder = server_folder(server);
+        console
+            .line(&format!("Removed {server}: run `leave` there, and delete its folder {folder}."));
+    }
     Ok(())
+}
+
+/// Returns the servers that it has removed.
+fn change_servers(
+    plan: &mut ClusterPlan,
+    named: Vec<String>,
+    flags: &Parsed,
+) -> Result<Vec<String>, Failure> {
+    let (known, removed) = (plan.servers.clone(), servers(flags, "remove")?);
+    if let Some(other) = removed.iter().find(|it| !known.contains(it) || named.contains(it)) {
+        return Err(Failure::text(format!(
+            "-remove: {other} is not a server, or is in -servers too"
+        )));
+    }
+    plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
+    plan.servers.retain(|server| !removed.contains(server));
+    if plan.servers.is_empty() {
+        return Err(Failure::text("-remove would leave no server: add one with -servers"));
+    }
+    Ok(removed)
 }
 
 /// Puts the key of `-encrypt` into the plan and the folders that exist. True if it is another one.
@@ -136,6 +164,7 @@ fn change_gossip_key(
 
 const NEW: &str = "new";
 const RENEWED: &str = "renewed";
+const UPDATED: &str = "updated";
 
 fn summary(
     program: &str,
@@ -160,6 +189,10 @@ fn summary(
              {program} reload\n\n"
         );
     }
+    if has(UPDATED) {
+        text +=
+            "Of each updated folder, copy agent.hcl. It names the servers for the next start.\n\n";
+    }
     let ca = out.0.join("ca");
     text += &format!("Keep {} here and copy it nowhere: it has the key of the CA.\n", ca.display());
     if let Some(token) = management {
@@ -172,10 +205,9 @@ fn summary(
 }
 
 /// The servers of the flag, each once.
-fn servers(flags: &Parsed) -> Result<Vec<String>, Failure> {
+fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
-    let words =
-        flags.list("servers").iter().flat_map(|list| list.split([',', ';', ' ', '\n', '\r']));
+    let words = flags.list(flag).iter().flat_map(|list| list.split([',', ';', ' ', '\n', '\r']));
     for word in words.filter(|word| !word.is_empty()) {
         let is_name = is_dns_name(word) && word.contains(|sign: char| sign.is_ascii_alphabetic());
         let server = match word.parse::<IpAddr>() {
@@ -183,12 +215,12 @@ fn servers(flags: &Parsed) -> Result<Vec<String>, Failure> {
             Err(_) if is_name => word.to_lowercase(),
             _ => {
                 return Err(Failure::text(format!(
-                    "-servers: {word:?} is no address or host name of one machine, without a port"
+                    "-{flag}: {word:?} is no address or host name of one machine, without a port"
                 )));
             }
         };
         if servers.iter().any(|other: &String| server_folder(other) == server_folder(&server)) {
-            return Err(Failure::text(format!("-servers names {word:?} twice")));
+            return Err(Failure::text(format!("-{flag} names {word:?} twice")));
         }
         servers.push(server);
     }
@@ -232,6 +264,7 @@ fn new_plan(flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> 
         gossip_key: new_key()?,
         dns_token: Uuid::new_v4(),
         new_node_token: Uuid::new_v4(),
+        recovery_token: Uuid::new_v4(),
     })
 }
 
@@ -287,6 +320,27 @@ impl Folder {
         let [cert_file, key_file] = [CERTIFICATE, KEY].map(|name| Some(self.0.join(name)));
         let is_broken = identity(&TlsFiles { cert_file, key_file, ..TlsFiles::default() }).is_err();
         Ok(is_broken || self.read(CERTIFICATE)?.is_none_or(|pem| ends_soon(&pem)))
+    }
+
+    /// Adds and removes servers in `retry_join`. Addresses that somebody else wrote stay.
+    fn update_joins(
+        &self,
+        plan: &ClusterPlan,
+        removed: &[String],
+    ) -> Result<Option<&'static str>, Failure> {
+        let config = self.read(CONFIG)?.unwrap_or_default();
+        let list =
+            config.lines().find_map(|line| line.trim().strip_prefix("retry_join")?.split_once('='));
+        let old = list
+            .and_then(|(_, text)| Some((text, serde_json::from_str::<Vec<String>>(text).ok()?)));
+        let Some((text, old)) = old else { return Ok(None) };
+        let added = plan.servers.iter().filter(|it| !old.contains(it));
+        let new =
+            Vec::from_iter(old.iter().filter(|it| !removed.contains(it)).chain(added).cloned());
+        if new == old {
+            return Ok(None);
+        }
+        self.write(CONFIG, &config.replacen(text, &format!(" {new:?}"), 1)).map(|()| Some(UPDATED))
     }
 
     /// Writes the CA if it has changed, and then a new configuration. Returns what has changed.

@@ -26,6 +26,9 @@ pub(super) struct ClusterPlan {
     pub gossip_key: String,
     pub dns_token: Uuid,
     pub new_node_token: Uuid,
+    /// For the servers. A plan of an earlier version gets one now.
+    #[serde(default = "Uuid::new_v4")]
+    pub recovery_token: Uuid,
 }
 
 impl ClusterPlan {
@@ -45,7 +48,7 @@ impl ClusterPlan {
         }
         let initial_file =
             if is_first { format!("\n  initial_file = {FIRST_TOKENS:?}") } else { String::new() };
-        let dns_token = self.dns_token;
+        let ClusterPlan { dns_token, recovery_token, .. } = self;
         text + &format!(
             r#"
 tls {{
@@ -71,6 +74,7 @@ acl {{
   enable_token_persistence = true{initial_file}
   tokens {{
     dns = "{dns_token}"
+    agent_recovery = "{recovery_token}"
   }}
 }}
 "#

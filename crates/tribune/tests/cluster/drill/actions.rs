@@ -5,6 +5,7 @@ use tribune_testkit::{Signal, wait_until};
 
 use super::promises::{self, assert_lacks, replay, version_on};
 use super::site::{BAD, CANARY, Site, word_after};
+use crate::access::login::Issuer;
 use crate::push::{assert_has, finish};
 
 pub const PUSH: &str = "kv push -yes -delete app/ source";
@@ -167,11 +168,14 @@ pub fn add_agent(site: &mut Site) {
 pub fn reinstall_agent(site: &mut Site) {
     let host = site.any_agent();
     site.avoid(host);
-    let own = site.run(0, &format!("acl token read -self -token-file={host}/data/node-token"));
     site.wipe(host);
-    site.run(0, &format!("acl token delete -accessor-id={}", word_after(&own, "AccessorID:")));
-    site.put(200, "catalog/deregister", &json!({ "Node": format!("n{host}") }).to_string());
     site.boot(host);
+    site.running
+        .get_mut(&host)
+        .expect("it runs")
+        .wait_for_log("operator readmit")
+        .expect("a refusal");
+    site.run(0, &format!("operator readmit n{host}"));
 }
 
 /// Nodes that may read only some of their keys keep all of their files.
@@ -184,4 +188,31 @@ pub fn narrow_token(site: &mut Site) {
     site.await_output("kv applied app/", "\n0 of ");
     assert_applied(site);
     allow("app/");
+}
+
+/// The token of a login works at another agent, until its method is deleted.
+pub fn login(site: &mut Site) {
+    let issuer = Issuer::new();
+    let config = json!({ "JWTValidationPubKeys": [issuer.0.public_key_pem()] });
+    site.put(
+        200,
+        "acl/auth-method",
+        &json!({ "Name": "m", "Type": "jwt", "Config": config }).to_string(),
+    );
+    site.run(0, "acl binding-rule create -method=m -bind-type=policy -bind-name=reader");
+    std::fs::write(site.path("jwt"), issuer.sign("ES256", &json!({}))).expect("a file");
+    site.run(0, "login -method=m -bearer-token-file=jwt -token-sink-file=login.token");
+    site.avoid(site.entry);
+    let read = "kv get -token-file=login.token app/top";
+    assert_has(&site.run(0, read), &site.version);
+    site.run(0, "acl auth-method delete -name=m");
+    site.await_output(read, "ACL not found");
+}
+
+pub fn renew_certificate(site: &mut Site) {
+    site.entry = site.any_server();
+    let folder = format!("out/server-{}", site.address(site.entry)).replace('.', "-");
+    std::fs::remove_file(site.path(&folder).join("secrets/server.pem")).expect("a file");
+    assert_has(&site.run(0, "setup -out=out"), "renewed");
+    site.run(0, "reload");
 }

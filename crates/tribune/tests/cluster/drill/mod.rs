@@ -33,6 +33,8 @@ const STEPS: &[Step] = &[
     ("add-agent", actions::add_agent),
     ("reinstall-agent", actions::reinstall_agent),
     ("narrow-token", actions::narrow_token),
+    ("login", actions::login),
+    ("renew-certificate", actions::renew_certificate),
     ("kill-agent", faults::kill_agent),
     ("lose-canary", faults::lose_canary),
     ("kill-server", faults::kill_server),

@@ -23,7 +23,7 @@ fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
 }
 
 /// `before` is a program that starts the agent, with its arguments.
-fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Agent {
+pub(super) fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Agent {
     let program = program_path();
     let mut run = command(before.first().map_or(program.as_path(), Path::new));
     run.args(before.iter().skip(1)).args(before.first().map(|_| &program));
@@ -88,6 +88,8 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
     crate::stop(client);
     let mut thief = start_client(&[], dir, ip(12), "Web.example");
     thief.process.wait_for_log("\"Web.example\" is not new").unwrap();
+    run(dir, &format!("operator readmit -http-addr={http} -token={root} Web.example"));
+    thief.process.wait_for_log("got a certificate").unwrap();
     let external = json!({ "Node": "db", "ID": OTHER_ID, "Address": "db.example" }).to_string();
     eventually(http, &root, "PUT", "/v1/catalog/register", &external);
     start_client(&[], dir, ip(13), "db").process.wait_for_log("\"db\" is not new").unwrap();
@@ -118,6 +120,29 @@ fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
     );
     for folder in [folder_of(dir, server), dir.join("out/clients")] {
         assert!(read(folder.join("agent.hcl")).contains(NEW_KEY));
+    }
+}
+
+#[test]
+fn all_folders_follow_replaced_servers_and_win_over_the_sample_file() {
+    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(10, 0, 0, host));
+    let dir = dir.path();
+    setup(dir, &[1, 2].map(ip), "");
+    setup(dir, &[ip(3)], " -remove=10.0.0.1");
+    assert!(try_run(dir, "setup -out=out -remove=10.0.0.1").unwrap_err().contains("not a server"));
+    for folder in [folder_of(dir, ip(2)), dir.join("out/clients")] {
+        let config = std::fs::read_to_string(folder.join("agent.hcl")).unwrap();
+        assert!(config.contains(r#"retry_join = ["10.0.0.2", "10.0.0.3"]"#), "{config}");
+        std::fs::write(
+            folder.join("tribune.hcl"),
+            include_str!("../../../../../packaging/tribune.hcl"),
+        )
+        .unwrap();
+        let said = run(&folder, "validate .");
+        assert_eq!(said.contains("expecting 2 servers"), !folder.ends_with("clients"), "{said}");
+        assert!(said.contains("bind_addr are ignored"), "{said}");
+        std::fs::create_dir(folder.join("data")).unwrap();
+        assert!(run(&folder, "validate .").contains("data_dir are ignored"));
     }
 }
 

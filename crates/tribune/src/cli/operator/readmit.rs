@@ -1,0 +1,58 @@
+//! `operator readmit`: frees the name of a client agent for a reinstalled machine.
+
+use serde_json::{Value, json};
+use tribune_agent::node_accessor;
+use tribune_client::raw;
+
+use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+
+pub(crate) const COMMAND: Command = Command {
+    name: "operator readmit",
+    synopsis: "Lets a reinstalled client agent use its old name",
+    arguments: "[options] NODE",
+    help: "
+For a cluster from setup. Deletes the token of a node, and removes its services,
+checks and sessions. The next agent with that name gets a new token.
+
+    $ {program} operator readmit web-1
+",
+    flags: &[],
+    api: Api::Agent,
+    run: Run::Flags(run),
+};
+
+const FAILURE: &str = "Error readmitting the node";
+/// The status of a living member.
+const ALIVE: u8 = 1;
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let [node] = flags.words.as_slice() else {
+        return Err(Failure::with_usage("Give the name of one node"));
+    };
+    let (client, accessor) = (console.client(flags)?, node_accessor(node));
+    let list = |console: &mut Console, route| {
+        console
+            .wait(raw::get(&client, route, "", &[]), FAILURE)
+            .map(|all| all.as_array().cloned().unwrap_or_default())
+    };
+    if !list(console, "/v1/acl/tokens")?.iter().any(|it| it["AccessorID"] == accessor) {
+        return Err(Failure::text(format!(
+            "{FAILURE}: no client agent from setup has a token for {node:?}"
+        )));
+    }
+    let members = list(console, "/v1/agent/members")?;
+    let send = |method, route, name, body| {
+        console
+            .wait(async { raw::send(&client, method, route, name, &body).await }, FAILURE)
+            .map(drop)
+    };
+    send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
+    // The leader would need up to a minute to register a member again.
+    if let Some(member) = members.iter().find(|it| it["Name"] == *node && it["Status"] == ALIVE) {
+        let row = json!({ "Node": node, "ID": member["Tags"]["id"], "Address": member["Addr"] });
+        send("PUT", "/v1/catalog/register", "", row)?;
+    }
+    send("DELETE", "/v1/acl/token/", &accessor, Value::Null)?;
+    console.line(&format!("The next agent named {node} gets a new token"));
+    Ok(())
+}
