@@ -320,6 +320,20 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     for item in differs {
         sync.touch(item);
     }
+    if node.is_none() {
+        queue_node_first(state);
+    }
+}
+
+/// The token of a service may not create its node.
+fn queue_node_first(state: &mut State) {
+    let Some((first, item)) = state.sync.queue.first_key_value() else { return };
+    let has_own_token = access::caller_of(state, item) != state.tokens.of_node();
+    let Some(position) = first.checked_sub(1).filter(|_| has_own_token) else { return };
+    if let Some(later) = state.sync.positions.insert(Item::Node, position) {
+        state.sync.queue.remove(&later);
+    }
+    state.sync.queue.insert(position, Item::Node);
 }
 
 /// The node of another agent that is alive and has the name of this one. Its rows must not change.

@@ -10,6 +10,8 @@ use tribune_state::acl::{Access, AclRow, Details, Resource, Rule};
 use crate::value::{Data, Member, Position, Value};
 use crate::{hcl, json};
 
+const TWICE: &str = "is set twice, and only the last one counts";
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ParsedPolicy {
     pub rules: Vec<Rule>,
@@ -31,6 +33,16 @@ pub fn compile(row: &mut AclRow) -> Result<(), String> {
 /// # Errors
 /// With the text for the client.
 pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
+    read(text, &mut None)
+}
+
+/// Where an invalid rule is. The text of its error is Consul's, which does not say.
+pub fn invalid_rule(text: &str) -> Option<Position> {
+    let mut at = None;
+    read(text, &mut at).err().filter(|why| why.starts_with("Invalid")).and(at)
+}
+
+fn read(text: &str, at: &mut Option<Position>) -> Result<ParsedPolicy, String> {
     let text = text.trim_start_matches('\u{feff}');
     let root =
         if text.trim_start().starts_with('{') { json::parse(text) } else { hcl::parse(text) };
@@ -44,6 +56,7 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
             Some(resource) if resource.has_names() => {
                 for block in members(value)? {
                     for body in items(&block.value) {
+                        *at = Some(body.position);
                         let place =
                             Rule { is_prefix: kind.is_some(), ..resource.read(&block.key).rule() };
                         policy.rules.extend(rules_of(&key, &place, body)?);
@@ -52,6 +65,10 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
                 }
             }
             Some(resource) if kind.is_none() => {
+                *at = Some(value.position);
+                if policy.rules.extract_if(.., |it| it.resource == resource).count() > 0 {
+                    policy.warnings.push(format!("at {}: {key:?} {TWICE}", value.position));
+                }
                 match (word(value)?, Access::parse(word(value)?, resource)) {
                     (_, Some(access)) => policy.rules.push(resource.need(access, "").rule()),
                     ("", None) => {}
@@ -93,7 +110,7 @@ fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
         let (key, rule) = (field.key.to_lowercase(), &place.name);
         let why = match known.contains(&key.as_str()) {
             true if seen.insert(key.clone()) => return None,
-            true => "is set twice, and only the last one counts",
+            true => TWICE,
             false => "is no field of a rule, and has no effect",
         };
         Some(format!("at {}: {key:?} in the rule for {rule:?} {why}", field.value.position))
@@ -192,5 +209,13 @@ mod tests {
             prop_assert_eq!(parse(&rule.to_string()).unwrap().rules, [rule]);
             let _ = parse(&name);
         }
+    }
+
+    #[test]
+    fn the_last_of_two_rules_counts_and_an_invalid_one_is_located() {
+        let policy = parse("acl = \"write\"\nacl = \"read\"").unwrap();
+        assert_eq!(policy.rules, [Resource::Acl.read("").rule()]);
+        assert!(policy.warnings[0].contains(TWICE));
+        assert_eq!(invalid_rule("\nacl = \"raed\"").unwrap().to_string(), "2:7");
     }
 }

@@ -95,6 +95,8 @@ impl AgentAccess {
     /// If the file of tokens cannot be written. Nothing changes then.
     pub fn reload(&self, config: &RuntimeConfig) -> io::Result<()> {
         self.change(|of_config, of_api| {
+            // An emptied token hides the configured one only until now.
+            of_api.retain(|_, secret| !secret.is_empty());
             for kind in KINDS {
                 let secret = configured(config, kind);
                 if of_config

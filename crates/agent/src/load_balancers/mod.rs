@@ -360,14 +360,16 @@ async fn follow<F>(
             }
         };
         match answer {
-            Ok(answer) => {
-                if answer.is_filtered && answer.body.trim_ascii() == b"[]" {
-                    tracing::warn!(
-                        watch = runner.plan().target,
-                        "a load balancer has no instances: its token needs to read the service \
+            Ok(answer) if answer.is_filtered && answer.body.trim_ascii() == b"[]" => {
+                tracing::warn!(
+                    watch = runner.plan().target,
+                    "a load balancer has no instances: its token needs to read the service \
                          and its nodes"
-                    );
-                }
+                );
+                let Some(pause) = instances.hide() else { return };
+                tokio::time::sleep(pause).await;
+            }
+            Ok(answer) => {
                 // A node that the token may not read has not left.
                 let left = match answer.is_filtered {
                     true => BTreeSet::new(),
@@ -384,7 +386,7 @@ async fn follow<F>(
                     "a load balancer has no instances: its token is refused. Set a valid one, \
                      for an agent as its dns token"
                 );
-                if instances.take_over(b"[]", &BTreeSet::new()).is_none() {
+                if instances.hide().is_none() {
                     return;
                 }
             }

@@ -225,6 +225,15 @@ impl Instances {
     /// that a large service that changes all the time does not take the time of requests. None if
     /// the balancer does not need them any more.
     pub fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
+        self.update(answer, left, false)
+    }
+
+    /// The same if the token may read no instance.
+    pub fn hide(&self) -> Option<Duration> {
+        self.update(b"[]", &BTreeSet::new(), true)
+    }
+
+    fn update(&self, answer: &[u8], left: &BTreeSet<String>, is_hidden: bool) -> Option<Duration> {
         let began = Instant::now();
         let service = self.target.upgrade()?;
         let rows: Vec<CheckServiceNode> = match serde_json::from_slice(answer) {
@@ -237,7 +246,8 @@ impl Instances {
                 return Some(UPDATE_PAUSE_MAX);
             }
         };
-        let selection = service.selection.borrow().follow(&rows, left, now());
+        let mut selection = service.selection.borrow().follow(&rows, left, now());
+        selection.is_hidden = is_hidden;
         let is_unknown = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
         // Nobody knows whether there will ever be such a service. A later request asks again.

@@ -39,6 +39,8 @@ pub struct Selection {
     away_until: Option<Duration>,
     /// False until the first update.
     pub is_known: bool,
+    /// True if the token of the balancer may not read the instances.
+    pub is_hidden: bool,
 }
 
 /// A request, as far as it matters.
@@ -148,7 +150,15 @@ impl Selection {
         let out = out.into_iter().map(take_out).collect();
         let turn = AtomicU64::new(self.turn.load(Relaxed));
         let (settings, groups) = (self.settings.clone(), groups.into_values().collect());
-        Selection { settings, groups, out, turn, away_until: None, is_known: true }
+        Selection {
+            settings,
+            groups,
+            out,
+            turn,
+            away_until: None,
+            is_known: true,
+            is_hidden: false,
+        }
     }
 
     /// The instances of another selection, with the settings of this one.

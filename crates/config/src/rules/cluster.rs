@@ -141,8 +141,8 @@ pub fn refuse_unsupported(
         return;
     }
     let is_client = !config.role.server && (host.is_local || settings.is_set("server"));
+    refuse_clouds(settings, findings);
     if is_client {
-        refuse_clouds(settings, findings);
         certificates::between_agents(config, settings, host.is_local, findings);
     }
     let expect = config.role.bootstrap_expect;
@@ -156,7 +156,6 @@ pub fn refuse_unsupported(
     if config.role.server {
         // To find out, the names of `retry_join` may have to be looked up.
         let other = if expect > 1 { None } else { other_server(config, settings, host) };
-        refuse_clouds(settings, findings);
         let begins = [("bootstrap", config.role.bootstrap), ("bootstrap_expect", expect == 1)];
         let begins = begins.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key);
         let begins = begins.collect::<Vec<_>>().join(" and ");

@@ -140,6 +140,7 @@ pub fn complete(
     telemetry::collectors(&config.telemetry, settings, host, findings);
     backup::complete(config, settings, findings);
     acls(settings, findings);
+    secondary(config, findings);
     entries(&settings.get::<Vec<Json>>("config_entries.bootstrap"), findings);
     watches(config.watches.expose(), findings);
     config.load_balancers.extend(entrance(config, settings));
@@ -328,6 +329,16 @@ fn acls(settings: &Settings, findings: &mut Findings) {
         findings.warn(format!(
             "{policy}: \"deny\" has no effect, since acl.enabled is not set: every request is \
              allowed"
+        ));
+    }
+}
+
+fn secondary(config: &RuntimeConfig, findings: &mut Findings) {
+    let (own, primary) = (&config.node.datacenter, &config.node.primary_datacenter);
+    if config.role.server && config.security.acl_enabled && own != primary {
+        findings.warn(format!(
+            "primary_datacenter: this release copies no tokens from {primary:?}, and refuses `acl \
+             bootstrap` here. Use acl.tokens.initial_management"
         ));
     }
 }

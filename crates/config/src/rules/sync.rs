@@ -12,6 +12,11 @@ const BLOCKS_MAX: usize = 64;
 pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSettings> {
     let mut blocks: Vec<SyncSettings> = Vec::new();
     for (at, block) in settings.get::<Vec<Json>>("sync").iter().enumerate() {
+        if block.get("prefix").is_some_and(|prefix| prefix == "") {
+            findings.warn(format!(
+                "sync[{at}]: an empty prefix means all keys; if you want that, write \"/\""
+            ));
+        }
         match SyncSettings::parse(block) {
             Ok(new) if blocks.iter().any(|other| other.destination() == new.destination()) => {
                 let path = new.destination().display();

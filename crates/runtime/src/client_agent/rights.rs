@@ -73,6 +73,13 @@ impl RightsCache {
         self.kept().remove(caller);
     }
 
+    /// Takes over the rules that an earlier process has saved, as outdated ones.
+    pub(super) fn recall(&self, caller: &Caller, rules: TokenRules) {
+        if self.kept().find(caller, |_| Some(())).is_none() {
+            self.keep(caller, &self.resolver.with_own_default(caller, Some(rules)), Duration::ZERO);
+        }
+    }
+
     fn keep(&self, caller: &Caller, rights: &Rights, until: Duration) {
         self.kept().insert(caller.clone(), (rights.clone(), until), Resolver::bytes(rights));
     }
@@ -115,16 +122,16 @@ pub(super) async fn of(
     if !matches!(renewed, Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) {
         return renewed;
     }
-    let only_default = |allows| Ok(cache.resolver.compile(caller, TokenRules::none(allows)));
+    let allow_all = || Ok(cache.resolver.compile(caller, TokenRules::none(true)));
     match (cache.down_policy, kept) {
-        (DownPolicy::Allow, _) => only_default(true),
-        (DownPolicy::Deny, _) => only_default(false),
+        (DownPolicy::Allow, _) => allow_all(),
+        (DownPolicy::Deny, _) => Ok(cache.resolver.compile(caller, TokenRules::unchecked())),
         (_, Some((rights, _))) => {
             cache.keep(caller, &rights, now + RENEWAL_TIME);
             Ok(rights)
         }
         (_, None) if cache.resolver.settings.denies_by_default => renewed,
-        (_, None) => only_default(true),
+        (_, None) => allow_all(),
     }
 }
 

@@ -208,6 +208,10 @@ impl Server {
         let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
             .and_then(|()| self.check_write_rate(&command, &write))
             .and_then(|()| {
+                if let Some(why) = access::refuse_bootstrap(self, &command) {
+                    let _ = responder.send(Ok(Outcome::Refused(why)));
+                    return Ok(());
+                }
                 self.jobs.request(ReplicaJob::Write(command, write, origin, responder), priority)
             });
         self.count(async move {

@@ -73,6 +73,11 @@ impl Rights {
         self.token().map(|token| &token.caller)
     }
 
+    /// None if they need no token.
+    pub fn rules(&self) -> Option<&TokenRules> {
+        self.token().map(|token| &token.rules)
+    }
+
     /// When the token expires, in milliseconds since 1970.
     pub fn expires_ms(&self) -> Option<u64> {
         self.token()?.rules.expires_ms
@@ -114,7 +119,15 @@ pub struct TokenRules {
     pub allows_by_default: bool,
 }
 
+/// Stands in for the accessor of a token that no server could look up.
+const UNCHECKED: &str = "unchecked";
+
 impl TokenRules {
+    /// For `down_policy = "deny"`.
+    pub fn unchecked() -> TokenRules {
+        TokenRules { accessor: UNCHECKED.to_owned(), ..TokenRules::none(false) }
+    }
+
     /// Those of an anonymous token without policies.
     pub fn none(allows_by_default: bool) -> TokenRules {
         let accessor = ANONYMOUS_ID.to_owned();
@@ -222,6 +235,9 @@ impl fmt::Display for MissingRight {
                 "anonymous token lacks permission {permission}. The anonymous token is used \
                  implicitly when a request does not specify a token."
             ),
+            UNCHECKED => {
+                write!(out, "no server can confirm {permission}, and acl.down_policy is deny")
+            }
             id => write!(out, "token with AccessorID '{id}' lacks permission {permission}"),
         }
     }

@@ -6,6 +6,7 @@
 
 mod ask;
 mod hold;
+mod own_rights;
 mod pass;
 
 use std::collections::BTreeMap;
@@ -24,8 +25,9 @@ use tribune_state::acl::AgentTokens;
 pub(super) use self::ask::answer;
 pub(super) use self::hold::held_count;
 use self::pass::Pass;
-use super::{ClientAgent, Shared, rights};
-use crate::cluster::{ClusterError, Consistency};
+use super::{ClientAgent, Shared};
+use crate::clock::wall_ms;
+use crate::cluster::ClusterError;
 use crate::disk::private_file;
 use crate::gossip::Members;
 
@@ -62,7 +64,14 @@ pub(super) struct Keepers {
 pub(super) async fn run(agent: ClientAgent, config: KeeperConfig) {
     let KeeperConfig { members, tokens, data_dir, listener } = config;
     let shared = &agent.shared;
-    shared.copies.keepers.pass.store(data_dir.as_deref().and_then(Pass::load).map(Arc::new));
+    if let Some(data_dir) = &data_dir
+        && let Some(pass) = Pass::load(data_dir)
+    {
+        if wall_ms() < pass.note.until_ms {
+            own_rights::load(shared, &tokens.borrow(), data_dir);
+        }
+        shared.copies.keepers.pass.store(Some(Arc::new(pass)));
+    }
     let has_keepers = watch::Sender::new(listener.is_some());
     let keep = async {
         if let Some(listener) = listener {
@@ -119,10 +128,7 @@ async fn renew(
         let pause = match Pass::request(agent, own.agent.or(&own.default), data_dir.clone()).await {
             Ok(pass) => {
                 shared.copies.keepers.pass.store(Some(Arc::new(pass)));
-                // Without a server, only rights that the agent knows count.
-                for caller in [own.dns.or(&own.default), own.default] {
-                    let _ = rights::of(shared, &caller, Consistency::Stale).await;
-                }
+                own_rights::renew(shared, &own, data_dir.as_deref()).await;
                 is_reported = false;
                 RENEWAL_INTERVAL
             }

@@ -63,7 +63,10 @@ pub(crate) fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Fa
         let is_ignored = has_token && variable.starts_with("CONSUL_HTTP_TOKEN");
         let value = flag.and_then(|(_, flag)| given(flag));
         let is_switch = SWITCHES.contains(&variable);
-        let has_no_effect = |text: &str| is_ignored || is_switch && is_unclear(text);
+        // `login` may be about to fill the file. As in Consul, an empty one is no token.
+        let is_empty_file = |path: &str| variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank(path);
+        let has_no_effect =
+            |text: &str| is_ignored || is_empty_file(text) || is_switch && is_unclear(text);
         value.or_else(|| console.variable(variable).filter(|text| !has_no_effect(text)))
     };
     let (config, token_file) = (Config::from_lookup(lookup), lookup("CONSUL_HTTP_TOKEN_FILE"));
@@ -73,4 +76,10 @@ pub(crate) fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Fa
         .and_then(|config| Client::with_proxies(Config { datacenter, stale, ..config }, &proxies))
         .map(|client| token_file.iter().fold(client, |client, path| client.with_token_file(path)))
         .map_err(|error| Failure::text(format!("Error connecting to Consul agent: {error}")))
+}
+
+fn is_blank(path: &str) -> bool {
+    // A pipe can be read only once.
+    let is_short = std::fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() < 16);
+    is_short && std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
 }

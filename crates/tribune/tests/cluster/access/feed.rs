@@ -34,15 +34,18 @@ fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
         |name| root.grant(&format!(r#"{NODES} service_prefix "{name}" {{ policy = "read" }}"#));
     let [all, web, revoked, unused] = ["", "web", "web", "web"].map(reads);
     let client = |name: &str, token: &User, config| {
-        let tokens = format!("acl {{ tokens {{ agent = {:?} }} }} {config}", token.secret);
+        let tokens =
+            format!("acl {{ tokens {{ agent = {0:?} dns = {0:?} }} }} {config}", token.secret);
         let command = AgentCommand::client(program_path(), name, &dir.path().join(name), &servers);
-        command.config(CLOSED).config(&tokens).start().unwrap()
+        command.config(CLOSED).config(&tokens)
     };
     for service in ["web", "web-seen", "db"] {
         root.write("/v1/catalog/register", &instance(service, 1));
     }
-    let keeper = client("keeper", &root, "keeper = true");
-    let (asker, outsider) = (client("asker", &all, ""), client("outsider", &web, ""));
+    let keeper = client("keeper", &root, "keeper = true").start().unwrap();
+    let asking = client("asker", &all, "");
+    let (asker, outsider) =
+        (asking.start().unwrap(), client("outsider", &web, "").start().unwrap());
     let read = |agent, user: &User, service| {
         let answer =
             User::of(agent, &user.secret).get(&format!("/v1/health/service/{service}?stale"));
@@ -58,7 +61,7 @@ fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
     let is_ready = || {
         Ok((
             gauge(&keeper, RECOVERY, "keeper.services"),
-            dir.path().join("asker/keeper-note.bin").exists(),
+            dir.path().join("asker/keeper-rights.bin").exists(),
         ))
     };
     wait_until_equal("the keeper", &(4, true), is_ready).unwrap();
@@ -72,4 +75,8 @@ fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
     }
     assert_eq!(read(&outsider, &web, "web"), (500, false), "its agent token reads too little");
     assert_eq!(read(&outsider, &web, "web-seen"), (200, true));
+
+    crate::stop(asker);
+    let restarted = asking.spawn().unwrap();
+    User::of(&restarted, &all.secret).await_text("/v1/health/service/db?stale", "10.0.0.1", true);
 }

@@ -3,8 +3,9 @@
 mod agents;
 mod feed;
 mod guards;
-mod login;
+pub mod login;
 mod matrix;
+mod refusals;
 mod rollout;
 
 use std::net::SocketAddr;

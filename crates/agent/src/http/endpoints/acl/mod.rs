@@ -41,8 +41,14 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let secret = secret.unwrap_or_else(|| new_id().as_str().into());
     let id = json!(secret);
     tasks::allow_bootstrap(&api).await;
-    let token =
-        written(propose(&api, AclCommand::Bootstrap { accessor: new_id(), secret }, write).await?);
+    let command = AclCommand::Bootstrap { accessor: new_id(), secret };
+    let mut outcome = propose(&api, command.clone(), write.clone()).await;
+    if !api.config.dev && outcome.as_ref().is_err_and(|it| it.status == StatusCode::FORBIDDEN) {
+        // Another server may have a reset file that it has not read yet.
+        tokio::time::sleep(2 * tasks::REPORT_INTERVAL).await;
+        outcome = propose(&api, command, write).await;
+    }
+    let token = written(outcome?);
     tracing::info!(client = %call.transfer.client, "made the first management token");
     Ok(Reply::json(&merged(json!({ "ID": id }), token), api.layout(&call.params)))
 }

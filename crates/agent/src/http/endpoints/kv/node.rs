@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-use tribune_runtime::gossip::Members;
 
 use hyper::StatusCode;
 use tokio::time::sleep;
 use tribune_api::push::{NodeKeys, NodeKeysWithOrigin, SyncStatus};
 use tribune_runtime::cluster::{ClusterError, Consistency, REPORT_INTERVAL, Read, Wait};
+use tribune_runtime::gossip::Members;
 use tribune_state::acl::{Access, Resource};
 use tribune_state::push::NodeSteps;
 use tribune_state::{Index, Key, query};

@@ -1,0 +1,49 @@
+//! Saves the rules of the agent's tokens for DNS and for requests without a token. Without a
+//! server only known rights count, so a restart must not forget them. The file has no secret.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
+use tokio::task::spawn_blocking;
+use tribune_state::Caller;
+use tribune_state::acl::{AgentTokens, TokenRules};
+
+use super::super::{Shared, rights};
+use super::FILE_BYTES_MAX;
+use crate::cluster::Consistency;
+use crate::disk::private_file;
+
+const FILE: &str = "keeper-rights.bin";
+
+/// By the hash of the token.
+type SavedRules = BTreeMap<Vec<u8>, TokenRules>;
+
+pub(super) async fn renew(shared: &Arc<Shared>, tokens: &AgentTokens, data_dir: Option<&Path>) {
+    let mut all = SavedRules::new();
+    for (hash, caller) in callers(tokens) {
+        let _ = rights::of(shared, &caller, Consistency::Stale).await;
+        let confirmed = shared.rights.last(&caller, shared.clock.now());
+        all.extend(confirmed.and_then(|it| Some((hash, it.rules()?.clone()))));
+    }
+    if let Some(file) = data_dir.filter(|_| shared.rights.ttl().is_some()).map(|dir| dir.join(FILE))
+    {
+        let _ = spawn_blocking(move || private_file::write_cached(&file, &all)).await;
+    }
+}
+
+pub(super) fn load(shared: &Shared, tokens: &AgentTokens, data_dir: &Path) {
+    let mut all: SavedRules =
+        private_file::read_cached(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
+    for (hash, caller) in callers(tokens) {
+        if let Some(rules) = all.remove(&hash) {
+            shared.rights.recall(&caller, rules);
+        }
+    }
+}
+
+fn callers(tokens: &AgentTokens) -> [(Vec<u8>, Caller); 2] {
+    [tokens.dns.or(&tokens.default), tokens.default.clone()]
+        .map(|it| (digest(&SHA256, it.expose().as_bytes()).as_ref().to_vec(), it))
+}

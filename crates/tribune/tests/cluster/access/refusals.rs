@@ -1,0 +1,54 @@
+//! A refusal names its real cause, and correct tokens cause none.
+
+use super::*;
+use crate::temp_dir;
+
+#[test]
+fn a_secondary_datacenter_gives_no_management_token_away() {
+    let config = r#"primary_datacenter = "east" acl { enabled = true }"#;
+    let agent = AgentCommand::dev(program_path()).config(config).start().unwrap();
+    let answer = User::of(&agent, "").send("PUT", "/v1/acl/bootstrap", "");
+    assert!(answer.text().contains("primary_datacenter"), "{}", answer.text());
+}
+
+#[test]
+fn an_emptied_token_and_an_empty_file_hide_no_other_token() {
+    let (agent, root) = closed(&format!("acl {{ tokens {{ default = {ROOT:?} }} }}"));
+    root.write("/v1/agent/token/default", &json!({ "Token": "" }));
+    assert_eq!(root.with("").put("/v1/kv/a", &json!(1)), 403);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let reload = |token: &str| {
+        let mut command = crate::program(&["reload", &format!("-http-addr={}", agent.http)]);
+        command.env("CONSUL_HTTP_TOKEN_FILE", file.path()).env("CONSUL_HTTP_TOKEN", token);
+        String::from_utf8(command.stderr(std::process::Stdio::piped()).output().unwrap().stderr)
+            .unwrap()
+    };
+    assert!(reload("a\r").contains("line end"));
+    assert_eq!(reload(ROOT), "");
+    assert_eq!(root.with("").put("/v1/kv/a", &json!(1)), 200);
+}
+
+#[test]
+fn a_client_agent_blames_no_valid_token() {
+    let dir = temp_dir();
+    let servers = [AgentCommand::server(program_path(), &dir.path().join("s")).config(CLOSED)];
+    let server = servers[0].start().unwrap();
+    let web =
+        User::of(&server, ROOT).token(&json!({ "ServiceIdentities": [{ "ServiceName": "web" }] }));
+    let client = AgentCommand::client(program_path(), "c", &dir.path().join("c"), &servers)
+        .config(CLOSED)
+        .config(&format!(r#"acl {{ down_policy = "deny" tokens {{ agent = {ROOT:?} }} }}"#))
+        .config(&format!(r#"service {{ name = "web" token = {:?} }}"#, web.secret))
+        .start()
+        .unwrap();
+    let root = User::of(&client, ROOT);
+    root.await_text("/v1/catalog/services", "web", true);
+    assert!(!client.process.log().contains("refuse a token"));
+
+    let bootstrap = || root.send("PUT", "/v1/acl/bootstrap", "");
+    let index = String::from_iter(bootstrap().text().chars().filter(char::is_ascii_digit));
+    std::fs::write(dir.path().join("s/acl-bootstrap-reset"), index).unwrap();
+    wait_until_equal("a new token", &200, || Ok(bootstrap().status)).unwrap();
+    drop(server);
+    root.await_text("/v1/agent/self", "acl.down_policy", true);
+}
