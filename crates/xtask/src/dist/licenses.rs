@@ -21,8 +21,15 @@ const UI_PACKAGES: &str = "ui/package-lock.json";
 struct Part {
     name: String,
     version: String,
-    license: String,
+    /// None if the crate only names a file.
+    license: Option<String>,
     manifest_path: Option<PathBuf>,
+}
+
+impl Part {
+    fn license(&self) -> &str {
+        self.license.as_deref().unwrap_or("LicenseRef-see-its-text")
+    }
 }
 
 pub(super) struct Parts(Vec<Part>);
@@ -53,21 +60,21 @@ impl Parts {
             ("ca-certificates", roots.trim(), "MPL-2.0"),
         ] {
             let [name, version, license] = [name, version, license].map(str::to_owned);
-            parts.push(Part { name, version, license, manifest_path: None });
+            parts.push(Part { name, version, license: Some(license), manifest_path: None });
         }
         parts.extend(of_ui()?);
         Ok(Parts(parts))
     }
 
     pub fn sbom(&self) -> Value {
-        let component = |Part { name, version, license, manifest_path }: &Part| {
+        let component = |part @ Part { name, version, manifest_path, .. }: &Part| {
             let source = match manifest_path {
                 Some(path) if path.ends_with(UI_PACKAGES) => "npm",
                 Some(_) => "cargo",
                 None => "generic",
             };
             // Old crates write a slash between their licences.
-            let choices: Vec<_> = license.split('/').map(str::trim).collect();
+            let choices: Vec<_> = part.license().split('/').map(str::trim).collect();
             json!({
                 "type": "library",
                 "name": name,
@@ -92,7 +99,7 @@ impl Parts {
         let lgpl = fs::read_to_string("/usr/share/common-licenses/LGPL-2.1")?;
         let mut texts = BTreeMap::from([(lgpl, vec!["glibc"])]);
         for part in &self.0 {
-            all += &format!("{} {}: {}\n", part.name, part.version, part.license);
+            all += &format!("{} {}: {}\n", part.name, part.version, part.license());
             let folder = match &part.manifest_path {
                 _ if part.name == "tribune" => workspace::root(),
                 Some(path) if path.ends_with(UI_PACKAGES) => path.with_file_name("vendor"),
@@ -123,7 +130,7 @@ fn of_ui() -> Result<Vec<Part>> {
         Some(Part {
             name: folder.strip_prefix("node_modules/")?.to_owned(),
             version: package["version"].as_str()?.to_owned(),
-            license: package["license"].as_str()?.to_owned(),
+            license: Some(package["license"].as_str()?.to_owned()),
             manifest_path: Some(path.clone()),
         })
     };
