@@ -317,6 +317,8 @@ impl Api {
                 ROUTES.get(route).map(|row| (route, row))
             }
             Matched::Redirect(to) => {
+                let is_ui = to == self.config.ui.content_path;
+                let to = if is_ui { crate::ui::public_path(&self.config, call) } else { to };
                 return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
             }
             Matched::Unknown => crate::ui::below_root(&self.config, &decoded).and_then(|rest| {
@@ -416,7 +418,11 @@ impl Api {
     /// Redirects `/` to the UI.
     fn ui_redirect(&self, call: &Call) -> Reply {
         if self.config.ui.enabled {
-            return redirect(StatusCode::MOVED_PERMANENTLY, &self.config.ui.content_path, call);
+            return redirect(
+                StatusCode::MOVED_PERMANENTLY,
+                &crate::ui::public_path(&self.config, call),
+                call,
+            );
         }
         Reply::text(StatusCode::OK, messages::UI_DISABLED)
     }

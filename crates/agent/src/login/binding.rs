@@ -15,7 +15,7 @@ use super::{Method, jwt};
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
 
 /// What selectors and names can use.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Claims {
     pub value: BTreeMap<String, String>,
@@ -23,7 +23,7 @@ pub(super) struct Claims {
     pub serviceaccount: ServiceAccount,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ServiceAccount {
     pub namespace: String,
@@ -55,6 +55,10 @@ impl Claims {
             claims.list.insert(to.clone(), texts.collect::<Result<_, _>>()?);
         }
         Ok(claims)
+    }
+
+    pub fn has_all(&self, method: &Method) -> bool {
+        *self == self.completed(method)
     }
 
     /// With an empty value for each absent claim.

@@ -10,8 +10,10 @@ use tribune_client::tls::Credentials;
 
 use crate::Failure;
 
+const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// Hundreds of keys fit.
-const LIMITS: Limits = Limits { time: Duration::from_secs(5), bytes: 1 << 20 };
+const FETCH_BYTES_MAX: usize = 1 << 20;
+const LIMITS: Limits = Limits { time: FETCH_TIME_MAX, bytes: FETCH_BYTES_MAX };
 /// Kubernetes offers its keys only in the second type.
 const TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.1";
 /// The only words of a provider that an error repeats. Source: RFC 6749, section 5.2.

@@ -97,12 +97,8 @@ pub(super) async fn finish(
         let bearer = format!("Bearer {}", text(&tokens, "/access_token"));
         let more = match endpoint.send(Some(&bearer), None).await {
             // AD FS and Entra ID refuse an access token that is for the application itself.
-            Err(why)
-                if why
-                    .downcast_ref()
-                    .is_some_and(|it: &Refusal| matches!(it.status.as_u16(), 400..=405)) =>
-            {
-                tracing::info!(%why, "userinfo is refused: only the ID token's claims count");
+            // But a missing claim could pass a rule that excludes somebody.
+            Err(why) if why.is::<Refusal>() && Claims::mapped(method, &claims)?.has_all(method) => {
                 Value::Null
             }
             more => more.map_err(|why| endpoint.report(&why))?,

@@ -80,12 +80,7 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         let text = format!("ui_config.dir {:?} has no {INDEX}", config.ui.dir);
         return Err(HttpError::internal(text));
     };
-    let (prefix, own) = (proxy_prefix(call), &config.ui.content_path);
-    let base = &if own.starts_with(&format!("{prefix}/")) {
-        own.clone()
-    } else {
-        format!("{prefix}{own}")
-    };
+    let (prefix, base) = (proxy_prefix(config, call), &public_path(config, call));
     let plain = if call.rest.is_empty() {
         match tokio::time::timeout(PLAIN_TIME_MAX, plain::content(api, &call.caller)).await {
             Ok(Ok(html)) => html,
@@ -114,8 +109,14 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     Ok(reply.with(CACHE_CONTROL, HeaderValue::from_static("no-store")))
 }
 
+/// The path of the UI for this browser.
+pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
+    let (prefix, own) = (proxy_prefix(config, call), &config.ui.content_path);
+    if own.starts_with(&format!("{prefix}/")) { own.clone() } else { format!("{prefix}{own}") }
+}
+
 /// Empty unless it is a plain path: the page sends its token there.
-fn proxy_prefix(call: &Call) -> &str {
+fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
     let is_plain = |part: &str| {
         !part.is_empty()
             && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it))
@@ -126,7 +127,10 @@ fn proxy_prefix(call: &Call) -> &str {
         .and_then(|it| it.to_str().ok())
         .unwrap_or_default()
         .trim_end_matches('/');
-    if prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain)) {
+    // The API cannot be under the path of the UI itself.
+    if prefix != config.ui.content_path.trim_end_matches('/')
+        && prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain))
+    {
         prefix
     } else {
         ""

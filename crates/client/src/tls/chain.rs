@@ -24,7 +24,7 @@ const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
 const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
 const USAGES: &[u8] = &[0x55, 0x1d, 37];
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
-/// webpki builds no path with more than six.
+/// Further ones are ignored.
 const INTERMEDIATES_MAX: usize = 32;
 const RSA_BYTES_MIN: usize = 2048 / 8;
 
@@ -80,17 +80,28 @@ pub fn verify(
 ) -> Result<(), Error> {
     let mut leaf = for_role(leaf, role)?;
     leaf.extensions.retain(|it| it.id != BASIC_CONSTRAINTS);
+    let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);
+    // Only a CA that has issued one of these can be the cause of a refusal.
+    let is_issuer = |name: &[u8]| {
+        leaf.issuer().content == name
+            || others.iter().filter_map(|it| Fields::of(it)).any(|it| it.issuer().content == name)
+    };
     let (mut copies, mut left_out) = (Copies::default(), None);
     let first = copies.add(&leaf)?;
-    let others = Vec::from_iter(others.iter().take(INTERMEDIATES_MAX).filter_map(|other| {
+    let others = Vec::from_iter(others.iter().filter_map(|other| {
         let copy = for_role(other, role)
             .and_then(|it| copies.add(&intermediate(it, &leaf).ok_or(ChainError::Constraints)?));
-        copy.map_err(|why| left_out = Some(why)).ok()
+        if let Err(why) = &copy
+            && Fields::of(other).is_some_and(|it| is_issuer(it.subject().content))
+        {
+            left_out = Some(why.clone());
+        }
+        copy.ok()
     }));
-    let usable =
-        RootCertStore::from_iter(roots.roots.iter().filter_map(|root| anchor(root, &leaf)));
+    let issuers = Vec::from_iter(roots.roots.iter().filter(|root| is_issuer(&root.subject)));
+    let usable = RootCertStore::from_iter(issuers.iter().filter_map(|root| anchor(root, &leaf)));
     let left_out =
-        left_out.or((usable.len() < roots.len()).then(|| ChainError::Constraints.into()));
+        left_out.or((usable.len() < issuers.len()).then(|| ChainError::Constraints.into()));
     let all = provider().signature_verification_algorithms.all;
     let all = Vec::from_iter(all.iter().map(|it| OverOriginal(*it, &copies)));
     let all = Vec::from_iter(all.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));

@@ -56,6 +56,10 @@ impl<'a> Fields<'a> {
         })
     }
 
+    pub fn issuer(&self) -> Element<'a> {
+        self.main[2]
+    }
+
     pub fn subject(&self) -> Element<'a> {
         self.main[4]
     }

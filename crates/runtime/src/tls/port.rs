@@ -145,10 +145,6 @@ impl PortTls {
                 by_built_in().and(Err(TlsFault::NotServer))
             }
             (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => by_built_in(),
-            // The constraints of the configured CA say nothing about the built-in one.
-            (Err(fault @ TlsFault::Constraints), Purpose::Requests) if *has_auto_encrypt => {
-                by_built_in().or(Err(fault))
-            }
             (Err(fault), _) => Err(fault),
         };
         let needs_none = is_open && (purpose == Purpose::Requests || roots.is_empty());

@@ -4,19 +4,19 @@ use serde_json::{Value, json};
 use tribune_agent::node_accessor;
 use tribune_client::raw;
 
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator readmit",
     synopsis: "Lets a reinstalled client agent use its old name",
     arguments: "[options] NODE",
     help: "
-For a cluster from setup. Deletes the token of a node, and removes its services,
-checks and sessions. The next agent with that name gets a new token.
+For a cluster from setup. Deletes the token of a node, and removes its
+services, checks and sessions. The next agent with that name gets a new token.
 
     $ {program} operator readmit web-1
 ",
-    flags: &[],
+    flags: &[Flag::bool("force", "Do it even if the node seems to work.")],
     api: Api::Agent,
     run: Run::Flags(run),
 };
@@ -41,6 +41,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )));
     }
     let members = list(console, "/v1/agent/members")?;
+    let is_node = |name: &Value| name.as_str().is_some_and(|it| it.eq_ignore_ascii_case(node));
+    let member = members.iter().find(|it| is_node(&it["Name"]) && it["Status"] == ALIVE);
+    // Only an agent with a valid token writes metadata.
+    let works = |row: &Value| {
+        member.is_some_and(|it| it["Tags"]["id"] == row["ID"])
+            && row["Meta"]["consul-version"].is_string()
+    };
+    if !flags.bool("force") && list(console, "/v1/catalog/nodes")?.iter().any(works) {
+        return Err(Failure::text(format!(
+            "{FAILURE}: {node} seems to work. To go on, pass -force"
+        )));
+    }
     let send = |method, route, name, body| {
         console
             .wait(async { raw::send(&client, method, route, name, &body).await }, FAILURE)
@@ -48,8 +60,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
     // The leader would need up to a minute to register a member again.
-    if let Some(member) = members.iter().find(|it| it["Name"] == *node && it["Status"] == ALIVE) {
-        let row = json!({ "Node": node, "ID": member["Tags"]["id"], "Address": member["Addr"] });
+    if let Some(member) = member {
+        let row = json!({ "Node": member["Name"], "ID": member["Tags"]["id"], "Address": member["Addr"] });
         send("PUT", "/v1/catalog/register", "", row)?;
     }
     send("DELETE", "/v1/acl/token/", &accessor, Value::Null)?;

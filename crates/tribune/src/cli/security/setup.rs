@@ -190,8 +190,8 @@ fn summary(
         );
     }
     if has(UPDATED) {
-        text +=
-            "Of each updated folder, copy agent.hcl. It names the servers for the next start.\n\n";
+        text += "Copy agent.hcl from each updated folder: it names the servers for the next start.\n\
+                 If the cluster has never run, use a new -out instead.\n\n";
     }
     let ca = out.0.join("ca");
     text += &format!("Keep {} here and copy it nowhere: it has the key of the CA.\n", ca.display());

@@ -175,7 +175,7 @@ pub fn reinstall_agent(site: &mut Site) {
         .expect("it runs")
         .wait_for_log("operator readmit")
         .expect("a refusal");
-    site.run(0, &format!("operator readmit n{host}"));
+    site.await_output(&format!("operator readmit n{host}"), "gets a new token");
 }
 
 /// Nodes that may read only some of their keys keep all of their files.

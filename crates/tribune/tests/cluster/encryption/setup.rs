@@ -85,10 +85,12 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
         [200, 403, 403]
     );
     assert_eq!(send(http, shared, "GET", "/v1/catalog/nodes", "").unwrap().text().trim(), "[]");
+    let readmit = format!("operator readmit -http-addr={http} -token={root} web.example");
+    assert!(try_run(dir, &readmit).unwrap_err().contains("seems to work"));
     crate::stop(client);
     let mut thief = start_client(&[], dir, ip(12), "Web.example");
     thief.process.wait_for_log("\"Web.example\" is not new").unwrap();
-    run(dir, &format!("operator readmit -http-addr={http} -token={root} Web.example"));
+    run(dir, &readmit);
     thief.process.wait_for_log("got a certificate").unwrap();
     let external = json!({ "Node": "db", "ID": OTHER_ID, "Address": "db.example" }).to_string();
     eventually(http, &root, "PUT", "/v1/catalog/register", &external);
