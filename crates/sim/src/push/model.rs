@@ -39,6 +39,8 @@ pub struct Model {
     pub down: BTreeSet<NodeName>,
     /// The nodes that have left or lost their service, with the index of that.
     pub gone: BTreeMap<NodeName, Index>,
+    /// The last index of their previous absence.
+    pub gone_until: BTreeMap<NodeName, Index>,
 }
 
 #[derive(Clone, Debug)]

@@ -75,7 +75,13 @@ fn check_undo(model: &Model, target: &Target, is_done: bool) -> Result<bool, Vio
 /// A step passes. No selected node may have left or lost its service since it got the values, and
 /// nobody may have replaced them.
 pub fn check_evidence(model: &Model, id: Index, rollout: &Rollout) -> RuleResult {
-    let gone = model.gone.iter().find(|(node, index)| rollout.has_selected(node, **index));
+    // A service that started only during the step may also end.
+    let is_late =
+        |node| model.gone_until.get(node).is_some_and(|index| rollout.has_selected(node, *index));
+    let gone = model
+        .gone
+        .iter()
+        .find(|(node, index)| rollout.has_selected(node, **index) && !is_late(*node));
     let is_replaced =
         rollout.differs(model.state(rollout.written().unwrap_or(id)), model.state(model.newest()));
     hold("evidence", gone.is_none() && !is_replaced, || format!("{gone:?} is gone; {rollout:?}"))

@@ -268,7 +268,9 @@ impl World {
     /// Changes whether a node is down, and whether its check is critical.
     fn set_health(&mut self, number: usize, change: impl Fn([bool; 2]) -> [bool; 2]) -> RuleResult {
         let (node, model) = (self.nodes[number].name.clone(), &mut self.log.model);
-        model.gone.remove(&node.folded());
+        if model.gone.remove(&node.folded()).is_some() {
+            model.gone_until.insert(node.folded(), model.newest());
+        }
         let sets = [&mut model.down, &mut model.critical];
         let health @ [is_down, is_critical] =
             change(sets.each_ref().map(|it| it.contains(&node.folded())));
