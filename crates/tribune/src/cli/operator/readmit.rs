@@ -61,7 +61,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
     // The leader would need up to a minute to register a member again.
     if let Some(member) = member {
-        let row = json!({ "Node": member["Name"], "ID": member["Tags"]["id"], "Address": member["Addr"] });
+        let id = &member["Tags"]["id"];
+        let row = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
         send("PUT", "/v1/catalog/register", "", row)?;
     }
     send("DELETE", "/v1/acl/token/", &accessor, Value::Null)?;

@@ -190,7 +190,7 @@ fn summary(
         );
     }
     if has(UPDATED) {
-        text += "Copy agent.hcl from each updated folder: it names the servers for the next start.\n\
+        text += "Copy agent.hcl from each updated folder: it names the servers to join.\n\
                  If the cluster has never run, use a new -out instead.\n\n";
     }
     let ca = out.0.join("ca");
