@@ -207,7 +207,7 @@ impl ClientPart {
         let (agent, run) = ClientAgent::start(settings, servers.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
-        tasks.spawn(pool.clone().refresh(agent.strangers()));
+        tasks.spawn(pool.clone().refresh(agent.foreign_servers()));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
         if auto_encrypt::is_on(config) {

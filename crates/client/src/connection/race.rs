@@ -16,7 +16,7 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
 /// Starts each attempt a little after the one before. The caller limits the time.
 ///
 /// # Errors
-/// The last failure with its address; none if there is no address.
+/// The last failed address and its error, or `None` for an empty list.
 pub async fn connect(
     addresses: impl IntoIterator<Item = SocketAddr>,
 ) -> Result<TcpStream, Option<(SocketAddr, io::Error)>> {

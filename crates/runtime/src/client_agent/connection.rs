@@ -143,7 +143,7 @@ async fn open(shared: &Shared, address: SocketAddr) -> io::Result<OpenConnection
     {
         let why = format!("the server {address} does not have the data of this agent's cluster");
         shared.known().refusal = Some(why.clone());
-        shared.stranger.send_replace(Some(address));
+        shared.foreign_server.send_replace(Some(address));
         return Err(io::Error::other(why));
     }
     Ok(open)

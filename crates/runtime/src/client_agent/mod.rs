@@ -90,7 +90,7 @@ struct Shared {
     /// Notified when a server is reachable after a time without any.
     server_returned: Notify,
     /// The last server that had the data of another cluster.
-    stranger: watch::Sender<Option<SocketAddr>>,
+    foreign_server: watch::Sender<Option<SocketAddr>>,
     /// True once a server was reachable.
     has_found_server: watch::Sender<bool>,
     /// What the servers have reported of the cluster.
@@ -225,7 +225,7 @@ impl ClientAgent {
             }),
             is_due_earlier: Notify::new(),
             server_returned: Notify::new(),
-            stranger: watch::Sender::default(),
+            foreign_server: watch::Sender::default(),
             has_found_server: watch::Sender::default(),
             known: Mutex::default(),
             own_cluster: own_cluster.clone(),
@@ -288,8 +288,8 @@ impl ClientAgent {
     }
 
     /// Servers that the pool lists for this agent's cluster, although they have other data.
-    pub fn strangers(&self) -> watch::Receiver<Option<SocketAddr>> {
-        self.shared.stranger.subscribe()
+    pub fn foreign_servers(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.shared.foreign_server.subscribe()
     }
 }
 

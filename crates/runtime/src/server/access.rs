@@ -38,7 +38,7 @@ pub(super) async fn rights(
 }
 
 /// Operators of a secondary datacenter expect its tokens from the primary. They never bootstrap, so
-/// the first stranger could.
+/// the first anonymous caller could.
 pub(super) fn refuse_bootstrap(server: &Server, command: &Command) -> Option<Refusal> {
     let primary = server.profile.calls.other_primary.as_ref()?;
     matches!(command, Command::Acl(AclCommand::Bootstrap { .. })).then(|| {

@@ -13,7 +13,7 @@ use crate::feed::{FeedTopic, Journal, Position, Row};
 use crate::ids::{Index, Key};
 use crate::store::Tables;
 
-/// The most versions of one answer: those of the largest push.
+/// The version limit for one response, enough for the largest push.
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions ends when its values have so many bytes.
 const VALUES_BYTES_MAX: usize = 16 << 20;

@@ -118,7 +118,7 @@ impl Folder {
     /// locked already.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// If the disk fails.
     pub fn lock(&mut self) -> Result<bool, FolderError> {
         let (name, began) = (staging_name(&self.tag), Instant::now());
         while self.lock.is_none() {
@@ -140,7 +140,7 @@ impl Folder {
         Ok(false)
     }
 
-    /// The files that differ, and those of `old` that are gone.
+    /// The files that differ, and the files in `old` that are gone.
     ///
     /// # Errors
     /// If a name is refused, or a file cannot be read.
@@ -213,7 +213,7 @@ impl Folder {
     /// Makes all changes, or none. The directory must be locked.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// If the disk fails.
     pub fn apply(&self, changes: &Changes) -> Result<(), FolderError> {
         Moves::plan(self, changes)?.run(changes)?;
         for name in &changes.deleted {

@@ -171,7 +171,7 @@ impl Site {
         crate::push::finish(self.spawn(line), code)
     }
 
-    /// Repeats a command until it prints a text.
+    /// Repeats a command until its output contains `text`.
     #[track_caller]
     pub fn await_output(&self, line: &str, text: &str) -> String {
         let mut output = String::new();
