@@ -28,7 +28,7 @@ impl LoopDisk {
     pub fn make(base: &Path, mib: u64) -> Option<LoopDisk> {
         let (image, mount) = (base.join("disk.img"), base.join("mount"));
         let disk = LoopDisk { image, mount, is_frozen: AtomicBool::new(false) };
-        std::fs::create_dir_all(&disk.mount).ok()?;
+        std::fs::create_dir_all(base).ok()?;
         File::create(&disk.image).ok()?.set_len(mib << 20).ok()?;
         run("mkfs.ext4", &["-q", "-F", &disk.image.to_string_lossy()])?;
         disk.mount()?;
@@ -36,11 +36,15 @@ impl LoopDisk {
     }
 
     pub fn mount(&self) -> Option<()> {
+std::fs::create_dir_all(&self.mount).ok()?;
         run("mount", &["-o", "loop", &self.image.to_string_lossy(), &self.mount.to_string_lossy()])
     }
 
     pub fn unmount(&self) -> Option<()> {
-        run("umount", &[&self.mount.to_string_lossy()])
+        run("umount", &[&self.mount.to_string_lossy()])?;
+        // A mount namespace of another test may hold a copy, and the next mount would then get the
+        // same dead file system. Removing the directory detaches all copies: mount_namespaces(7).
+        std::fs::remove_dir(&self.mount).ok()
     }
 
     /// Cuts the power. The disk must be unmounted and mounted again.

@@ -122,7 +122,8 @@ fn a_power_cut_between_two_renames_leaves_one_version_without_a_server() {
     agent.process.kill();
     run(agent.http, 1, &words);
     let first = read(&folder.join("1000"));
-    assert!(!first.is_empty() && names.iter().all(|name| read(&folder.join(name)) == first));
+    assert!(["old", "new"].contains(&first.as_str()), "{first:?}");
+for name in &names { assert_eq!(read(&folder.join(name)), first, "{name}"); }
 }
 
 #[test]
