@@ -50,6 +50,11 @@ pub fn start(
 pub struct ReloadableProber(ArcSwap<SocketProber>);
 
 impl ReloadableProber {
+    /// For the HTTP handlers of watches. The settings of checks do not apply to them.
+    pub fn for_webhooks() -> ReloadableProber {
+        ReloadableProber(ArcSwap::from_pointee(SocketProber::for_webhooks()))
+    }
+
     /// A prober with the certificates of the configuration.
     ///
     /// # Errors

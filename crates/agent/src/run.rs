@@ -275,7 +275,7 @@ impl Agent {
         let dns = (dns_threads, tasks);
         let dns = dns::open(config.clone(), cluster, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());
-        let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::default()));
+        let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
         let mut load_balancers = LoadBalancers::new(handle.clone());
         let prepared = load_balancers.prepare(&config, ENDING_TIME_MAX).await?;

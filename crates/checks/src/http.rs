@@ -13,6 +13,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 use tribune_agent_core::{HttpProbe, ProbeOutcome};
+use tribune_client::outside;
 use tribune_state::catalog::CheckStatus;
 
 use super::url::{self, Url};
@@ -145,9 +146,16 @@ async fn exchange(
     probe: &HttpProbe,
     to: &Url,
     prober: &SocketProber,
-    request: Request<Full<Bytes>>,
+    mut request: Request<Full<Bytes>>,
     limits: BodyLimits,
 ) -> Result<Answer, String> {
+    if prober.is_for_webhooks {
+        *request.uri_mut() =
+            format!("{}://{}{}", to.scheme(), to.authority, to.path).parse().map_err(text)?;
+        let tls = || prober.trust.config(probe.tls.skip_verify, false);
+        let exchange = outside::open(request, tls).await.map_err(text)?;
+        return Ok(read(probe, exchange.response, limits).await);
+    }
     let stream = prober.connect(&to.address(), to.is_tls.then_some(&probe.tls), false).await?;
     let read = async |response| read(probe, response, limits).await;
     send(stream, request, read).await.map_err(|error| broken(&error))

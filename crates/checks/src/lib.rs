@@ -39,9 +39,16 @@ pub struct SocketProber {
     engine: docker::Engine,
     /// True to follow no redirect to another host.
     stays_at_host: bool,
+    /// True to send HTTP requests with the client for outside servers, which uses proxies.
+    is_for_webhooks: bool,
 }
 
 impl SocketProber {
+    /// For the HTTP handlers of watches. They follow redirects as checks do.
+    pub fn for_webhooks() -> SocketProber {
+        SocketProber { is_for_webhooks: true, ..SocketProber::default() }
+    }
+
     /// A prober that trusts these roots and shows this certificate.
     ///
     /// # Errors

@@ -41,7 +41,7 @@ impl Trust {
         shake(self.config(settings.skip_verify, is_h2), &names, stream).await
     }
 
-    fn config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {
+    pub fn config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {
         let make = || {
             let (mut config, unread) = self.credentials.client_config(!skip_verify);
             if let Some(error) = unread {

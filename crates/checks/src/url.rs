@@ -125,7 +125,7 @@ pub(super) fn is_within(host: &str, domain: &str) -> bool {
 }
 
 impl Url {
-    fn scheme(&self) -> &'static str {
+    pub fn scheme(&self) -> &'static str {
         if self.is_tls { "https" } else { "http" }
     }
 

@@ -44,6 +44,7 @@ pub struct AgentCommand {
     program: PathBuf,
     arguments: Vec<String>,
     config: String,
+    variables: Vec<(String, String)>,
     ulimit: Option<String>,
     obeys_file_modes: bool,
     folder: Option<PathBuf>,
@@ -102,6 +103,7 @@ impl AgentCommand {
             program,
             arguments: common.map(|argument| (*argument).to_owned()).collect(),
             config: String::new(),
+            variables: Vec::new(),
             ulimit: None,
             obeys_file_modes: false,
             folder: None,
@@ -115,6 +117,13 @@ impl AgentCommand {
     #[must_use]
     pub fn arg(mut self, argument: impl Into<String>) -> Self {
         self.arguments.push(argument.into());
+        self
+    }
+
+    /// Sets an environment variable.
+    #[must_use]
+    pub fn env(mut self, name: &str, value: &str) -> Self {
+        self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
@@ -220,7 +229,7 @@ impl AgentCommand {
             write!(config, " {name} = {port}")?;
         }
         write!(config, " }}\n{}", self.config)?;
-        run.args(["-hcl", &config]);
+        run.args(["-hcl", &config]).envs(self.variables.clone());
         if let Some(folder) = &self.folder {
             run.current_dir(folder);
         }

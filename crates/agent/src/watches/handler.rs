@@ -45,7 +45,7 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     };
     put("Content-Type", "application/json");
     put("X-Consul-Index", &change.index);
-    put("User-Agent", USER_AGENT);
+
     let spec = HttpProbe {
         url: http.url.clone(),
         method: http.method.clone(),
@@ -62,8 +62,6 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
         output_bytes_max: OUTPUT_BYTES_MAX,
     }
 }
-
-const USER_AGENT: &str = concat!("tribune/", env!("CARGO_PKG_VERSION"));
 
 /// The part of an answer that the log gets.
 ///

@@ -2,6 +2,7 @@
 //! Invariant: a request that reached a connection is repeated only when it cannot change anything,
 //! so no write is ever sent twice by this file.
 
+mod lookup;
 #[cfg(feature = "internals")]
 pub mod outside;
 pub(crate) mod proxy;
@@ -231,7 +232,8 @@ fn without_tls(cause: Cause) -> Cause {
 async fn dial_tcp(host: &str, port: u16, time_max: Duration) -> Result<TcpStream, Cause> {
     let place = || format!("dial tcp {}", host_and_port(host, port));
     let connecting = async {
-        let addresses = Vec::from_iter(lookup_host((host, port)).await?);
+        let lookup = async { lookup_host((host, port)).await.map(Vec::from_iter) };
+        let addresses = lookup::unless_remembered(host_and_port(host, port), lookup).await?;
         race::connect(addresses)
             .await
             .map_err(|last| last.map_or_else(|| io::Error::other("no such host"), |(_, why)| why))

@@ -2,16 +2,20 @@
 //! It is never repeated, and follows no redirect.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::{Request, Response};
+use rustls::ClientConfig;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Pool;
 use super::proxy::{Proxies, Proxy};
+use super::{Connection, Pool};
 use crate::config::Endpoint;
 use crate::tls::Credentials;
 
@@ -26,7 +30,17 @@ pub struct Limits {
     pub bytes: usize,
 }
 
-/// The request must have an absolute URL.
+/// A response whose body is still to be read.
+#[derive(Debug)]
+pub struct Exchange {
+    pub response: Response<Incoming>,
+    /// The connection closes when this is dropped.
+    pub driver: JoinSet<()>,
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Reads the whole response. The request must have an absolute URL.
 ///
 /// # Errors
 /// If there is no whole response within the limits.
@@ -34,22 +48,46 @@ pub async fn send(
     request: Request<Bytes>,
     trusted: &Credentials,
     Limits { time, bytes }: Limits,
-) -> Result<Response<Bytes>, Box<dyn Error + Send + Sync>> {
-    let (url, mut request) = (request.uri().clone(), request.map(Full::new));
+) -> Result<Response<Bytes>, Failure> {
+    let mut request = request.map(Full::new);
+    let mut connection = connect(&mut request, || trusted.client_config(true).0.into()).await?;
+    let exchange = async {
+        let (head, body) = connection.sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, bytes).collect().await;
+        let body =
+            body.map_err(|_| format!("its answer is incomplete, or longer than {bytes} bytes"))?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    timeout(time, exchange).await.map_err(|_| format!("no answer within {time:?}"))?
+}
+
+/// Like [`send`], for a caller that limits the time and the body itself.
+///
+/// # Errors
+/// If no response starts.
+pub async fn open(
+    mut request: Request<Full<Bytes>>,
+    tls: impl FnOnce() -> Arc<ClientConfig>,
+) -> Result<Exchange, Failure> {
+    let Connection { mut sender, _driver: driver } = connect(&mut request, tls).await?;
+    Ok(Exchange { response: sender.send_request(request).await?, driver })
+}
+
+/// Connects to the server of a request or to its proxy, and adapts the request to that.
+async fn connect(
+    request: &mut Request<Full<Bytes>>,
+    config: impl FnOnce() -> Arc<ClientConfig>,
+) -> Result<Connection, Failure> {
+    let url = request.uri().clone();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let tls = url.scheme_str() == Some("https");
     let endpoint =
         Endpoint::Tcp { host: host.to_owned(), port: url.port_u16(), prefix: String::new(), tls };
     let proxy =
         Proxies::from_lookup(|name| std::env::var(name).ok()).find(tls, host, endpoint.port())?;
-    let pool = Pool::new(
-        endpoint,
-        tls.then(|| trusted.client_config(true).0.into()),
-        String::new(),
-        proxy,
-    );
+    let pool = Pool::new(endpoint, tls.then(config), String::new(), proxy);
     let headers = request.headers_mut();
-    headers.insert(HOST, pool.endpoint.authority().parse()?);
+    headers.entry(HOST).or_insert(pool.endpoint.authority().parse()?);
     headers.insert(
         USER_AGENT,
         HeaderValue::from_static(concat!("tribune/", env!("CARGO_PKG_VERSION"))),
@@ -60,13 +98,5 @@ pub async fn send(
     if pool.forwarding_proxy().is_none() {
         *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
     }
-    let mut connection = pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?;
-    let exchange = async {
-        let (head, body) = connection.sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, bytes).collect().await;
-        let body =
-            body.map_err(|_| format!("its answer is incomplete, or longer than {bytes} bytes"))?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    timeout(time, exchange).await.map_err(|_| format!("no answer within {time:?}"))?
+    Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)
 }

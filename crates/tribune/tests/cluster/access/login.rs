@@ -96,7 +96,7 @@ impl Provider {
         *self.requests.lock().expect("requests") += &request;
         // As strict as real providers and their firewalls are.
         let is_refused =
-            ["authorization: Basic", "GET /userinfo"].iter().any(|it| request.contains(it))
+            ["\nauthorization: Basic", "GET /userinfo"].iter().any(|it| request.contains(it))
                 || !["user-agent:", "jwk-set+json"].iter().all(|it| request.contains(it));
         let (status, body) = page.map_or((503, String::new()), |body| (200, body));
         let status = if is_refused { 401 } else { status };
@@ -181,6 +181,42 @@ fn keys_are_renewed_and_a_failing_provider_says_so() {
     provider.serve("/keys", &new.keys());
     await_text(&new, "SecretID");
     await_text(&old, "no known key");
+}
+
+#[test]
+fn logins_and_webhooks_go_through_the_proxy_of_the_environment() {
+    let (listener, issuer) = (TcpListener::bind("127.0.0.1:0").unwrap(), Issuer::new());
+    let address = format!("http://ann:pw@{}", listener.local_addr().unwrap());
+    let proxy = Arc::new(Provider::default());
+    proxy.serve("http://idp.invalid/keys", &issuer.keys());
+    let serving = proxy.clone();
+    std::thread::spawn(move || {
+        listener.incoming().flatten().for_each(|it| drop(serving.answer(BufReader::new(it))))
+    });
+    let watch = r#"watches = [{ type = "services" handler_type = "http"
+        http_handler_config { path = "http://hook.invalid/a?b" } }]"#;
+    let agent = AgentCommand::dev(program_path()).config(CLOSED).config(watch);
+    let agent = agent.env("HTTP_PROXY", &address).env("NO_PROXY", "other").start().unwrap();
+    let root = User::of(&agent, ROOT);
+    method(&root, "jwt", json!({ "JWKSURL": "http://idp.invalid/keys" }));
+    assert_eq!(service_of(&issuer.login(&root, &json!({}))), "web");
+    for line in ["POST http://hook.invalid/a?b ", "proxy-authorization: Basic YW5uOnB3"] {
+        wait_until_equal(line, &true, || Ok(proxy.requests.lock().unwrap().contains(line)))
+            .unwrap();
+    }
+}
+
+#[test]
+#[ignore = "needs root, etcd, kube-apiserver, openssl, curl and jq"]
+fn a_real_kubernetes_vouches_for_its_service_accounts() {
+    let dir = crate::temp_dir();
+    let mut script = tribune_testkit::command("unshare");
+    script.args(["--net", "--pid", "--kill-child", "bash", "-c", include_str!("kubernetes.sh")]);
+    let ran = script.env("TRIBUNE", program_path()).current_dir(&dir).output().unwrap();
+    let [found, errors] = [&ran.stdout, &ran.stderr].map(|it| String::from_utf8_lossy(it));
+    let expected = ["web", "billing", "does not accept the token", "not that of a service", "shop"];
+    assert_eq!(found.lines().count(), expected.len(), "{found}{errors}");
+    found.lines().zip(expected).for_each(|(line, part)| crate::push::assert_has(line, part));
 }
 
 #[test]
