@@ -11,7 +11,7 @@ const CONFIG: &str = r#"paths_relative_to_file = true server = true bootstrap_ex
     verify_incoming = true } }"#;
 
 #[test]
-#[ignore = "needs openssl"]
+#[ignore = "needs root, openssl, keytool, vault and jq"]
 fn each_kind_of_chain_forms_a_cluster_or_is_refused_with_its_reason() {
     let rows = include_str!("chains.txt").lines().filter(|it| !it.starts_with('#'));
     let failures = Vec::from_iter(rows.filter_map(|row| {

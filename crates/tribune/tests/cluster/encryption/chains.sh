@@ -61,6 +61,41 @@ by_tribune() {
     openssl verify -CAfile ca.pem leaf.pem
 }
 
+by_keytool() { # flags for both keys...
+    local tool=(keytool -J-XX:TieredStopAtLevel=1 -genkeypair -keystore all.p12 -storepass secret "$@")
+    "${tool[@]}" -alias ca -dname 'CN=ca, DC=example' -ext bc:c
+    cp all.p12 ca.p12
+    "${tool[@]}" -alias leaf -dname CN=leaf -signer ca -ext san=dns:server.dc1.consul
+    openssl pkcs12 -passin pass:secret -in ca.p12 -nokeys -out ca.pem
+    # The files keep the attributes that the export puts before each block.
+    openssl pkcs12 -passin pass:secret -in all.p12 -nokeys | sed -n '/friendlyName: leaf/,/END/p' >leaf.pem
+    openssl pkcs12 -passin pass:secret -in all.p12 -nocerts -nodes | sed -n '/friendlyName: leaf/,/END/p' >leaf.key
+}
+
+by_vault() { # settings of the root, the intermediate CA and the role...
+    export -f in_vault
+    HOME=$PWD unshare --net --pid --kill-child bash -ec 'in_vault "$@"' bash "$@"
+}
+
+in_vault() {
+    ip link set lo up
+    export VAULT_ADDR=http://127.0.0.1:8200 VAULT_TOKEN=root VAULT_FORMAT=json
+    vault server -dev -dev-root-token-id=root >vault.log 2>&1 &
+    until grep -q 'Root Token' vault.log; do
+        [ $SECONDS -lt 120 ]
+        sleep 0.2
+    done
+    vault secrets enable pki
+    vault write pki/root/generate/internal common_name=root "$@" | jq -r .data.certificate >ca.pem
+    vault write pki/intermediate/generate/internal common_name=middle "$@" | jq -r .data.csr |
+        vault write pki/root/sign-intermediate csr=- ttl=700h "$@" | jq -r .data.certificate |
+        vault write pki/intermediate/set-signed certificate=- | jq -j '.data.imported_issuers[0]' |
+        vault write pki/roles/agent issuer_ref=- allow_any_name=true "$@"
+    vault write pki/issue/agent common_name=server.dc1.consul ttl=600h >issued
+    jq -r '.data | .certificate, .ca_chain[]' issued >leaf.pem
+    jq -r .data.private_key issued >leaf.key
+}
+
 finish() {
     [ -e leaf.pem ] || leaf
     [ -e client.pem ] || cp leaf.pem client.pem
