@@ -326,9 +326,9 @@ fn acls(settings: &Settings, findings: &mut Findings) {
     let is_unset = !settings.get::<bool>("acl.enabled") && !settings.is_set("acl.enabled");
     if is_unset && settings.get::<String>("acl.default_policy") == "deny" {
         let policy = settings.origin("acl.default_policy");
-        findings.warn(format!(
-            "{policy}: \"deny\" has no effect, since acl.enabled is not set: every request is \
-             allowed"
+        findings.rule(format!(
+            "{policy}: \"deny\" has no effect, since acl.enabled is not set: every request would \
+             be allowed. Set acl.enabled to true, or to false if you mean that"
         ));
     }
 }

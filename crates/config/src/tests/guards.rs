@@ -195,12 +195,6 @@ fn acls_that_allow_or_are_off_are_accepted() {
             "acl_datacenter = \"dc1\" acl { enabled = false default_policy = \"deny\" }",
             "deprecated",
         ),
-        ("acl_datacenter = \"\" acl_default_policy = \"deny\"", "acl.enabled is not set"),
-        ("acl_default_policy = \"deny\"", "acl.enabled is not set: every request is allowed"),
-        (
-            "primary_datacenter = \"dc1\" acl { default_policy = \"deny\" }",
-            "acl.enabled is not set",
-        ),
         ("acl { enabled = true }", ""),
         ("acl_datacenter = \"dc1\"", "deprecated"),
         ("acl { default_policy = \"allow\" }", ""),
@@ -210,5 +204,17 @@ fn acls_that_allow_or_are_off_are_accepted() {
             found.contains(warning) && found.is_empty() == warning.is_empty(),
             "{hcl}: {found}"
         );
+    }
+}
+
+#[test]
+fn a_deny_policy_without_access_control_stops_the_start() {
+    for hcl in [
+        r#"acl_datacenter = "" acl_default_policy = "deny""#,
+        r#"acl_default_policy = "deny""#,
+        r#"primary_datacenter = "dc1" acl { default_policy = "deny" }"#,
+    ] {
+        let error = agent(&["-dev", "-hcl", hcl], &[]).unwrap_err().to_string();
+        assert!(error.contains("acl.enabled is not set"), "{hcl}: {error}");
     }
 }
