@@ -141,6 +141,9 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
                 }
                 pass_own_name(state, &reply);
                 merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
+                if partner.is_some() {
+                    note_pool(state);
+                }
             }
             StreamMessage::Ping(_) | StreamMessage::User(_) => {}
         }
@@ -204,6 +207,11 @@ fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireErro
             }
             let reply = describe(state, request.is_join);
             merge(state, &request, Topic::Liveness)?;
+            // A newcomer that knows only itself says nothing about the pool. Its first packet makes
+            // this node ask for what it has learned by then.
+            if request.nodes.len() > 1 && partner_of(state, &request).is_some() {
+                note_pool(state);
+            }
             Ok(Some(reply))
         }
         StreamMessage::Ping(ping) => {
@@ -345,13 +353,14 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
             }
         }
     }
-    members::merge(state, &user_state)?;
-    let is_first = !state.exchanges.has_joined && partner_of(state, other).is_some();
-    if is_first {
-        state.exchanges.has_joined = true;
+    members::merge(state, &user_state)
+}
+
+/// This node has the state of another one.
+fn note_pool(state: &mut State) {
+    if !std::mem::replace(&mut state.exchanges.has_joined, true) {
         state.effects.push(Effect::KnowsPool);
     }
-    Ok(())
 }
 
 /// In a large pool each exchange is larger, so there are fewer: the interval grows with each

@@ -529,6 +529,23 @@ fn a_node_knows_its_pool_only_after_an_exchange() {
 }
 
 #[test]
+fn the_join_of_a_newcomer_does_not_show_the_pool() {
+    let mut world = World::converged(0, 2, config);
+    let [waiting, newcomer] = [2, 3].map(|number| {
+        let pool = world.pool(config(number));
+        world.add(pool, address(number))
+    });
+    world.step(newcomer, Input::Join(JoinId(1), vec![address(waiting), address(0)]));
+    world.network.is_open = |_, _| (false, true);
+    world.run(seconds(0.1));
+    let node = &world.nodes[waiting];
+    assert_eq!((node.pool.members().count(), node.knows_pool), (2, false));
+    world.network.is_open = |_, _| (true, true);
+    world.run_until(seconds(60.0), |world| world.nodes[waiting].knows_pool);
+    assert_eq!(world.nodes[waiting].pool.members().count(), 4);
+}
+
+#[test]
 fn other_pools_change_nothing() {
     let key = |byte| GossipKey::new(&[byte; 32]);
     let pools = [
