@@ -56,7 +56,8 @@ eventually() { # expected output, command...
 start() { # user, command...
     chroot --userspec="$1" "$root" "${@:2}" >>"$work/log" 2>&1 &
     agent=$!
-    eventually true curl -s -X PUT -d 1 http://127.0.0.1:8500/v1/kv/started
+    eventually true curl -s -X PUT -d 1 -H "X-Consul-Token: ${CONSUL_HTTP_TOKEN:-}" \
+        "http://${http:-127.0.0.1}:8500/v1/kv/started"
 }
 
 stop() {
@@ -93,7 +94,30 @@ try_package() { # kind, the command for an upgrade
     block "remove $1"
     [ ! -e "$root/usr/bin/tribune" ]
     [ -s "$root/var/lib/tribune/identity.json" ]
+    try_setup "$1" "$2" "${unit[@]}"
     echo "$1: passed"
+}
+
+# The package runs a server of a hardened cluster, with its sample file and without.
+try_setup() { # kind, the command for an upgrade, the command of the unit...
+    inside 'rm -rf /var/lib/tribune /etc/tribune.d; dpkg --purge tribune' >>"$work/log" 2>&1
+    block "install $1"
+    local -x CONSUL_HTTP_TOKEN
+    local second
+    CONSUL_HTTP_TOKEN=$(inside 'tribune setup -servers=127.0.0.2,127.0.0.3 -out=cluster' |
+        sed -n 's/.*CONSUL_HTTP_TOKEN=//p')
+    inside 'cp -r cluster/server-127-0-0-2/. /etc/tribune.d; chown -R tribune: /etc/tribune.d'
+    chroot "$root" tribune agent -config-dir=/download/cluster/server-127-0-0-3 >>"$work/log" 2>&1 &
+    second=$!
+    for change in : "$2" "rm /etc/tribune.d/tribune.hcl; $2; test ! -e /etc/tribune.d/tribune.hcl"; do
+        inside "$change" >>"$work/log" 2>&1
+        http=127.0.0.2 start tribune:tribune "${@:3}"
+        eventually 2 sh -c 'curl -s http://127.0.0.2:8500/v1/status/peers | jq length'
+        [ "$(curl -s -o /dev/null -w '%{http_code}' http://127.0.0.2:8500/v1/kv/started)" = 403 ]
+        [ ! -e "$root/etc/tribune.d/data" ]
+        stop
+    done
+    agent=$second stop
 }
 
 new_root zip
@@ -119,6 +143,7 @@ try_package rpm 'rpm -U --replacepkgs tribune-*.x86_64.rpm'
 root=$work/image
 mkdir "$root" "$work/oci"
 tar -xf "$dist"/*_amd64.oci.tar -C "$work/oci"
+jq -r '.manifests[0].annotations["io.containerd.image.name"]' "$work/oci/index.json" | grep -q '/library/tribune:'
 tar -xzf "$work/oci/$(sed 's/.*"Layers":\["\([^"]*\).*/\1/' "$work/oci/manifest.json")" -C "$root"
 ldd "$root/bin/tribune" | { grep -o '/[^ ]*' || true; } | xargs -r cp --parents -t "$root"
 echo '127.0.0.1 in-hosts' >"$root/etc/hosts"

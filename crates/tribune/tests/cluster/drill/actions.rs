@@ -1,7 +1,9 @@
 //! What the operator of the drill does.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
-use tribune_testkit::{Signal, wait_until};
+use tribune_testkit::{Signal, wait_until, wait_until_equal};
 
 use super::promises::{self, assert_lacks, replay, version_on};
 use super::site::{BAD, CANARY, Site, word_after};
@@ -207,6 +209,19 @@ pub fn login(site: &mut Site) {
     assert_has(&site.run(0, read), &site.version);
     site.run(0, "acl auth-method delete -name=m");
     site.await_output(read, "ACL not found");
+}
+
+/// Each agent learns the token, and a backup has it. It expires during later steps.
+pub fn expiring_token(site: &mut Site) {
+    let token = word_after(
+        &site.run(0, "acl token create -policy-name=reader -expires-ttl=1m"),
+        "SecretID:",
+    );
+    site.expiring.push((token.clone(), Instant::now() + Duration::from_secs(61)));
+    let hosts = Vec::from_iter(site.running.keys().copied());
+    wait_until_equal("the token works", &hosts, || promises::hosts_that_accept(site, &token))
+        .expect("in time");
+    backup(site);
 }
 
 pub fn renew_certificate(site: &mut Site) {

@@ -34,6 +34,7 @@ const STEPS: &[Step] = &[
     ("reinstall-agent", actions::reinstall_agent),
     ("narrow-token", actions::narrow_token),
     ("login", actions::login),
+    ("expiring-token", actions::expiring_token),
     ("renew-certificate", actions::renew_certificate),
     ("kill-agent", faults::kill_agent),
     ("lose-canary", faults::lose_canary),
@@ -63,6 +64,9 @@ fn the_promises_hold_after_any_actions_and_faults() {
             println!("SEED={seed} {name}, {:.0?} before the end", end - Instant::now());
             step(&mut site);
             promises::check(&site);
+        }
+        if Instant::now() >= end {
+            promises::check_after_expiry(&site);
         }
     }
 }

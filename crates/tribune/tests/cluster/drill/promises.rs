@@ -3,10 +3,12 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use tribune_testkit::http::request;
 use tribune_testkit::{WAIT_MAX, command, wait_until};
 
 use super::site::{BAD, SERVERS, Site, files};
@@ -25,12 +27,37 @@ pub fn check(site: &Site) {
             assert_eq!(seen, vec![seen[0]; files(seen[0]).len()], "the program of {host}");
         }
     }
+    for (token, _) in site.expiring.iter().filter(|(_, end)| *end < Instant::now()) {
+        assert_eq!(
+            hosts_that_accept(site, token).expect("answers"),
+            [0_u8; 0],
+            "an expired token works"
+        );
+    }
     for log in site.running.values().map(|agent| agent.log()) {
         assert!(!log.contains(BAD) && !log.contains(&site.token), "a secret is in:\n{log}");
     }
     let answers = ["kv/?history&limit=10000", "kv/secret/?diff", "kv/vault/?history", "kv-push/"];
     let answers = answers.map(|path| site.send(site.entry, "GET", path, "").expect(path).text());
     site.purged.iter().for_each(|value| assert_lacks(&answers.concat(), value));
+}
+
+/// The agents that show a key to a token. They may use their own copies.
+pub fn hosts_that_accept(site: &Site, token: &str) -> Result<Vec<u8>> {
+    let (path, mut hosts) = (format!("/v1/kv/app/top?stale&token={token}"), Vec::new());
+    for host in site.running.keys() {
+        let answer = request((site.address(*host), 8500).into(), "GET", &path, &[], None)?;
+        hosts.extend((answer.status == 200).then_some(*host));
+    }
+    Ok(hosts)
+}
+
+/// Lets even a short drill see a token expire.
+pub fn check_after_expiry(site: &Site) {
+    while Instant::now() <= site.expiring[0].1 {
+        site.get(site.entry, "kv/app/top?index=999999999&wait=1s").expect("the key");
+    }
+    check(site);
 }
 
 /// The operator's token works everywhere, each agent has its own, and all nodes are current.

@@ -5,6 +5,7 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -38,6 +39,8 @@ pub struct Site {
     pub backups: Vec<(String, String)>,
     /// The values that no route may show.
     pub purged: Vec<String>,
+    /// Tokens, each with a time by which it has expired.
+    pub expiring: Vec<(String, Instant)>,
     random: DefaultHasher,
     network: (Ipv4Addr, UdpSocket),
     disks: BTreeMap<u8, SmallDisk>,
@@ -56,6 +59,7 @@ impl Site {
             version,
             backups,
             purged,
+            expiring: Vec::new(),
             random,
             network,
             disks,
@@ -78,6 +82,7 @@ impl Site {
         actions::backup(&mut site);
         (0..2).for_each(|_| actions::add_agent(&mut site));
         promises::check(&site);
+        actions::expiring_token(&mut site);
         site
     }
 
