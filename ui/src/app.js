@@ -2,7 +2,7 @@
 import { loadRights, token } from './api.js';
 import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
-import { freshness, isPaused, useLive } from './live.js';
+import { freshness, hasLeader, isPaused, useLive } from './live.js';
 import { AccessPage } from './pages/access.js';
 import { BalancersPage } from './pages/balancers.js';
 import { ClusterPage } from './pages/cluster.js';
@@ -97,6 +97,9 @@ function Freshness() {
 function Notices() {
   /** @type {Loaded<Connection>[]} */
   const [{ data, error }] = useLive(['status/connection'], false);
+  useEffect(() => {
+    hasLeader.value = !data || !!data.Leader;
+  }, [data]);
   const last = useRef({ server: '', before: '', at: 0 });
   if (data?.Server && data.Server !== last.current.server) {
     last.current = { server: data.Server, before: last.current.server, at: Date.now() };

@@ -13,6 +13,7 @@ const WAIT = '5s';
 const WAITING_TABS_MAX = 4;
 const TAB_SILENCE_MS_MAX = 15_000;
 
+export const hasLeader = signal(true);
 export const isPaused = signal(false);
 /** When the data of the page was current, and why it is not any more. */
 export const freshness = signal(/** @type {{at: number, error?: ApiError}} */ ({ at: 0 }));

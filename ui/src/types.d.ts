@@ -221,6 +221,23 @@ type Rollout = {
 type Hunk = { from: number; to: number; lines: string[] };
 
 type AclLink = { ID: string; Name?: string };
+type AuthMethod = {
+  Name: string;
+  Type: string;
+  DisplayName?: string;
+  Description?: string;
+  MaxTokenTTL?: string;
+  Config?: object;
+};
+type BindingRule = {
+  ID: string;
+  Selector: string;
+  BindType: string;
+  BindName: string;
+  BindVars?: object;
+  Description?: string;
+};
+type KnownService = Pick<Service, 'Name' | 'Status' | 'Instances'> & { AgeMs: number };
 type AclRow = {
   ID?: string;
   AccessorID?: string;

@@ -1,9 +1,10 @@
 // Logging in, refusals, and the rows that a token may not see.
 import assert from 'node:assert/strict';
-import { generateKeyPairSync, sign } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import { after, test } from 'node:test';
+
+import Provider from 'oidc-provider';
 
 import { ACL, Agent, ROOT_TOKEN, newAddress } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
@@ -118,71 +119,90 @@ test('a new policy, role and token show in "who may write this key"', async () =
   );
 });
 
-/** An OpenID provider that lets everybody in. */
-async function startProvider() {
+/** A real OpenID provider, at which Ada logs in without a form. Only userinfo has her groups. */
+async function startProvider(client) {
   const address = newAddress();
-  const issuer = `http://${address}:9000`;
-  const { publicKey, privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
-  const encode = (value) => Buffer.from(JSON.stringify(value)).toString('base64url');
-  let nonce;
-  await once(
-    createServer((request, answer) => {
-      const { pathname, searchParams: asked } = new URL(request.url, issuer);
-      if (pathname === '/authorize') {
-        nonce = asked.get('nonce');
-        const back = new URLSearchParams({ code: 'the-code', state: asked.get('state') });
-        return answer.writeHead(302, { Location: `${asked.get('redirect_uri')}?${back}` }).end();
-      }
-      const now = Math.floor(Date.now() / 1000);
-      const signed = `${encode({ alg: 'RS256' })}.${encode({ iss: issuer, aud: 'tribune', sub: 'ada', nonce, iat: now, exp: now + 600 })}`;
-      answer.end(
-        JSON.stringify(
-          {
-            '/keys': { keys: [publicKey.export({ format: 'jwk' })] },
-            '/token': {
-              id_token: `${signed}.${sign('sha256', Buffer.from(signed), privateKey).toString('base64url')}`,
-            },
-          }[pathname] ?? {
-            issuer,
-            jwks_uri: `${issuer}/keys`,
-            authorization_endpoint: `${issuer}/authorize`,
-            token_endpoint: `${issuer}/token`,
-          },
-        ),
-      );
-    })
-      .listen(9000, address)
-      .unref(),
-    'listening',
-  );
-  return issuer;
+  const provider = new Provider(`http://${address}:9000`, {
+    clients: [client],
+    clientAuthMethods: [client.token_endpoint_auth_method],
+    claims: { groups: ['groups'] },
+    features: { devInteractions: { enabled: false } },
+    pkce: { required: () => true },
+    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, groups: ['staff'] }) }),
+  });
+  const serve = provider.callback();
+  const server = createServer(async (asked, answer) => {
+    if (!asked.url.startsWith('/interaction/')) return serve(asked, answer);
+    const grant = new provider.Grant({ accountId: 'ada', clientId: client.client_id });
+    grant.addOIDCScope('openid groups');
+    await provider.interactionFinished(asked, answer, {
+      login: { accountId: 'ada' },
+      consent: { grantId: await grant.save() },
+    });
+  });
+  await once(server.listen(9000, address).unref(), 'listening');
+  return provider.issuer;
 }
 
-test('single sign-on returns to the page, and leaves no code in the address', async () => {
-  await agent.put('acl/auth-method', {
-    Name: 'sso',
-    Type: 'oidc',
-    DisplayName: 'Our company',
-    Config: {
-      OIDCDiscoveryURL: await startProvider(),
-      OIDCClientID: 'tribune',
-      OIDCClientSecret: 'password',
-      AllowedRedirectURIs: [`${agent.url}/ui/oidc/callback`],
-    },
+for (const way of ['client_secret_basic', 'client_secret_post'])
+  test(`single sign-on with ${way} returns to the page, and leaves no code in the address`, async () => {
+    const client = {
+      client_id: 'tribune',
+      client_secret: 'pass word+/%',
+      redirect_uris: [`${agent.url}/ui/oidc/callback`],
+      token_endpoint_auth_method: way,
+    };
+    await agent.put('acl/auth-method', {
+      Name: 'sso',
+      Type: 'oidc',
+      DisplayName: 'Our company',
+      Config: {
+        OIDCDiscoveryURL: await startProvider(client),
+        OIDCClientID: client.client_id,
+        OIDCClientSecret: client.client_secret,
+        OIDCScopes: ['groups'],
+        ListClaimMappings: { groups: 'groups' },
+        AllowedRedirectURIs: client.redirect_uris,
+      },
+    });
+    await agent.put('acl/binding-rule', {
+      AuthMethod: 'sso',
+      Selector: 'staff in list.groups',
+      BindType: 'policy',
+      BindName: 'team',
+    });
+    assert.deepEqual(await agent.get('acl/oidc/methods', ''), [
+      { Name: 'sso', DisplayName: 'Our company' },
+    ]);
+    const page = await open(browser, agent, 'dc1/kv/team/');
+    await page.follow('Log in');
+    await page.press('Log in with Our company');
+    await page.sees('needle');
+    assert.equal(page.url(), `${agent.url}/ui/dc1/kv/team/`);
+    const token = await page.evaluate(() => sessionStorage.token);
+    await page.locator('.account .name').getByText(/./).waitFor();
+    // The provider's logout page would load a font from the internet.
+    await page.route(/session\/end/, (route) => route.fulfill({ body: '' }));
+    await Promise.all([page.waitForResponse(/acl\/logout/), page.press('Log out', 'header')]);
+    await assert.rejects(agent.get('acl/token/self', token), /403/);
+    await page.close();
   });
-  await agent.put('acl/binding-rule', { AuthMethod: 'sso', BindType: 'policy', BindName: 'team' });
-  assert.deepEqual(await agent.get('acl/oidc/methods', ''), [
-    { Name: 'sso', DisplayName: 'Our company' },
-  ]);
-  const page = await open(browser, agent, 'dc1/kv/team/');
-  await page.follow('Log in');
-  await page.press('Log in with Our company');
-  await page.sees('needle');
-  assert.equal(page.url(), `${agent.url}/ui/dc1/kv/team/`);
-  const token = await page.evaluate(() => sessionStorage.token);
-  await page.locator('.account .name').getByText(/./).waitFor();
-  await Promise.all([page.waitForResponse(/acl\/logout/), page.press('Log out', 'header')]);
-  await assert.rejects(agent.get('acl/token/self', token), /403/);
+
+test('an auth method shows its rules but no secret, and an author its description', async () => {
+  const page = await open(browser, agent, 'dc1/acls/auth-methods', { token: ROOT_TOKEN });
+  await page.follow('sso');
+  await page.sees('staff in list.groups');
+  await page.sees('policy team');
+  assert.match(await page.locator('main').innerText(), /"OIDCClientSecret": "hidden"/);
+  await assertSound(page);
+  const { SecretID } = await agent.put('acl/token', {
+    Description: 'Deploy <b>job</b>',
+    Policies: [{ Name: 'global-management' }],
+  });
+  await agent.call('PUT', 'kv/deployed', '1', SecretID);
+  await page.visit('dc1/kv/deployed/edit?mode=history');
+  await page.sees('Deploy <b>job</b>');
+  await page.close();
 });
 
 test('tokens show their variables and dates, under the path of a proxy', async (context) => {
@@ -210,7 +230,7 @@ test('tokens show their variables and dates, under the path of a proxy', async (
   const page = await open(browser, { url }, 'dc1/acls/tokens', { token: ROOT_TOKEN });
   await page.sees('builtin/service checkout');
   await page.follow('till');
-  await page.sees('created');
+  await page.locator('dt', { hasText: 'created' }).waitFor();
   assert.deepEqual(page.faults, []);
   await page.close();
   assert.equal((await fetch(`${url}/ui/`, { method: 'HEAD' })).status, 200);

@@ -150,4 +150,8 @@ test('the page outlasts its agent, the server of that agent, and the leader', as
   await page.sees('This agent knows no leader.');
   await page.follow('Services');
   await page.sees('after-failover');
+
+  await servers.findLast((it) => it !== lost).kill();
+  await page.reload();
+  await page.locator('.known tr', { hasText: /web.*1 of 1.*(seconds|minutes) ago/ }).waitFor();
 });

@@ -99,6 +99,29 @@ test('nodes show their errors, and a push in steps is followed and stopped', asy
   await page.sees('has undone itself already');
 });
 
+test('the editor releases in steps, and a deletion says how long the history stays', async (t) => {
+  const page = await tab(t, 'dc1/kv/app/a/edit?mode=edit');
+  await page.getByLabel('Value').fill('staged');
+  await page.press('Review');
+  await page.getByLabel('Release in steps').check();
+  await page.getByLabel('How long').fill('100ms');
+  await assertSound(page);
+  await page.press('Save');
+  await page.sees('done · step 2 of 2');
+  assert.equal(await value('app/a'), 'staged');
+
+  await agent.put('kv-limits/app/?age=72h');
+  await agent.put('kv/vault/a', '1');
+  for (const [key, note] of [
+    ['app/a', 'expire in 3 days'],
+    ['vault/a', 'cannot be undone'],
+  ]) {
+    await page.visit(`dc1/kv/${key}/edit`);
+    await page.press('Delete');
+    await page.sees(note);
+  }
+});
+
 test('pages stay usable after a refusal, and with an older agent', async (t) => {
   const guarded = await (await Agent.start('guarded', { hcl: ACL })).ready();
   const denied = await tab(t, 'dc1/kv/secret/edit?mode=history', {}, guarded);

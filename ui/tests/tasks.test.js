@@ -150,7 +150,7 @@ test('a folder is copied, renamed, exported, deleted and imported', async (t) =>
   const [file] = await Promise.all([page.waitForEvent('download'), page.press('Export')]);
   const text = readFileSync(await file.path(), 'utf8');
   await page.press('Delete');
-  await page.sees('151 keys are deleted');
+  await page.sees('151 keys will be deleted');
   await agent.put('kv/new/0', 'changed meanwhile');
   await page.press('Delete', 'dialog');
   await page.sees('new/0 has changed meanwhile');

@@ -64,6 +64,17 @@ pub struct ListedService {
     pub problem: Option<ListedCheck>,
 }
 
+/// A service that a client agent has a copy of.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct KnownService {
+    pub name: String,
+    pub status: Health,
+    pub instances: HealthCounts,
+    /// The time since a server last confirmed the copy.
+    pub age_ms: u64,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListedInstance {

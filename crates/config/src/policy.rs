@@ -19,11 +19,28 @@ pub struct ParsedPolicy {
     pub warnings: Vec<String>,
 }
 
+/// The texts are Consul's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyError {
+    #[error("Failed to parse ACL rules: At {0}: {1}")]
+    Syntax(Position, String),
+    #[error("Invalid {1}")]
+    InvalidRule(Position, String),
+}
+
+impl PolicyError {
+    /// Where the error is, if its text does not say so.
+    pub fn hint(&self) -> Option<String> {
+        let PolicyError::InvalidRule(at, _) = self else { return None };
+        Some(format!("the rule at {at} is invalid"))
+    }
+}
+
 /// Parses the text of a row that is a policy.
 ///
 /// # Errors
 /// Those of [`parse`].
-pub fn compile(row: &mut AclRow) -> Result<(), String> {
+pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
     if let Details::Policy(policy) = &mut row.details {
         policy.rules = parse(&policy.text)?.rules.into();
     }
@@ -32,17 +49,7 @@ pub fn compile(row: &mut AclRow) -> Result<(), String> {
 
 /// # Errors
 /// With the text for the client.
-pub fn parse(text: &str) -> Result<ParsedPolicy, String> {
-    read(text, &mut None)
-}
-
-/// Where an invalid rule is. The text of its error is Consul's, which does not say.
-pub fn invalid_rule(text: &str) -> Option<Position> {
-    let mut at = None;
-    read(text, &mut at).err().filter(|why| why.starts_with("Invalid")).and(at)
-}
-
-fn read(text: &str, at: &mut Option<Position>) -> Result<ParsedPolicy, String> {
+pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
     let root =
         if text.trim_start().starts_with('{') { json::parse(text) } else { hcl::parse(text) };
@@ -56,7 +63,6 @@ fn read(text: &str, at: &mut Option<Position>) -> Result<ParsedPolicy, String> {
             Some(resource) if resource.has_names() => {
                 for block in members(value)? {
                     for body in items(&block.value) {
-                        *at = Some(body.position);
                         let place =
                             Rule { is_prefix: kind.is_some(), ..resource.read(&block.key).rule() };
                         policy.rules.extend(rules_of(&key, &place, body)?);
@@ -65,14 +71,18 @@ fn read(text: &str, at: &mut Option<Position>) -> Result<ParsedPolicy, String> {
                 }
             }
             Some(resource) if kind.is_none() => {
-                *at = Some(value.position);
                 if policy.rules.extract_if(.., |it| it.resource == resource).count() > 0 {
                     policy.warnings.push(format!("at {}: {key:?} {TWICE}", value.position));
                 }
                 match (word(value)?, Access::parse(word(value)?, resource)) {
                     (_, Some(access)) => policy.rules.push(resource.need(access, "").rule()),
                     ("", None) => {}
-                    (word, None) => return Err(format!("Invalid {key} policy: {word:?}")),
+                    (word, None) => {
+                        return Err(PolicyError::InvalidRule(
+                            value.position,
+                            format!("{key} policy: {word:?}"),
+                        ));
+                    }
                 }
             }
             _ => policy.warnings.push(format!("{key:?} is no kind of rule, and has no effect")),
@@ -81,7 +91,7 @@ fn read(text: &str, at: &mut Option<Position>) -> Result<ParsedPolicy, String> {
     Ok(policy)
 }
 
-fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, String> {
+fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyError> {
     let fields = members(body)?;
     let field = |name| {
         fields
@@ -92,7 +102,10 @@ fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, String> 
     let (policy, intentions) = (field("policy")?, field("intentions")?);
     let rule = |resource, word, what| match Access::parse(word, resource) {
         Some(access) => Ok(Rule { resource, access, ..place.clone() }),
-        None => Err(format!("Invalid {key} {what}: {}", go_value(place, policy, intentions))),
+        None => Err(PolicyError::InvalidRule(
+            body.position,
+            format!("{key} {what}: {}", go_value(place, policy, intentions)),
+        )),
     };
     let mut rules = vec![rule(place.resource, policy, "policy")?];
     if place.resource == Resource::Service && !intentions.is_empty() {
@@ -139,7 +152,7 @@ fn items(value: &Value) -> &[Value] {
     if let Data::List(items) = &value.data { items } else { std::slice::from_ref(value) }
 }
 
-fn members(value: &Value) -> Result<Vec<&Member>, String> {
+fn members(value: &Value) -> Result<Vec<&Member>, PolicyError> {
     let mut all = Vec::new();
     for item in items(value) {
         match &item.data {
@@ -156,7 +169,7 @@ fn members(value: &Value) -> Result<Vec<&Member>, String> {
     Ok(all)
 }
 
-fn word(value: &Value) -> Result<&str, String> {
+fn word(value: &Value) -> Result<&str, PolicyError> {
     match &value.data {
         Data::Text(text) => Ok(text),
         Data::Null => Ok(""),
@@ -164,8 +177,8 @@ fn word(value: &Value) -> Result<&str, String> {
     }
 }
 
-fn unreadable(at: Position, why: &str) -> String {
-    format!("Failed to parse ACL rules: At {at}: {why}")
+fn unreadable(at: Position, why: &str) -> PolicyError {
+    PolicyError::Syntax(at, why.to_owned())
 }
 
 #[cfg(test)]
@@ -216,6 +229,6 @@ mod tests {
         let policy = parse("acl = \"write\"\nacl = \"read\"").unwrap();
         assert_eq!(policy.rules, [Resource::Acl.read("").rule()]);
         assert!(policy.warnings[0].contains(TWICE));
-        assert_eq!(invalid_rule("\nacl = \"raed\"").unwrap().to_string(), "2:7");
+        assert!(parse("\nacl = \"raed\"").unwrap_err().hint().unwrap().contains("2:7"));
     }
 }

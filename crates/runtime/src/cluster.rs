@@ -18,6 +18,7 @@ pub use tribune_replica::{
     ElectionCause, HandOver, MemberStatus, REPORT_INTERVAL, Signal, SignalOutcome, relay,
 };
 use tribune_state::acl::{AclSettings, may_ask};
+use tribune_state::listing::KnownService;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};
 
@@ -182,6 +183,11 @@ pub struct ClusterLimits {
 pub trait Memory: Send + Sync {
     /// The rows of the answer; none if this data is not sufficient. Then [`Cluster::ask`] has them.
     fn answer(&self, query: &Query) -> Option<Body>;
+
+    /// The services that a client agent has copies of.
+    fn known_services(&self) -> Vec<KnownService> {
+        Vec::new()
+    }
 
     /// A number for the answer, if it is cheap to find. While it stays, the answer stays.
     fn index(&self, _query: &Query) -> Option<Index> {

@@ -1,10 +1,10 @@
 // Copy, rename, delete, export and import, of a key or a folder. Each first shows what it changes.
-import { parseJson, toJson } from '../api.js';
+import { get, may, parseJson, toJson } from '../api.js';
 import { html } from '../lib.js';
 import { ask } from '../parts/dialog.js';
 import { download } from '../parts/download.js';
 import { folderLink, go, keyLink } from '../route.js';
-import { t, user, visible } from '../text.js';
+import { relative, seconds, t, user, visible } from '../text.js';
 import { deleteAll, read, readVisible, writeAll } from './store.js';
 
 const NAMED_MAX = 12;
@@ -65,16 +65,36 @@ async function readToMove(name, isFolder) {
 /** @param {KeyRow} row @returns {KeyChange} */
 const removal = (row) => ({ Verb: 'delete-cas', Key: row.Key, Index: row.ModifyIndex });
 
+/** How long the values of deleted keys stay readable. @param {KeyRow[]} rows */
+async function historyNote(rows) {
+  /** @type {{Prefix: string, History: number, Age: string}[] | null} Sorted by prefix. */
+  const limits = may('operator:read') ? await get('kv-limits/').catch(() => null) : null;
+  if (!limits)
+    return t(
+      'The history may keep the values, by default for 90 days. Whoever may read the keys can read them.',
+    );
+  const longest = rows.reduce((most, { Key }) => {
+    const limit = limits.findLast((it) => Key.startsWith(it.Prefix));
+    return Math.max(most, limit?.History ? seconds(limit.Age) : 0);
+  }, 0);
+  return longest
+    ? t(
+        'The values stay readable in the history, and expire {when} at the latest. To remove a secret, use tribune kv purge.',
+        { when: relative(longest) },
+      )
+    : t('These keys have no history, so this cannot be undone.');
+}
+
 /** Deletes only the keys that were shown. @param {string} name @param {boolean} isFolder */
 export async function remove(name, isFolder) {
   const { rows, isPartial } = await readToMove(name, isFolder);
   ask({
     title: t('Delete {name}?', { name: visible(name, 80) }),
     body: [
-      names(
-        t('{n} key is deleted for good:|{n} keys are deleted for good:', { n: rows.length }),
-        rows,
-      ),
+      names(t('{n} key will be deleted:|{n} keys will be deleted:', { n: rows.length }), rows),
+      html`
+        <p>${await historyNote(rows)}</p>
+      `,
       locks(rows),
       isPartial && leftOut(),
     ],

@@ -7,7 +7,8 @@ import { ask } from '../parts/dialog.js';
 import { PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
 import { encodePath, fitsPath, query } from '../route.js';
 import { clock, relative, t, user, visible } from '../text.js';
-import { author, isFolderName, tooOld, viewLink, viewTabs } from './versions.js';
+import { author } from './author.js';
+import { isFolderName, tooOld, viewLink, viewTabs } from './versions.js';
 
 /** The nodes that a step names. The others are counted. */
 const NAMED_MAX = 8;

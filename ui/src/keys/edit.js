@@ -8,9 +8,10 @@ import { folderLink, go, keyLink } from '../route.js';
 import { t, user } from '../text.js';
 import { Difference, Editor } from './code.js';
 import { merge } from './diff.js';
+import { StepsChoice, release } from './steps.js';
 import { Conflict, read, toBase64, toText, writeOne } from './store.js';
 
-/** @typedef {{base: KeyRow | null, text: string, name: string, replaces?: boolean, reason?: string}} Draft */
+/** @typedef {{base: KeyRow | null, text: string, name: string, replaces?: boolean, reason?: string, steps?: import('./steps.js').Steps}} Draft */
 
 /** A text area knows only \n. @param {KeyRow | null} row */
 const textOf = (row) => (toText(row?.Value) ?? '').replace(/\r\n?/g, '\n');
@@ -77,16 +78,16 @@ export function Edit({ name, row, isNew }) {
     if (hasConflict || isSaving.current) return;
     isSaving.current = true;
     try {
-      await writeOne(
-        {
-          Verb: 'cas',
-          Key,
-          Index: draft.base?.ModifyIndex ?? 0,
-          Value: toBase64(valueOf(draft)),
-          Flags: draft.base?.Flags,
-        },
-        draft.reason,
-      );
+      /** @type {KeyChange} */
+      const change = {
+        Verb: 'cas',
+        Key,
+        Index: draft.base?.ModifyIndex ?? 0,
+        Value: toBase64(valueOf(draft)),
+        Flags: draft.base?.Flags,
+      };
+      if (draft.steps) return leave(await release(change, draft.steps, draft.reason));
+      await writeOne(change, draft.reason);
       leave(keyLink(Key));
       say(t('Saved.'));
     } catch (failed) {
@@ -217,6 +218,10 @@ export function Edit({ name, row, isNew }) {
                   onInput=${(/** @type {{target: HTMLInputElement}} */ { target }) => setDraft({ ...draft, reason: target.value })}
                 />
               </label>
+              <${StepsChoice}
+                steps=${draft.steps}
+                onSteps=${(/** @type {Draft['steps']} */ steps) => setDraft({ ...draft, steps })}
+              />
               <h2>${t('Your change')}</h2>
               <${Difference} before=${textOf(draft.base)} after=${draft.text} />
             `

@@ -1,11 +1,12 @@
 // What the pages about the history of keys share with the first page.
 // No request has `recurse`: an agent of an older version ignores `history`, and would send all values.
-import { get, may } from '../api.js';
+import { get } from '../api.js';
 import { html, useRef } from '../lib.js';
 import { useLive } from '../live.js';
 import { Table } from '../parts/table.js';
-import { encodePath, fitsPath, folderLink, keyLink, link, param, query } from '../route.js';
+import { encodePath, fitsPath, folderLink, keyLink, param, query } from '../route.js';
 import { clock, t, user } from '../text.js';
+import { author } from './author.js';
 import { commonFolder } from './store.js';
 
 /** The versions of one request. One change of a folder can have many. */
@@ -62,14 +63,6 @@ export function changesOf(versions) {
   if (hasOlder && changes.length > 1) changes.pop();
   return { changes, hasOlder };
 }
-
-/** The accessor of a token leads to that token. @param {string} name */
-export const author = (name) =>
-  /^[\da-f-]{36}$/.test(name) && may('acl:read')
-    ? html`
-        <a href=${link(`acls/tokens/${name}`)} title=${name}>${t('token')} ${name.slice(0, 8)}</a>
-      `
-    : user(name);
 
 /** The keys, time, author and reason of changes.
  * @param {string} name @param {(change: Change) => string} href @returns {Column<Change>[]} */

@@ -6,9 +6,10 @@ import { refresh, useLive } from '../live.js';
 import { Copy, Head, Write, facts, failure, needs, refusal } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
 import { draftOf, dropDraft, useKeptDraft } from '../parts/draft.js';
-import { Field, PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
+import { Field, paged } from '../parts/table.js';
 import { go, here, link, param, query, route, settings } from '../route.js';
 import { clock, t, user, visible } from '../text.js';
+import { AuthMethods } from './methods.js';
 
 /** The path of one row in the API, by the name of its list. */
 const ONE = new Map([
@@ -57,9 +58,11 @@ export function AccessPage() {
     ['tokens', t('Tokens')],
     ['policies', t('Policies')],
     ['roles', t('Roles')],
+    ['auth-methods', t('Auth methods')],
     ['who', t('Who may?')],
   ];
-  const content = !ONE.has(list) ? WhoMay : id ? Row : List;
+  const other = list === 'auth-methods' ? AuthMethods : WhoMay;
+  const content = !ONE.has(list) ? other : id ? Row : List;
   return html`
     <${Head} title=${t('Access')} />
     ${
@@ -91,15 +94,6 @@ export function AccessPage() {
   `;
 }
 
-/** @template Row @param {Row[] | undefined} all @param {Column<Row>[]} columns @param {(row: Row) => string} id */
-function paged(all, columns, id) {
-  const rows = all?.slice(offset(), offset() + PAGE_ROWS);
-  return html`
-    <${Table} rows=${rows} columns=${columns} id=${id} />
-    ${all && rows && pager(all.length, rows.length)}
-  `;
-}
-
 /** @param {{list: string}} props */
 function List({ list }) {
   /** @type {Loaded<AclRow[]>[]} */
@@ -124,6 +118,20 @@ function List({ list }) {
         ${anchors('policies', row.Policies)}${' '}${anchors('roles', row.Roles)}${' '}${user(identities(row))}
       `,
     });
+  }
+  if (list === 'tokens') {
+    columns.push(
+      {
+        title: t('created'),
+        class: 'wide quiet',
+        cell: (row) => row.CreateTime && clock(row.CreateTime),
+      },
+      {
+        title: t('valid until'),
+        class: 'wide quiet',
+        cell: (row) => row.ExpirationTime && clock(row.ExpirationTime),
+      },
+    );
   }
   return html`
     <div class="controls">
@@ -180,6 +188,7 @@ function Row({ list, id }) {
       [t('Policies'), anchors('policies', row.Policies)],
       [t('Roles'), anchors('roles', row.Roles)],
       [t('identities'), identities(row) && user(identities(row), 1000)],
+      [t('auth method'), row.AuthMethod && anchor('auth-methods', { ID: row.AuthMethod })],
       [t('created'), row.CreateTime && clock(row.CreateTime)],
       [t('valid until'), row.ExpirationTime && clock(row.ExpirationTime)],
     ])}

@@ -1,6 +1,6 @@
 // The lists of services and nodes. The server searches, sorts and cuts them into pages.
 import { html, useState } from '../lib.js';
-import { useLive } from '../live.js';
+import { hasLeader, useLive } from '../live.js';
 import {
   Head,
   failure,
@@ -13,9 +13,9 @@ import {
   tagList,
 } from '../parts/basics.js';
 import { downloadCsv } from '../parts/download.js';
-import { Field, Table, pager, selection, share, statusTabs, sum } from '../parts/table.js';
-import { query, serviceLink } from '../route.js';
-import { number, rich, t, user } from '../text.js';
+import { Field, Table, paged, pager, selection, share, statusTabs, sum } from '../parts/table.js';
+import { param, query, serviceLink } from '../route.js';
+import { number, relative, rich, t, user } from '../text.js';
 
 /** @returns {Column<{Status: Health, Problem: Check | null}>} */
 export const healthColumn = (show = stateOf) => ({
@@ -39,6 +39,44 @@ export const problemColumn = () => ({
   cell: ({ Problem }) => Problem && meaning(Problem),
   text: ({ Problem }) => (Problem ? `${Problem.Name}: ${Problem.Output}` : ''),
 });
+
+/** @returns {Column<Pick<Service, 'Instances'>>} */
+const passingColumn = () => ({
+  title: t('passing'),
+  class: 'number',
+  text: (row) => row.Instances.Passing,
+  cell: ({ Instances }) => [
+    t('{n} of {total}', { n: Instances.Passing, total: sum(Instances) }),
+    share(Instances),
+  ],
+});
+
+/** While there is no leader, the copies from which a client agent answers. */
+export function KnownServices() {
+  /** @type {Loaded<KnownService[]>[]} */
+  const [{ data }] = useLive([!hasLeader.value && 'list/known-services'], false);
+  /** @type {Column<KnownService>[]} */
+  const columns = [
+    { title: t('name'), cell: (row) => user(row.Name) },
+    { title: t('health'), cell: (row) => state(row.Status) },
+    passingColumn(),
+    { title: t('last confirmed'), cell: (row) => relative(-row.AgeMs / 1000) },
+  ];
+  const search = param('search').toLowerCase();
+  return (
+    !!data?.length &&
+    html`
+      <section class="known">
+        <h2>${t('Services that this agent knows')}</h2>
+        ${paged(
+          data.filter((row) => row.Name.toLowerCase().includes(search)),
+          columns,
+          (row) => row.Name,
+        )}
+      </section>
+    `
+  );
+}
 
 /** @template {{Name: string}} Row
  * @param {{list: string, title: string, example: string, columns: Column<Row>[]}} props */
@@ -97,15 +135,7 @@ export function ServicesPage() {
       text: (row) => row.Name,
     },
     healthColumn((row) => state(row.Status)),
-    {
-      title: t('passing'),
-      class: 'number',
-      text: (row) => row.Instances.Passing,
-      cell: ({ Instances }) => [
-        t('{n} of {total}', { n: Instances.Passing, total: sum(Instances) }),
-        share(Instances),
-      ],
-    },
+    passingColumn(),
     tagsColumn(),
     problemColumn(),
   ];
@@ -116,6 +146,7 @@ export function ServicesPage() {
       columns=${columns}
       example='Service.Tags contains "v7"'
     />
+    <${KnownServices} />
   `;
 }
 

@@ -8,6 +8,7 @@ import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '..
 import { sum, useKeptFocus } from '../parts/table.js';
 import { checkLink, link, nodeLink, serviceLink, settings } from '../route.js';
 import { clock, number, rich, t, user, visible } from '../text.js';
+import { KnownServices } from './lists.js';
 import { lastBackup, tolerance } from './cluster.js';
 
 /** Of each kind. A line leads to the others. */
@@ -256,6 +257,7 @@ export function NowPage() {
       `
     }
     <${RunningPushes} prefix="" />
+    <${KnownServices} />
     <ul class="problems">
       ${problems.map(
         (it) => html`

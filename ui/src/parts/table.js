@@ -158,3 +158,13 @@ export const share = (counts) => html`
     )}
   </span>
 `;
+
+/** One page of rows that are all in the browser.
+ * @template Row @param {Row[] | undefined} all @param {Column<Row>[]} columns @param {(row: Row) => string} id */
+export function paged(all, columns, id) {
+  const rows = all?.slice(offset(), offset() + PAGE_ROWS);
+  return html`
+    <${Table} rows=${rows} columns=${columns} id=${id} />
+    ${all && rows && pager(all.length, rows.length)}
+  `;
+}

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Scope, Seal};
+use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Scope, Seal, TopicRows};
 use tribune_state::{Caller, LogIndex, ServiceName};
 
 pub use self::saved::SavedViews;
@@ -140,16 +140,37 @@ impl Views {
         let token = self.tokens.get_mut(id)?;
         let view = self.views.get_mut(&(topic.clone(), token.scope()?))?;
         (*token.topics.get_mut(topic)?, view.used_at) = (now, now);
-        let is_valid =
-            token.is_confirmed_for(view) && token.expires_ms.is_none_or(|at_ms| wall_ms < at_ms);
+
         Some(Found {
-            content: view.content.clone().filter(|_| is_valid)?,
+            content: view.content.clone().filter(|_| token.is_valid_for(view, wall_ms))?,
             version: view.version,
             age: view.stream.age(now).max(token.stream.age(now)),
             is_followed: [token.stream, view.stream]
                 .iter()
                 .all(|it| it.is_started && !it.is_delayed),
         })
+    }
+
+    /// The views of single services, with their ages: those that a token may read, or all.
+    pub fn services(
+        &self,
+        now: Duration,
+        wall_ms: u64,
+        reader: Option<&TokenId>,
+    ) -> Vec<(TopicRows, Option<Duration>)> {
+        let shown = |((topic, scope), view): (&(FeedTopic, Scope), &View)| {
+            let FeedTopic::Service(_) = topic else { return None };
+            let mut age = view.stream.age(now);
+            if let Some(id) = reader {
+                let token = self
+                    .tokens
+                    .get(id)
+                    .filter(|it| it.reads(topic, *scope) && it.is_valid_for(view, wall_ms))?;
+                age = age.max(token.stream.age(now));
+            }
+            Some((view.content.as_ref()?.rows.clone(), age))
+        };
+        self.views.iter().filter_map(shown).collect()
     }
 
     /// What a keeper with this name gives an agent that asks for a service.

@@ -32,6 +32,10 @@ impl Token {
         self.scope() == Some(scope) && self.topics.contains_key(topic)
     }
 
+    pub fn is_valid_for(&self, view: &View, wall_ms: u64) -> bool {
+        self.is_confirmed_for(view) && self.expires_ms.is_none_or(|at_ms| wall_ms < at_ms)
+    }
+
     /// False if the view has rows from a time in which the token may have lost its rights.
     pub fn is_confirmed_for(&self, view: &View) -> bool {
         let Stream { is_live, confirmed, .. } = self.stream;

@@ -7,10 +7,12 @@
 use std::borrow::Cow;
 
 use hyper::StatusCode;
-use hyper::header::{HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
 use tribune_agent_core::RequestError;
+use tribune_api::acl::REASON_HEADER;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
+use tribune_config::policy::PolicyError;
 use tribune_runtime::cluster::ClusterError;
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
@@ -29,11 +31,20 @@ pub struct HttpError {
     pub(super) hangs_up: bool,
     /// Why access control refuses the request.
     pub(super) denial: Option<Denial>,
+    /// Where a policy is wrong. It goes into a header, since the text is Consul's.
+    pub(super) hint: Option<Box<str>>,
 }
 
 impl HttpError {
     pub fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
-        HttpError { status, text: text.into(), has_meta: false, hangs_up: false, denial: None }
+        HttpError {
+            status,
+            text: text.into(),
+            has_meta: false,
+            hangs_up: false,
+            denial: None,
+            hint: None,
+        }
     }
 
     pub fn bad(text: impl Into<Cow<'static, str>>) -> Self {
@@ -75,6 +86,12 @@ pub fn undecodable(error: DecodeError) -> HttpError {
 impl From<std::io::Error> for HttpError {
     fn from(error: std::io::Error) -> Self {
         HttpError::internal(error.to_string())
+    }
+}
+
+impl From<PolicyError> for HttpError {
+    fn from(error: PolicyError) -> Self {
+        HttpError { hint: error.hint().map(Into::into), ..HttpError::internal(error.to_string()) }
     }
 }
 
@@ -145,6 +162,9 @@ impl From<HttpError> for Reply {
     fn from(error: HttpError) -> Self {
         let mut reply = Reply::text(error.status, error.text);
         reply.hangs_up = error.hangs_up;
+        if let Some(hint) = error.hint {
+            reply = reply.with_text(HeaderName::from_static(REASON_HEADER), &hint);
+        }
         if error.status == StatusCode::TOO_MANY_REQUESTS {
             reply.headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }

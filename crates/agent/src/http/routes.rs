@@ -164,6 +164,7 @@ routes! {
     "/v1/status/connection" Quick [GET: Open => status::connection],
     "/v1/feed" Long [GET: Rows(Service) => feed::stream],
     "/v1/list/services" Long [GET: Rows(Service) => list::services],
+    "/v1/list/known-services" Long [GET: Rows(Service) => list::known_services],
     "/v1/list/instances" Long [GET: Rows(Service) => list::instances],
     "/v1/list/nodes" Long [GET: Rows(Node) => list::nodes],
     "/v1/list/checks" Long [GET: Rows(Service) => list::checks],

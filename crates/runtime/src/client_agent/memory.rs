@@ -12,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::views::{Found, TokenId};
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedTopic;
+use tribune_state::listing::KnownService;
 use tribune_state::{Body, Caller, Index, Query};
 
 use super::reads::read_rows;
@@ -117,6 +118,10 @@ impl Memory for AgentMemory {
             );
         }
         None
+    }
+
+    fn known_services(&self) -> Vec<KnownService> {
+        views::known_services(&self.shared, &self.caller)
     }
 
     fn index(&self, query: &Query) -> Option<Index> {

@@ -49,6 +49,10 @@ impl RightsCache {
         self.resolver.settings.is_enabled.then_some(self.ttl)
     }
 
+    pub(super) fn denies_by_default(&self) -> bool {
+        self.resolver.settings.is_enabled && self.resolver.settings.denies_by_default
+    }
+
     pub(super) fn allows_when_down(&self) -> bool {
         self.down_policy == DownPolicy::Allow
     }

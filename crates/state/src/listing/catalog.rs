@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use tribune_api::listing::{
-    Health, HealthCounts, ListedCheck, ListedInstance, ListedNode, ListedService, Page,
+    Health, HealthCounts, KnownService, ListedCheck, ListedInstance, ListedNode, ListedService,
+    Page,
 };
 
 use super::search::Search;
@@ -15,6 +16,7 @@ use crate::acl::{Resource, RowFilter};
 use crate::catalog::{
     CHECK_STEPS, CatalogTables, CheckRow, CheckStatus, InstanceKey, NodeRow, ServiceRow,
 };
+use crate::feed::{Row, TopicRows};
 use crate::filter::Budget;
 use crate::ids::{NodeName, ServiceName};
 use crate::table::seconds_of;
@@ -339,6 +341,17 @@ impl<'a> Listing<'a> {
 }
 
 /// The state of something with this as its worst check. An unknown status is a warning, as in DNS.
+/// Sums up a client agent's copy of a service. None if the filter shows no instance.
+pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Option<KnownService> {
+    let (mut name, mut instances) = (None, HealthCounts::default());
+    for row in Vec::from(rows).iter().filter(|row| row.is_shown(filter)) {
+        let Row::Instance(instance) = row else { continue };
+        name.get_or_insert_with(|| instance.service.service.to_string());
+        instances.add(health(instance.checks.iter().map(|it| &**it).reduce(worse)));
+    }
+    Some(KnownService { name: name?, status: instances.overall(), instances, age_ms })
+}
+
 fn health(check: Option<&CheckRow>) -> Health {
     match check.map(|row| &row.status) {
         None | Some(CheckStatus::Passing) => Health::Passing,

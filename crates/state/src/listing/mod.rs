@@ -10,10 +10,12 @@ mod search;
 mod tests;
 
 use serde::{Deserialize, Serialize};
+pub use tribune_api::listing::KnownService;
 use tribune_api::listing::{
     Health, HealthCounts, ListedCheck, ListedInstance, ListedKey, ListedNode, ListedService, Page,
 };
 
+pub use self::catalog::known_service;
 use crate::acl::{Resource, RowFilter};
 use crate::codec::encoded_bytes;
 use crate::filter::Filter;

@@ -36,7 +36,7 @@ impl LoopDisk {
     }
 
     pub fn mount(&self) -> Option<()> {
-std::fs::create_dir_all(&self.mount).ok()?;
+        std::fs::create_dir_all(&self.mount).ok()?;
         run("mount", &["-o", "loop", &self.image.to_string_lossy(), &self.mount.to_string_lossy()])
     }
 

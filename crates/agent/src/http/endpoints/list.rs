@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_api::listing::Health;
-use tribune_runtime::cluster::{Consistency, Read};
+use tribune_runtime::cluster::{ClusterError, Consistency, Read};
 use tribune_runtime::shared::Rows;
 use tribune_state::filter::{CHECK, INSTANCE, NODE};
 use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
@@ -18,7 +18,7 @@ use tribune_state::{Caller, Index, query};
 
 use crate::http::filter::filter;
 use crate::http::meta::Meta;
-use crate::http::options::{Options, parse_u64};
+use crate::http::options::{self, Options, parse_u64};
 use crate::http::wire::params::Params;
 use crate::http::{Api, Call, HttpError, Reply, access};
 
@@ -58,6 +58,20 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     page(&api, &call, List::Folder(call.params.get("prefix").into())).await
+}
+
+/// It needs no server. The number of views limits its length.
+pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    access::refuse_blocked(&api, "/v1/health/service/")?;
+    options::own_datacenter(&call.params, &api.config)?;
+    // This renews the permissions. After a restart without servers, the caller's own views remain.
+    let checked = api.cluster.rights(call.caller.clone(), Consistency::Stale).await;
+    let found = api.cluster.memory(&call.caller).known_services();
+    match checked {
+        Err(ClusterError::NoLeader) if !found.is_empty() => {}
+        checked => drop(checked?),
+    }
+    Ok(Reply::json(&found, api.layout(&call.params)))
 }
 
 async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {

@@ -4,6 +4,7 @@
 //! Invariant: nobody locks the requests while the views are locked.
 
 mod file;
+mod known;
 mod read;
 mod stream;
 
@@ -25,6 +26,7 @@ use tribune_state::feed::{FeedTopic, TopicIndex};
 use tribune_state::{Answer, Body, Caller, Query};
 
 pub(super) use self::file::save;
+pub(super) use self::known::known_services;
 pub(super) use self::read::ViewRead;
 use super::Shared;
 use super::answers::RememberedAnswer;

@@ -110,10 +110,7 @@ fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failu
             Ok(parsed) => parsed.warnings,
             Err(_) if Path::new(word).is_file() => vec![format!("for a file, write @{word}")],
             Err(_) if requests.console.is_consul() => Vec::new(),
-            Err(_) => Vec::from_iter(
-                tribune_config::policy::invalid_rule(&rules)
-                    .map(|at| format!("the rule at {at} is invalid")),
-            ),
+            Err(error) => Vec::from_iter(error.hint()),
         };
         warnings.iter().for_each(|why| requests.console.error(&format!("Warning: {why}")));
         policy["Rules"] = rules.into();

@@ -52,3 +52,55 @@ fn a_client_agent_blames_no_valid_token() {
     drop(server);
     root.await_text("/v1/agent/self", "acl.down_policy", true);
 }
+
+#[test]
+fn an_invalid_rule_has_its_line_and_column() {
+    let (_agent, root) = closed("");
+    let policy = json!({ "Name": "p", "Rules": "\nacl = \"raed\"" });
+    let answer = root.send("PUT", "/v1/acl/policy", &policy.to_string());
+    assert_eq!(answer.header("x-tribune-acl-reason"), Some("the rule at 2:7 is invalid"));
+}
+
+#[test]
+fn a_load_balancer_says_that_its_token_is_refused() {
+    let listen = SocketAddr::from(([127, 0, 0, 1], tribune_testkit::free_port()));
+    let (_agent, root) = closed(&format!(
+        r#"acl {{ tokens {{ dns = "deleted" }} }}
+        load_balancer {{ service = "web" listen = "{listen}" }}"#
+    ));
+    User { http: listen, ..root }.await_text("/", "token of the load balancer is refused", true);
+}
+
+#[test]
+fn without_servers_a_token_sees_only_its_part_of_the_known_services() {
+    const KNOWN: &str = "/v1/list/known-services";
+    let dir = temp_dir();
+    let servers = [AgentCommand::server(program_path(), &dir.path().join("s")).config(CLOSED)];
+    let server = servers[0].start().unwrap();
+    let root = User::of(&server, ROOT);
+    let web = root.grant(r#"service "web" { policy = "read" } node "n" { policy = "read" }"#);
+    let clients = [("closed", CLOSED), ("open", "")].map(|(name, config)| {
+        AgentCommand::client(program_path(), name, &dir.path().join(name), &servers)
+            .config(config)
+            .start()
+            .unwrap()
+    });
+    for name in ["vault", "web"] {
+        root.write(
+            "/v1/catalog/register",
+            &json!({ "Node": "n", "Address": "a", "Service": { "Service": name } }),
+        );
+        for reader in clients.iter().map(|it| User::of(it, ROOT)) {
+            reader.await_text(&format!("/v1/health/service/{name}?stale"), name, true);
+            reader.await_text(KNOWN, name, true);
+        }
+    }
+    let names =
+        |client, secret| crate::push::column(&parsed(&User::of(client, secret).get(KNOWN)), "Name");
+    assert_eq!(names(&clients[0], &web.secret), ["web"]);
+    drop(server);
+    assert_eq!(names(&clients[0], ROOT), ["vault", "web"]);
+    assert_eq!(names(&clients[0], &web.secret), ["web"]);
+    assert!(names(&clients[1], "").is_empty());
+    assert_eq!(User::of(&clients[0], "unknown").get(KNOWN).status, 500);
+}

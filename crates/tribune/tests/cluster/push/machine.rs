@@ -123,7 +123,9 @@ fn a_power_cut_between_two_renames_leaves_one_version_without_a_server() {
     run(agent.http, 1, &words);
     let first = read(&folder.join("1000"));
     assert!(["old", "new"].contains(&first.as_str()), "{first:?}");
-for name in &names { assert_eq!(read(&folder.join(name)), first, "{name}"); }
+    for name in &names {
+        assert_eq!(read(&folder.join(name)), first, "{name}");
+    }
 }
 
 #[test]

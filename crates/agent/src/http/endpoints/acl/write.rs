@@ -133,7 +133,7 @@ async fn sent_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpError>
 
 /// Parses the rules of a policy, the settings of an auth method, or the selector of a binding rule.
 async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRow>, HttpError> {
-    tribune_config::policy::compile(&mut row).map_err(HttpError::internal)?;
+    tribune_config::policy::compile(&mut row)?;
     match &mut row.details {
         Details::Method(method) => {
             if let Some(Details::Method(old)) =
