@@ -30,7 +30,7 @@ pages! {
     addresses "addresses"
     backup "backup"
     chinese_getting_started "../zh/getting-started": "needs curl and dig"
-    chinese_readme "../../README": "needs curl"
+    chinese_readme "../zh/README": "needs curl and dig"
     checks_of_every_kind "checks": "needs curl"
     cluster "cluster": "needs curl and dig"
     configuration "configuration/README"
