@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_secs(15);
 /// Runs until the agent ends.
 pub async fn report(
     cluster: Arc<dyn Cluster>,
-    access: Arc<crate::access::AgentAccess>,
+    access: Arc<tribune_access::AgentAccess>,
     node: NodeName,
     shutdown: CancellationToken,
 ) {

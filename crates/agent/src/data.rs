@@ -9,13 +9,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tribune_config::RuntimeConfig;
+use tribune_host::Failure;
+use tribune_host::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
 use tribune_runtime::disk::LockError;
 use tribune_runtime::server::{
     DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
 };
-
-use crate::Failure;
-use crate::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
 
 /// How often the agent looks for its data directory.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);

@@ -163,7 +163,6 @@ mod tests {
     use tribune_config::{Machine, load, parse_agent_args};
 
     use super::*;
-    use crate::http::tests::memory;
 
     #[tokio::test(start_paused = true)]
     async fn a_change_is_reported_once_it_is_complete() {
@@ -171,7 +170,7 @@ mod tests {
         fs::write(&file, "{}").unwrap();
         let path = file.display().to_string();
         let args = AgentArgs { config_paths: vec![path], ..AgentArgs::default() };
-        let config = memory::config("");
+        let config = tribune_fixtures::config("");
         let mut watch = FileWatch::start(&args, &config).await;
         let is_quiet = tokio::time::timeout(SCAN_INTERVAL * 5, watch.changed()).await.is_err();
         assert!(is_quiet, "nothing has changed");
@@ -191,7 +190,7 @@ mod tests {
         fs::write(&file, "").unwrap();
         let path = file.display().to_string();
         let args = AgentArgs { config_paths: vec![path], ..AgentArgs::default() };
-        let mut watch = FileWatch::start(&args, &memory::config("")).await;
+        let mut watch = FileWatch::start(&args, &tribune_fixtures::config("")).await;
         let mut text = String::new();
         let scans = loop {
             text.push(' ');

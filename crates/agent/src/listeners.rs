@@ -2,120 +2,28 @@
 //! of them serve one [`ApiHandle`], whose API a reload replaces for later requests.
 //! Invariant: the agent never takes a socket file on which another process listens.
 
-use std::fmt::Display;
 use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use hyper::body::Incoming;
-use hyper::{Request, Response};
 use rustix::fs::{Gid, Mode, Uid};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, UnixSockets};
+use tribune_host::Failure;
+use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
+use tribune_http::wire::{Server, ServerLimits};
+use tribune_http::{ApiHandle, Listener, Tls};
 use tribune_runtime::tls::OwnCertificate;
+use tribune_tls::https;
 
-use crate::http::wire::memory::Transfer;
-use crate::http::wire::reply::ReplyBody;
-use crate::http::wire::{HangUp, Server, ServerLimits, Service};
-use crate::http::{Api, Listener, Tls};
-use crate::tls::{auto_encrypt, https};
-use crate::{Failure, rlimit};
-
-/// The API that all listeners serve. A request keeps the API with which it began.
-pub struct ApiHandle(ArcSwap<Api>);
-
-impl ApiHandle {
-    pub fn new(api: Api) -> ApiHandle {
-        ApiHandle(ArcSwap::from_pointee(api))
-    }
-
-    pub fn api(&self) -> Arc<Api> {
-        self.0.load_full()
-    }
-
-    /// Serves later requests with another API.
-    pub fn replace(&self, api: Api) {
-        self.0.store(Arc::new(api));
-    }
-}
-
-impl Service for ApiHandle {
-    fn connections_per_client_max(&self) -> usize {
-        self.0.load().connections_per_client_max()
-    }
-
-    fn serve(
-        self: Arc<Self>,
-        transfer: Arc<Transfer>,
-        request: Request<Incoming>,
-    ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
-        self.api().serve(transfer, request)
-    }
-}
-
-/// Describes why the agent cannot listen on an address. `purpose` is the protocol, as in the name
-/// of the flag that sets its port.
-pub fn cannot_listen(address: &impl Display, purpose: &str) -> impl Fn(io::Error) -> String {
-    move |error| {
-        let hint = match error.kind() {
-            io::ErrorKind::AddrInUse => format!(
-                ". Another agent (Tribune or Consul) may be running: stop it, or choose another \
-                 port with -{}-port",
-                purpose.to_lowercase()
-            ),
-            _ => String::new(),
-        };
-        format!("cannot listen on {address} for {purpose}: {error}{hint}")
-    }
-}
-
-/// How long a start waits for a socket of an earlier process. Even after `kill -9` the system needs
-/// a moment to end one, longer if it had much memory.
-pub const ENDING_TIME_MAX: Duration = Duration::from_secs(5);
-/// The same for a socket without which the agent works too.
-pub const ENDING_TIME_OPTIONAL: Duration = Duration::from_millis(300);
-/// The wait before the next attempt.
-pub const ENDING_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Opens a socket at the start. If its address is in use, this tries again for `time_max`: an
-/// earlier process may be ending.
-///
-/// # Errors
-/// As `open`, if the address is still in use then, or at once for another reason.
-pub async fn open_at_start<T>(
-    address: &impl Display,
-    purpose: &str,
-    time_max: Duration,
-    mut open: impl AsyncFnMut() -> io::Result<T>,
-) -> io::Result<T> {
-    let until = Instant::now() + time_max;
-    let mut is_reported = false;
-    loop {
-        match open().await {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
-                if !std::mem::replace(&mut is_reported, true) {
-                    tracing::warn!(
-                        %address, purpose,
-                        "the address is in use, perhaps by a process that is ending: this is \
-                         tried again for {time_max:?}"
-                    );
-                }
-                sleep(ENDING_INTERVAL).await;
-            }
-            result => return result,
-        }
-    }
-}
+use crate::rlimit;
 
 /// The listeners that are open; dropping it removes the socket files.
 pub struct Listeners {
@@ -145,7 +53,7 @@ impl Listeners {
         let automatic = handle.api().operation.tls.automatic.clone();
         let tls =
             has_https.then(|| https::server(&config.https, "https", &automatic)).transpose()?;
-        if has_https && config.https.cert_file.is_none() && !auto_encrypt::is_on(config) {
+        if has_https && config.https.cert_file.is_none() && !config.has_auto_encrypt() {
             tracing::warn!(
                 "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
             );
@@ -272,37 +180,6 @@ mod tests {
         let path = std::env::temp_dir().join(format!("tribune-{name}-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         path
-    }
-
-    #[test]
-    fn the_error_for_a_used_port_names_the_flag_for_another_one() {
-        let text = |kind: io::ErrorKind| cannot_listen(&"127.0.0.1:8600", "DNS")(kind.into());
-        let hint = "Another agent (Tribune or Consul) may be running: stop it, or choose another \
-                    port with -dns-port";
-        assert!(text(io::ErrorKind::AddrInUse).ends_with(hint));
-        assert!(!text(io::ErrorKind::PermissionDenied).contains("agent"));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_start_waits_for_the_port_of_a_process_that_is_ending() {
-        let open_after = async |attempts: u32| {
-            let (mut tries, began) = (0, Instant::now());
-            let result = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, async || {
-                tries += 1;
-                if tries > attempts { Ok(()) } else { Err(io::ErrorKind::AddrInUse.into()) }
-            });
-            (result.await.map_err(|error| error.kind()), began.elapsed())
-        };
-        assert_eq!(open_after(0).await, (Ok(()), Duration::ZERO));
-        assert_eq!(open_after(3).await, (Ok(()), ENDING_INTERVAL * 3));
-        let (refused, took) = open_after(u32::MAX).await;
-        assert_eq!(refused, Err(io::ErrorKind::AddrInUse));
-        assert!(took <= ENDING_TIME_MAX + ENDING_INTERVAL, "{took:?}");
-        let denied = async || Err::<(), _>(io::ErrorKind::PermissionDenied.into());
-        let began = Instant::now();
-        let denied = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, denied).await;
-        assert_eq!(denied.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-        assert_eq!(began.elapsed(), Duration::ZERO, "only a port in use may become free");
     }
 
     #[tokio::test]

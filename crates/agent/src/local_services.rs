@@ -13,13 +13,14 @@ use tribune_agent_core::{
 };
 use tribune_checks::{SocketProber, TlsError};
 use tribune_config::{RuntimeConfig, local_service_settings};
+use tribune_dns::names;
+use tribune_pool::self_registration;
 use tribune_runtime::Cluster;
 use tribune_runtime::entropy::random_bytes;
 use tribune_runtime::local::{CatalogAccess, Local, Prober};
 use tribune_runtime::server::Identity;
 
-use crate::dns::names;
-use crate::{rlimit, self_registration};
+use crate::rlimit;
 
 /// Starts the agent's services and checks.
 ///

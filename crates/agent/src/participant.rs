@@ -9,6 +9,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::Request;
 use tribune_config::RuntimeConfig;
+use tribune_host::Failure;
+use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
+use tribune_http::api::operation::Operation;
+use tribune_http::endpoints::operator::autopilot::first_settings;
+use tribune_login::Logins;
+use tribune_pool::{own_cluster, self_registration};
 use tribune_runtime::client_agent::{
     ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
 };
@@ -22,14 +28,9 @@ use tribune_runtime::server::{
 };
 use tribune_runtime::tls::built_in::{self, Lifetimes};
 use tribune_runtime::{Cluster, PortAccess, RpcConfig};
+use tribune_tls::auto_encrypt::AutoEncrypt;
 
-use crate::http::endpoints::operator::autopilot::first_settings;
-use crate::http::operation::Operation;
-use crate::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use crate::login::Logins;
 use crate::readiness::Starting;
-use crate::tls::auto_encrypt::{self, AutoEncrypt};
-use crate::{Failure, own_cluster, self_registration};
 
 /// The agent's part in its cluster.
 pub enum Participant {
@@ -210,7 +211,7 @@ impl ClientPart {
         tasks.spawn(pool.clone().refresh(agent.foreign_servers()));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
-        if auto_encrypt::is_on(config) {
+        if config.has_auto_encrypt() {
             let (config, node_id) = (config.clone(), operation.node_id.clone());
             let (agent, access, own) =
                 (agent.clone(), access.clone(), operation.tls.automatic.clone());
@@ -288,7 +289,7 @@ async fn server_config(
         calls: CallSettings {
             other_primary: Some(config.node.primary_datacenter.clone())
                 .filter(|it| *it != config.node.datacenter),
-            backups: crate::backup::previous::start(config, operation.long_work.clone()),
+            backups: tribune_backup::previous::start(config, operation.long_work.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },

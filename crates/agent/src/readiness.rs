@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use tribune_agent_core::Request;
 use tribune_config::RuntimeConfig;
+use tribune_pool::{LanPool, own_cluster};
 use tribune_runtime::Local;
 use tribune_runtime::client_agent::ClientAgent;
 use tribune_runtime::cluster::ClusterError;
 use tribune_runtime::server::Server;
 
-use crate::pool::LanPool;
-use crate::{own_cluster, sd_notify};
+use crate::sd_notify;
 
 /// A client agent without `retry_join` waits this long for the agents that it knew before. They may
 /// be gone, and a script may join others once it is ready.

@@ -10,16 +10,19 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
+use tribune_host::Failure;
+use tribune_host::listeners::ENDING_TIME_OPTIONAL;
+use tribune_http::ApiHandle;
 use tribune_runtime::Local;
 use tribune_runtime::cluster::{ClusterLimits, LimitMode};
 
 use crate::file_watch::FileWatch;
-use crate::listeners::{ApiHandle, ENDING_TIME_OPTIONAL, Listeners};
+use crate::listeners::Listeners;
 use crate::load_balancers::LoadBalancers;
-use crate::local_services::{self, ReloadableProber};
+use crate::local_services::ReloadableProber;
 use crate::sync::Syncs;
-use crate::watches::{self, Watches};
-use crate::{Failure, sd_notify};
+use crate::watches::Watches;
+use crate::{local_services, sd_notify, watches};
 
 /// The parts of a running agent that a reload changes.
 pub struct Reloader {

@@ -10,36 +10,38 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use tribune_access::AgentAccess;
 use tribune_config::runtime::ListenAddress;
 use tribune_config::{AgentArgs, Environment as _, Loaded, Machine, RuntimeConfig};
+use tribune_host::Failure;
+use tribune_host::listeners::ENDING_TIME_MAX;
+use tribune_http::api::operation::{Operation, RELOADS_MAX};
+use tribune_http::endpoints::event;
+use tribune_http::{Api, ApiHandle};
+use tribune_log::Log;
+use tribune_log::audit::AuditLog;
+use tribune_pool::own_cluster::Successor;
+use tribune_pool::self_registration::{Build, CONSUL_VERSION, TRIBUNE_VERSION};
+use tribune_pool::wan_pool::WanPool;
+use tribune_pool::{LanPool, own_cluster};
 use tribune_runtime::local::{CatalogAccess, Local};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::{DataDir, Identity, Server};
+use tribune_telemetry::{Collector, Telemetry};
 
-use crate::access::{self, AgentAccess};
 use crate::data::Data;
 use crate::file_watch::FileWatch;
-use crate::http::Api;
-use crate::http::endpoints::event;
-use crate::http::operation::{Operation, RELOADS_MAX};
-use crate::listeners::{ApiHandle, ENDING_TIME_MAX, Listeners};
+use crate::listeners::Listeners;
 use crate::load_balancers::LoadBalancers;
-use crate::local_services::{self, ReloadableProber};
-use crate::log::Log;
-use crate::log::audit::AuditLog;
-use crate::own_cluster::Successor;
+use crate::local_services::ReloadableProber;
 use crate::participant::Participant;
-use crate::pool::LanPool;
 use crate::readiness::Starting;
 use crate::reload::{Reloader, cluster_limits};
-use crate::self_registration::{CONSUL_VERSION, TRIBUNE_VERSION};
 use crate::signals::{PidFile, Signals};
-use crate::sync::{self, Syncs};
-use crate::telemetry::{self, Collector, Telemetry};
+use crate::sync::Syncs;
 use crate::threads::Threads;
-use crate::wan_pool::WanPool;
-use crate::watches::{self, Watches};
-use crate::{Build, Failure, backup, coordinate, data, dns, own_cluster, rlimit, sd_notify, tls};
+use crate::watches::Watches;
+use crate::{coordinate, data, gauges, local_services, rlimit, sd_notify, sync, watches};
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
 #[expect(clippy::print_stderr, reason = "the error is for the operator")]
@@ -107,7 +109,7 @@ async fn serve(
     let registry = Registry::new();
     let telemetry = Telemetry::new(registry.clone(), &config.telemetry, &hostname).into();
     let (reload, mut reloads) = mpsc::channel(RELOADS_MAX);
-    let node = (config.node.name.as_str(), data.identity.node_id.to_string());
+    let node_id = data.identity.node_id.to_string();
     let long_work = threads.long_work.handle().clone();
     let pool = Arc::new(LanPool::open(&config, &data.identity).await?);
     let wan_pool = Arc::new(WanPool::open(&config, &data.identity).await?);
@@ -118,7 +120,7 @@ async fn serve(
             () = wan_pool.keep_joining(&config.join, datacenter, &pool) => pending().await,
         }
     });
-    let mut operation = Operation::new(node, pool.clone(), log, telemetry, reload, long_work);
+    let mut operation = Operation::new(node_id, pool.clone(), log, telemetry, reload, long_work);
     operation.wan_pool = wan_pool.clone();
     secure(&mut operation, &config)?;
     let (leave, shutdown) = (operation.leave.clone(), operation.ending.clone());
@@ -241,12 +243,9 @@ impl Agent {
         cluster.set_limits(&cluster_limits(&config.limits));
         if !config.role.disable_coordinates {
             let node = config.node.name.as_str().into();
-            tasks.spawn(coordinate::report(
-                cluster.clone(),
-                access.clone(),
-                node,
-                shutdown.clone(),
-            ));
+            let report =
+                coordinate::report(cluster.clone(), access.clone(), node, shutdown.clone());
+            tasks.spawn(report);
         }
         let prober = Arc::new(ReloadableProber::new(&config)?);
         let (tokens, name_holder) = (access.tokens.subscribe(), pool.name_holder());
@@ -254,26 +253,35 @@ impl Agent {
         let checks = prober.clone();
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
         let own_tls = operation.tls.clone();
-        let api = Api::new(config.clone(), cluster.clone(), Some(local.clone()), operation);
+        let api = Api::new(
+            tribune_http::ROUTES,
+            config.clone(),
+            cluster.clone(),
+            Some(local.clone()),
+            operation,
+        );
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));
         let handle = Arc::new(ApiHandle::new(api));
-        spawn_until(shutdown, tasks, crate::http::relay::serve(handle.clone()));
+        let current = handle.clone();
+        spawn_until(shutdown, tasks, tribune_http::relay::serve(move || current.api()));
         let mut syncs = Syncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
-        spawn_until(shutdown, tasks, sync::reports::run(handle.clone()));
+        let (reports, node) = (handle.api().reports.clone(), config.node.name.clone());
+        let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
+        spawn_until(shutdown, tasks, reporting);
         let listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        spawn_until(shutdown, tasks, tls::expiry::warn(own_tls.clone(), pool.clone()));
-        telemetry::register_gauges(&registry, config.clone(), cluster.clone(), pool, own_tls);
+        spawn_until(shutdown, tasks, tribune_tls::expiry::warn(own_tls.clone(), pool.clone()));
+        gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.acl_enabled {
-            spawn_until(shutdown, tasks, access::tasks::run(handle.clone()));
-            spawn_until(shutdown, tasks, backup::tokens::report(handle.clone()));
+            run_with_acl(&handle, &local, shutdown, tasks);
         }
         if let Some(replica) = participant.replica() {
             run_on_server(replica, &handle, shutdown, tasks);
         }
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
         let dns = (dns_threads, tasks);
-        let dns = dns::open(config.clone(), cluster, access, &registry, shutdown, dns).await?;
+        let dns =
+            tribune_dns::open(config.clone(), cluster, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
@@ -324,6 +332,27 @@ impl Agent {
     }
 }
 
+/// Starts what an agent does only with access control.
+fn run_with_acl(
+    handle: &ApiHandle,
+    local: &Local,
+    shutdown: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    let api = handle.api();
+    let (tokens, cluster) = (|| api.operation.access.clone(), || api.cluster.clone());
+    spawn_until(
+        shutdown,
+        tasks,
+        tribune_access::tasks::run(handle.config(), tokens(), cluster(), local.clone()),
+    );
+    spawn_until(
+        shutdown,
+        tasks,
+        tribune_backup::tokens::report(handle.config(), tokens(), cluster(), local.clone()),
+    );
+}
+
 /// Starts what only a server does.
 fn run_on_server(
     server: Server,
@@ -332,15 +361,27 @@ fn run_on_server(
     tasks: &mut JoinSet<()>,
 ) {
     let api = handle.api();
-    spawn_until(shutdown, tasks, backup::schedule::run(server.clone(), handle.clone()));
-    spawn_until(shutdown, tasks, tls::rotation::run(server.clone(), api.config.ca));
-    spawn_until(shutdown, tasks, access::initial::delete_when_stored(server.clone(), api.clone()));
-    spawn_until(shutdown, tasks, access::vault::warn_of_history(server.clone()));
+    let (registry, long_work) =
+        (api.operation.telemetry.registry(), api.operation.long_work.clone());
+    let backups =
+        tribune_backup::schedule::run(server.clone(), handle.config(), registry.clone(), long_work);
+    spawn_until(shutdown, tasks, backups);
+    spawn_until(shutdown, tasks, tribune_tls::rotation::run(server.clone(), api.config.ca));
+    spawn_until(
+        shutdown,
+        tasks,
+        tribune_access::initial::delete_when_stored(
+            server.clone(),
+            api.config.clone(),
+            api.operation.access.clone(),
+        ),
+    );
+    spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
     if let Some(path) = api.config.role.data_dir.clone().filter(|_| !api.config.dev) {
         tasks.spawn(data::mark_log(server.clone(), path, shutdown.clone()));
     }
-    let registry = api.operation.telemetry.registry();
-    telemetry::register_state_gauges(registry, api.config.clone(), move || server.view());
+
+    gauges::register_state(registry, api.config.clone(), move || server.view());
 }
 
 #[expect(clippy::print_stdout, reason = "the banner comes before the log")]

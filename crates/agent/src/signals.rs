@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
+use tribune_http::api::operation::ReloadRequest;
 
-use crate::http::operation::ReloadRequest;
 use crate::reload::Reloader;
 
 /// Receives the signals that the agent handles.

@@ -22,11 +22,13 @@ use tribune_client::Error;
 use tribune_client::plan::{self, Fetched, Plan, Runner};
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::{RuntimeConfig, TlsListener};
+use tribune_host::Failure;
+pub use tribune_host::listeners::ENDING_TIME_MAX;
+use tribune_host::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
+use tribune_http::ApiHandle;
 use tribune_state::acl::AgentTokens;
 
-pub use crate::listeners::ENDING_TIME_MAX;
-use crate::listeners::{ApiHandle, ENDING_TIME_OPTIONAL, open_at_start};
-use crate::{Failure, tls, watches};
+use crate::watches;
 
 /// After a time without an agent, a balancer reads the instances within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -232,7 +234,9 @@ impl Ready {
         let (mut follower, mut expiry) = (JoinSet::new(), JoinSet::new());
         // An agent warns of all its certificates itself.
         if tokens.is_none() {
-            expiry.spawn(tls::expiry::warn_in_log(tls::expiry::of_balancer(&settings)));
+            expiry.spawn(tribune_tls::expiry::warn_in_log(tribune_tls::expiry::of_balancer(
+                &settings,
+            )));
         }
         let tokens = tokens.unwrap_or_else(|| watch::channel(AgentTokens::default()).1);
         follower.spawn(follow_all(settings.clone(), services, tokens, fetch));
@@ -296,7 +300,7 @@ fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure> {
     };
     let has_tls = listener.cert_file.is_some();
     let of_clients = has_tls
-        .then(|| tls::https::server(&listener, "load_balancer", &Arc::default()))
+        .then(|| tribune_tls::https::server(&listener, "load_balancer", &Arc::default()))
         .transpose()?;
     let of_instances = settings.instance_tls.then(|| {
         let files = TlsFiles { ca_file: path(&settings.instance_ca_file), ..TlsFiles::default() };

@@ -1,69 +1,15 @@
-//! What the load balancers do: for the API of the agent, its metrics, and the status page of
-//! `tribune lb`.
-
-use std::sync::{Arc, PoisonError, RwLock};
+//! The status page of `tribune lb`.
 
 use hyper::header::HeaderValue;
 use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
-use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::json::Layout;
-use tribune_balancer::proxy::Observer;
 use tribune_config::runtime::TelemetryConfig;
-use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
-
-use crate::http::wire::reply::TYPE_HTML;
-use crate::http::{Reply, pages};
-use crate::telemetry::Telemetry;
-use crate::ui;
-
-/// The running load balancers. A clone shows the same ones.
-#[derive(Clone, Debug, Default)]
-pub struct Observers(Arc<RwLock<Vec<Observer>>>);
-
-impl Observers {
-    pub fn replace(&self, observers: Vec<Observer>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = observers;
-    }
-
-    /// The services of all load balancers.
-    pub fn status(&self) -> Vec<BalancedService> {
-        let observers = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        observers.iter().flat_map(Observer::status).collect()
-    }
-
-    /// Adds gauges for each instance.
-    pub fn register(&self, registry: &Registry) {
-        let balancers = self.clone();
-        registry.compute(move |gauges| {
-            for BalancedService { listen, service, instances, .. } in balancers.status() {
-                for instance in instances {
-                    let id = format!("{}/{}", instance.node, instance.id);
-                    let labels = vec![
-                        ("balancer", listen.clone()),
-                        ("service", service.clone()),
-                        ("instance", id),
-                    ];
-                    let gauge =
-                        |(name, value)| ComputedGauge { name, labels: labels.clone(), value };
-                    gauges.extend(values(&instance).map(gauge));
-                }
-            }
-        });
-    }
-}
-
-fn values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {
-    let seconds = |time: tribune_api::duration::GoDuration| time.to_std().as_secs_f64();
-    [
-        ("load_balancer.requests", count_as_f64(instance.requests)),
-        ("load_balancer.errors", count_as_f64(instance.errors)),
-        ("load_balancer.open_requests", f64::from(instance.open)),
-        ("load_balancer.in_use", if instance.out.is_empty() { 1.0 } else { 0.0 }),
-        ("load_balancer.p50_seconds", seconds(instance.p50)),
-        ("load_balancer.p99_seconds", seconds(instance.p99)),
-    ]
-}
+pub use tribune_http::api::balancers::Observers;
+use tribune_http::wire::reply::TYPE_HTML;
+use tribune_http::{Reply, pages, ui};
+use tribune_runtime::metrics::Registry;
+use tribune_telemetry::Telemetry;
 
 /// Serves the status of the load balancers of a process without an agent: a page at `/`, JSON at
 /// `/json`, and metrics for Prometheus at `/metrics`.

@@ -1,6 +1,6 @@
 //! Runs the `sync` blocks of the configuration. Each reads this agent's own API with its token.
 
-pub mod reports;
+pub mod send;
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use futures_util::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_api::push::SyncStatus;
+use tribune_http::ApiHandle;
 use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
 use tribune_sync::{Block, SyncSettings};
 
-use crate::listeners::ApiHandle;
 use crate::watches;
 
 /// The running blocks. Dropping this ends them.

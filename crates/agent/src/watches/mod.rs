@@ -9,23 +9,16 @@ mod handler;
 #[cfg(test)]
 mod tests;
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::Method;
-use hyper::header::HeaderMap;
 use tokio::task::JoinSet;
 use tribune_client::Error;
 use tribune_client::plan::{Fetched, PlanError, Runner, Watching};
 use tribune_config::RuntimeConfig;
+use tribune_http::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_runtime::local::Prober;
-
-use crate::http::wire::body::RequestBody;
-use crate::http::wire::memory::Transfer;
-use crate::http::wire::params::Params;
-use crate::http::{Call, FILTERED, INDEX};
-use crate::listeners::ApiHandle;
 
 /// The running watches. Dropping this ends them.
 pub struct Watches {
@@ -80,23 +73,13 @@ pub async fn fetch(
     target: String,
 ) -> Result<Fetched, Error> {
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-    let mut params = Params::parse(query);
+    let mut call = Call { caller, ..Call::in_process(Method::GET, query, Bytes::new()) };
     // A client agent answers from its views, also without a server.
-    if !handle.api().config.role.server && !params.has("consistent") {
-        params.push("cached", String::new());
+    if !handle.api().config.role.server && !call.params.has("consistent") {
+        call.params.push("cached", String::new());
     }
-    let call = Call {
-        notes: Default::default(),
-        method: Method::GET,
-        rest: Vec::new(),
-        query: query.to_owned(),
-        params,
-        caller,
-        headers: HeaderMap::new(),
-        body: RequestBody::Whole(Bytes::new()),
-        transfer: Arc::new(Transfer::new(Ipv4Addr::LOCALHOST.into())),
-    };
-    let reply = handle.api().answer(path, call).await;
+
+    let reply = tribune_http::answer(&handle.api(), path, call).await;
     let index = reply.headers.get(INDEX).and_then(|value| value.to_str().ok());
     let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
     let is_filtered = reply.headers.contains_key(FILTERED);

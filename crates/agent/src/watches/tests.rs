@@ -7,10 +7,31 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec};
+use tribune_fixtures::MemoryCluster;
+use tribune_http::Api;
+use tribune_http::api::operation::Operation;
+use tribune_runtime::metrics::Registry;
+use tribune_runtime::server::Identity;
 use tribune_state::catalog::CheckStatus;
 
 use super::*;
-use crate::http::tests::memory;
+
+fn api() -> Arc<Api> {
+    let config = tribune_fixtures::config("ports { serf_lan = -1 }");
+    let operation = Operation::new(
+        String::new(),
+        tribune_pool::LanPool::start(&config, &Identity::fresh(None), None).unwrap().into(),
+        tribune_log::Log::open(&config.log).unwrap(),
+        tribune_telemetry::Telemetry::new(Registry::new(), &config.telemetry, "").into(),
+        mpsc::channel(1).0,
+        tokio::runtime::Handle::current(),
+    );
+    Api::new(tribune_http::ROUTES, config, Arc::new(MemoryCluster::new()), None, operation).into()
+}
+
+async fn put(api: &Arc<Api>, value: &'static str) {
+    tribune_http::answer(api, "/v1/kv/w", Call::in_process(Method::PUT, "", value.into())).await;
+}
 
 /// Passes on the requests.
 struct Remembers(Mutex<mpsc::UnboundedSender<ProbeRequest>>);
@@ -47,13 +68,13 @@ async fn notification(
 
 #[tokio::test]
 async fn a_watch_reports_each_change_with_its_index_until_it_is_replaced() {
-    let api = memory::api("");
+    let api = api();
     let handle = Arc::new(ApiHandle::new(api.as_ref().clone()));
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let mut watches = Watches::new(handle, Arc::new(Remembers(Mutex::new(sender))));
     watches.replace(vec![called("http://a/")]).await;
     assert_eq!(notification(&mut receiver).await.1, Value::Null);
-    memory::send(&api, Method::PUT, "/v1/kv/w", b"1").await;
+    put(&api, "1").await;
     let (_, value, index) = notification(&mut receiver).await;
     assert_eq!((&value["Value"], &value["Session"]), (&json!("MQ=="), &json!("")));
     assert_eq!(value["ModifyIndex"].to_string(), index);
@@ -61,6 +82,6 @@ async fn a_watch_reports_each_change_with_its_index_until_it_is_replaced() {
     let (url, value, _) = notification(&mut receiver).await;
     assert_eq!((url.as_str(), &value["Value"]), ("http://b/", &json!("MQ==")));
     watches.replace(Vec::new()).await;
-    memory::send(&api, Method::PUT, "/v1/kv/w", b"2").await;
+    put(&api, "2").await;
     assert!(receiver.try_recv().is_err());
 }

@@ -122,7 +122,7 @@ const HIDDEN: &[(&str, &str)] = &[
 #[test]
 fn every_used_key_has_a_reader_outside_of_this_crate() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut sources = sources(&crates.join("agent/src"));
+    let mut sources = agent_sources();
     let others =
         ["config/src/local_services.rs", "config/src/tls.rs", "agent-core/src/settings.rs"];
     for used in others {
@@ -152,7 +152,7 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
 
 #[test]
 fn a_key_without_effect_changes_nothing_that_the_agent_reads() {
-    let sources = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../agent/src"));
+    let sources = agent_sources();
     let mut effective = BTreeMap::new();
     for row in rows().filter(|row| !row.used && row.alias_of.is_none()) {
         let accepts_few =
@@ -217,6 +217,12 @@ fn has_word(source: &str, word: &str, not_before: &[char]) -> bool {
         let behind = source.get(at + word.len()..).unwrap_or_default();
         !behind.starts_with(goes_on)
     })
+}
+
+fn agent_sources() -> Vec<String> {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let parts = "agent access backup dns http log pool telemetry tls".split(' ');
+    parts.flat_map(|name| sources(&crates.join(name).join("src"))).collect()
 }
 
 /// The fields that differ between the two.

@@ -71,7 +71,7 @@ pub fn is_page(file: &str) -> bool {
 /// The packages whose code or tests contain this file.
 fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
     let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
-    let path = workspace::root().join(if is_embedded { "crates/agent" } else { file });
+    let path = workspace::root().join(if is_embedded { "crates/http" } else { file });
     let Some(owner) = packages.iter().find(|package| path.starts_with(package.folder())) else {
         let is_known = file.ends_with(".md") || NOT_RUST.iter().any(|path| file.starts_with(path));
         return packages.iter().filter(|_| !is_known).map(|package| &*package.name).collect();
@@ -95,13 +95,13 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/user/", "tribune", "pages::"),
     ("docs/zh/", "tribune", "pages::"),
     ("docs/user/rust.md", "tribune-client", ALL),
-    ("docs/compat.md", "tribune-agent", "http::routes::"),
+    ("docs/compat.md", "tribune-http", "routes::"),
     ("crates/", "tribune-config", "tests::used::"),
-    ("crates/api/src/schema/tests/", "tribune-agent", "http::tests::fields::"),
-    ("crates/tribune/tests/compat/", "tribune-agent", "dns::"),
+    ("crates/api/src/schema/tests/", "tribune-http", "tests::fields::"),
+    ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 
-/// The agent embeds them.
+/// The crate `http` embeds them.
 const UI_FILES: [&str; 3] = ["ui/index.html", "ui/src/", "ui/vendor/"];
 
 /// Outside the packages, no crate is built from these.
@@ -120,8 +120,8 @@ mod tests {
             dependencies: vec![Dependency { name: format!("tribune-{used}") }],
         };
         let all = [
-            ("tribune", "agent"),
-            ("tribune-agent", "agent-core"),
+            ("tribune", "http"),
+            ("tribune-http", "agent-core"),
             ("tribune-agent-core", "state"),
             ("tribune-config", "state"),
             ("tribune-state", "none"),
@@ -132,13 +132,13 @@ mod tests {
 
     #[test]
     fn a_change_selects_its_crate_the_crates_above_it_and_the_tests_that_read_it() {
-        let everything = "tribune agent agent-core config state xtask";
+        let everything = "tribune http agent-core config state xtask";
         for (files, expected) in [
-            (&["crates/agent/src/http/kv.rs"][..], "tribune agent config/tests::used:: xtask"),
+            (&["crates/http/src/kv.rs"][..], "tribune http config/tests::used:: xtask"),
             (&["crates/state/src/lib.rs"], everything),
             (&["crates/state/src/tests.rs"], "config/tests::used:: state xtask"),
             (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),
-            (&["README.md", "ui/src/app.js", "docs/compat.md"], "tribune agent xtask"),
+            (&["README.md", "ui/src/app.js", "docs/compat.md"], "tribune http xtask"),
             (&["CHANGELOG.md", ".ci/run"], "xtask"),
             (&["Cargo.lock"], everything),
             (&["unknown/file"], everything),

@@ -21,7 +21,7 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
             if is_core(&file.path) {
                 complaints.extend(needs(FORBID_UNSAFE));
             }
-            if READ_FOREIGN_BYTES.contains(&folder) {
+            if READ_FOREIGN_BYTES.contains(&folder) || AGENT_PARTS.contains(&folder) {
                 complaints.extend(needs(NO_INDEXING));
             }
         }
@@ -59,7 +59,9 @@ fn dependencies(manifest: &Source, folder: &str) -> Vec<Complaint> {
             table.iter().any(|(from, to)| *from == folder && to.contains(&name))
         };
         let is_allowed = match name.strip_prefix("tribune-") {
-            Some(ours) => of(ARROWS, ours),
+            Some(ours) => {
+                of(ARROWS, ours) || AGENT_PARTS.contains(&folder) && BELOW_AGENT.contains(&ours)
+            }
             None => !is_core(&manifest.path) || of(CORE, name),
         };
         if !is_allowed {
@@ -139,7 +141,12 @@ const CORE: &[(&str, &[&str])] = &[
     ("gossip", &["crc32fast", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"]),
 ];
 
-/// The allowed imports between the workspace's crates.
+/// The crates that `agent` connects, and what each of them may import.
+const AGENT_PARTS: &[&str] =
+    &["access", "backup", "dns", "host", "http", "log", "login", "pool", "telemetry", "tls"];
+const BELOW_AGENT: &[&str] = &["runtime", "config", "client", "agent-core", "state", "api"];
+
+/// The other allowed imports between the workspace's crates.
 const ARROWS: &[(&str, &[&str])] = &[
     ("replica", &["state", "storage", "gossip"]),
     ("state", &["api"]),
@@ -150,23 +157,21 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("sync", &["client", "agent-core", "state", "api"]),
     ("config", &["sync", "client", "balancer", "agent-core", "state", "api"]),
     ("checks", &["client", "agent-core", "state", "api"]),
-    (
-        "agent",
-        &[
-            "archive",
-            "runtime",
-            "config",
-            "checks",
-            "sync",
-            "balancer",
-            "agent-core",
-            "state",
-            "api",
-            "client",
-        ],
-    ),
+    ("pool", &["host"]),
+    ("log", &["host"]),
+    ("telemetry", &["host"]),
+    ("dns", &["access", "host"]),
+    ("login", &["access", "host"]),
+    ("tls", &["access", "pool", "host", "balancer"]),
+    ("backup", &["access", "login", "pool", "archive"]),
+    ("http", AGENT_PARTS),
+    ("http", &["balancer"]),
+    ("agent", AGENT_PARTS),
+    ("agent", BELOW_AGENT),
+    ("agent", &["checks", "sync", "balancer"]),
+    ("fixtures", &["runtime", "config", "state"]),
     ("client", &["api", "balancer"]),
-    ("tribune", &["agent", "archive", "balancer", "config", "sync", "client", "api"]),
+    ("tribune", &["agent", "http", "archive", "balancer", "config", "sync", "client", "api"]),
     ("bench", &["runtime", "state", "testkit"]),
     ("xtask", &["testkit"]),
     ("sim", &["api", "state", "storage", "gossip", "replica", "agent-core"]),

@@ -1,6 +1,7 @@
 //! The style rules that the compiler, clippy and cargo-deny cannot check. It reads the tree and
 //! prints complaints, each with a remedy.
 
+mod circles;
 mod crates;
 mod features;
 mod source;
@@ -39,7 +40,7 @@ impl fmt::Display for Complaint {
 /// Checks the working tree.
 pub fn run() -> Result<()> {
     let files = files()?;
-    let complaints = judge(&files);
+    let complaints = [judge(&files), circles::judge(&files)?].concat();
     for complaint in &complaints {
         println!("{complaint}");
     }

@@ -34,7 +34,7 @@ impl Source {
     }
 
     /// The lines before the tests with their numbers, counted from zero.
-    fn own(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub fn own(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().take(self.own_lines).enumerate()
     }
 

@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use tribune_agent::http::routes::Permission;
+use tribune_http::route::Permission;
 
 use super::login::Issuer;
 use super::matrix::{answer, entries, example, has_rows, is_refusal, seed, status_line};

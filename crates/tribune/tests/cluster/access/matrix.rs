@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use tribune_agent::http::routes::{Permission, ROUTES};
+use tribune_http::ROUTES;
+use tribune_http::route::Permission;
 
 use super::*;
 

@@ -1,0 +1,72 @@
+//! `acl.initial_file`: the first policies and tokens of a cluster. The first leader stores them
+//! together with the built-in rows, so nobody else can bootstrap in between. Then each server
+//! deletes its file.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tokio::time::sleep;
+use tribune_api::acl::{Policy, Token};
+use tribune_config::{RuntimeConfig, policy};
+use tribune_runtime::server::Server;
+use tribune_state::acl::{AclRow, is_uuid};
+
+use super::{AgentAccess, read_text};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The rows have the form of the API, with their ids.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct InitialFile {
+    policies: Vec<Policy>,
+    tokens: Vec<Token>,
+}
+
+/// The rows of the file; none if it has been deleted.
+///
+/// # Errors
+/// If it cannot be read or is damaged. The text has no token.
+pub(super) fn read(config: &RuntimeConfig) -> io::Result<Vec<AclRow>> {
+    let file = config.security.acl_initial_file.as_ref().filter(|_| config.role.server);
+    let Some(file) = file else { return Ok(Vec::new()) };
+    let damaged = || io::Error::other("it is damaged");
+    let parsed = |text: String| parse(&text).ok_or_else(damaged);
+    read_text(file)
+        .and_then(|text| text.map_or(Ok(Vec::new()), parsed))
+        .map_err(|why| io::Error::other(format!("acl.initial_file: cannot read {file:?}: {why}")))
+}
+
+fn parse(text: &str) -> Option<Vec<AclRow>> {
+    let InitialFile { policies, tokens } = serde_json::from_str(text).ok()?;
+    let rows = policies.into_iter().map(AclRow::from).chain(tokens.into_iter().map(AclRow::from));
+    let checked = |mut row: AclRow| {
+        let is_valid = is_uuid(&row.id) && row.token().is_none_or(|it| is_uuid(it.secret.expose()));
+        (is_valid && policy::compile(&mut row).is_ok()).then_some(row)
+    };
+    rows.map(checked).collect()
+}
+
+pub async fn delete_when_stored(
+    server: Server,
+    config: Arc<RuntimeConfig>,
+    access: Arc<AgentAccess>,
+) {
+    let rows = &access.resolver.settings.initial_rows;
+    let Some(file) = config.security.acl_initial_file.as_ref().filter(|_| !rows.is_empty()) else {
+        return;
+    };
+    while !server.view().acl().is_initialized() {
+        sleep(CHECK_INTERVAL).await;
+    }
+    let (view, path) = (server.view(), file.display());
+    if rows.iter().all(|row| view.acl().get(row.kind(), &row.id).is_none()) {
+        tracing::warn!(%path, "acl.initial_file is not of this cluster: delete it");
+    } else if let Err(error) = tokio::fs::remove_file(file).await {
+        tracing::warn!(%path, %error, "acl.initial_file stays, and has tokens: delete it");
+    } else {
+        tracing::info!(%path, "the first tokens are stored, and their file is deleted");
+    }
+}

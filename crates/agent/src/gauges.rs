@@ -1,0 +1,240 @@
+//! Gauges that are computed on request: of the state, the members, the process and the machine.
+//! Invariant: requests count the rows of the state at most twice in an interval.
+//!
+//! Source: Consul 2.1 documentation, "Agent telemetry reference".
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use tribune_api::connect::ENTRY_KINDS;
+use tribune_config::RuntimeConfig;
+use tribune_host::process::Process;
+use tribune_host::unix_time;
+use tribune_http::endpoints::operator::usage;
+use tribune_pool::LanPool;
+use tribune_pool::self_registration::CONSUL_VERSION;
+use tribune_runtime::Cluster;
+use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
+use tribune_runtime::gossip::{Member, MemberStatus};
+use tribune_runtime::metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
+use tribune_state::View;
+use tribune_tls::AgentTls;
+use tribune_tls::expiry::UsedCertificate;
+
+/// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
+/// newest one.
+pub fn register_state(
+    registry: &Registry,
+    config: Arc<RuntimeConfig>,
+    state: impl Fn() -> View + Send + Sync + 'static,
+) {
+    let recent = Mutex::new(None);
+    registry.compute(move |gauges| {
+        gauges.extend(recent_of_state(&recent, &state(), &config.node.datacenter));
+    });
+}
+
+/// Adds the gauges that every agent has.
+pub fn register(
+    registry: &Registry,
+    config: Arc<RuntimeConfig>,
+    cluster: Arc<dyn Cluster>,
+    pool: Arc<LanPool>,
+    tls: Arc<AgentTls>,
+) {
+    let cpu = Mutex::new(tribune_host::CpuTimes::default());
+    registry.compute(move |gauges| {
+        let mut put = Put { gauges, datacenter: &config.node.datacenter };
+        of_pool(&mut put, cluster.as_ref(), &pool);
+        of_runtime(&mut put);
+        of_certificates(&mut put, &tls);
+        if config.telemetry.enable_host_metrics {
+            let data_path = config.role.data_dir.as_deref().unwrap_or(Path::new("/"));
+            of_host(&mut put, data_path, &cpu);
+        }
+    });
+}
+
+struct Put<'a> {
+    gauges: &'a mut Vec<ComputedGauge>,
+    datacenter: &'a str,
+}
+
+impl Put<'_> {
+    fn plain(&mut self, name: &'static str, value: f64) {
+        self.labelled(name, Labels::new(), value);
+    }
+
+    fn labelled(&mut self, name: &'static str, labels: Labels, value: f64) {
+        self.gauges.push(ComputedGauge { name, labels, value });
+    }
+
+    /// A gauge of the datacenter, or of one kind in it.
+    fn local(&mut self, name: &'static str, kind: Option<&str>, value: f64) {
+        let mut labels = vec![("datacenter", self.datacenter.to_owned())];
+        labels.extend(kind.map(|kind| ("kind", kind.to_owned())));
+        self.labelled(name, labels, value);
+    }
+}
+
+fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
+    let status = cluster.status();
+    let mut members = pool.members();
+    members.retain(|member| member.status != MemberStatus::Left);
+    let is_server = |member: &&Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
+    let servers = members.iter().filter(is_server).count();
+    put.local("members.servers", None, count(servers));
+    put.local("members.clients", None, count(members.len() - servers));
+    // A single server is healthy if there is a leader. The number of voters gives how many may
+    // fail.
+    put.plain("autopilot.healthy", if status.leader.is_some() { 1.0 } else { 0.0 });
+    put.plain("autopilot.failure_tolerance", count(status.peers.len().saturating_sub(1) / 2));
+    let (version, pre) = CONSUL_VERSION.split_once('-').unwrap_or((CONSUL_VERSION, ""));
+    let labels = vec![("version", version.to_owned()), ("pre_release", pre.to_owned())];
+    put.labelled("version", labels, 1.0);
+}
+
+fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
+    let all = tls.certificates();
+    let own = all.iter().filter(|used| !used.is_ca && used.usage != "load_balancer");
+    if let Some(ends) = own.map(|used| used.info.not_after_s).min() {
+        put.plain("agent.tls.cert.expiry", seconds_until(ends));
+    }
+    // A file may have several certificates with one name.
+    let mut ends = BTreeMap::new();
+    for UsedCertificate { usage, file, info, .. } in all {
+        let end = ends.entry((usage, file, info.subject)).or_insert(info.not_after_s);
+        *end = info.not_after_s.min(*end);
+    }
+    for ((usage, file, subject), end) in ends {
+        let labels = vec![("usage", usage.to_owned()), ("file", file), ("subject", subject)];
+        put.labelled("certificate.expiry", labels, seconds_until(end));
+    }
+}
+
+/// The closest equivalents of the gauges of Go's runtime. There is no garbage collector and no
+/// count of heap objects, so these are 0.
+fn of_runtime(put: &mut Put<'_>) {
+    if let Some(process) = Process::read() {
+        put.plain("runtime.alloc_bytes", process.resident_bytes);
+        put.plain("runtime.sys_bytes", process.virtual_bytes);
+    }
+    let tasks = tokio::runtime::Handle::try_current()
+        .map_or(0, |handle| handle.metrics().num_alive_tasks());
+    put.plain("runtime.num_goroutines", count(tasks));
+    put.plain("runtime.heap_objects", 0.0);
+    put.plain("runtime.total_gc_pause_ns", 0.0);
+    put.plain("runtime.total_gc_runs", 0.0);
+}
+
+/// The last gauges of the state if they are recent: a large catalog takes milliseconds to count.
+fn recent_of_state(
+    recent: &Mutex<Option<(Instant, Vec<ComputedGauge>)>>,
+    view: &View,
+    datacenter: &str,
+) -> Vec<ComputedGauge> {
+    let mut recent = recent.lock().unwrap_or_else(PoisonError::into_inner);
+    if recent.as_ref().is_none_or(|(computed, _)| computed.elapsed() >= INTERVAL / 2) {
+        let mut gauges = Vec::new();
+        of_state(&mut Put { gauges: &mut gauges, datacenter }, view);
+        *recent = Some((Instant::now(), gauges));
+    }
+    recent.iter().flat_map(|(_, gauges)| gauges.clone()).collect()
+}
+
+fn of_state(put: &mut Put<'_>, view: &View) {
+    let catalog = view.catalog();
+    let usage = usage::count(catalog.all_services().map(|row| &**row));
+    put.local("state.nodes", None, count(catalog.all_nodes().count()));
+    put.local("state.services", None, count(usage.services));
+    put.local("state.service_instances", None, count(usage.service_instances));
+    put.local("state.kv_entries", None, count(view.kv().len()));
+    for (kind, number) in &usage.connect_service_instances {
+        put.local("state.connect_instances", Some(kind), count(*number));
+    }
+    // The agent does not support these yet.
+    for kind in ENTRY_KINDS {
+        put.local("state.config_entries", Some(kind), 0.0);
+    }
+    put.local("state.peerings", None, 0.0);
+    let with_ttl = view.sessions().iter().filter(|row| row.ttl_ms > 0).count();
+    put.plain("session_ttl.active", count(with_ttl));
+    if let Some(root) = view.connect().active() {
+        let ends = root.not_after_s;
+        put.local("mesh.active-root-ca.expiry", None, seconds_until(ends));
+        // The root signs certificates itself: there is no intermediate.
+        put.local("mesh.active-signing-ca.expiry", None, seconds_until(ends));
+    }
+}
+
+fn of_host(put: &mut Put<'_>, data_path: &Path, cpu: &Mutex<tribune_host::CpuTimes>) {
+    let (memory, disk) = (tribune_host::memory(), tribune_host::disk(data_path));
+    if let Ok(memory) = memory {
+        put.plain("host.memory.total", count(memory.total));
+        put.plain("host.memory.available", count(memory.available));
+        put.plain("host.memory.used", count(memory.used));
+        put.plain("host.memory.used_percent", memory.used_percent);
+        put.plain("host.memory.free", count(memory.free));
+    }
+    if let Ok(disk) = disk {
+        let labels = || vec![("path", disk.path.clone())];
+        put.labelled("host.disk.size", labels(), count(disk.total));
+        put.labelled("host.disk.used", labels(), count(disk.used));
+        put.labelled("host.disk.available", labels(), count(disk.free));
+        put.labelled("host.disk.used_percent", labels(), disk.used_percent);
+        put.labelled("host.disk.inodes_percent", labels(), disk.inodes_used_percent);
+    }
+    put.plain("host.uptime", count(tribune_host::uptime_s()));
+    let mut times = cpu.lock().unwrap_or_else(PoisonError::into_inner);
+    for (processor, [user, system, idle, iowait]) in times.shares_since_last() {
+        let labels = || vec![("cpu", processor.clone())];
+        put.labelled("host.cpu.user", labels(), user);
+        put.labelled("host.cpu.system", labels(), system);
+        put.labelled("host.cpu.idle", labels(), idle);
+        put.labelled("host.cpu.iowait", labels(), iowait);
+        put.labelled("host.cpu.total", labels(), 100.0 - idle);
+    }
+}
+
+fn seconds_until(unix_s: i64) -> f64 {
+    count(u64::try_from(unix_s).unwrap_or(0).saturating_sub(unix_time().as_secs()))
+}
+
+/// A number as the value of a gauge; beyond 2^53 it is rounded.
+fn count<T: TryInto<u64>>(number: T) -> f64 {
+    count_as_f64(number.try_into().unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_fixtures::MemoryCluster;
+    use tribune_runtime::server::Identity;
+    use tribune_telemetry::Telemetry;
+
+    use super::*;
+
+    #[test]
+    fn metrics_of_missing_features_are_zero() {
+        let registry = Registry::new();
+        let cluster = Arc::new(MemoryCluster::new());
+        let config = tribune_fixtures::config(
+            r#"ports { serf_lan = -1 } telemetry { prometheus_retention_time = "1m" }"#,
+        );
+        let pool = LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
+        register(&registry, config.clone(), cluster, pool, Arc::default());
+        register_state(&registry, config.clone(), || tribune_state::Store::default().view());
+        let text = Telemetry::new(registry, &config.telemetry, "machine").prometheus().unwrap();
+        for line in [
+            "consul_state_peerings{datacenter=\"dc1\"} 0",
+            "consul_state_config_entries{datacenter=\"dc1\",kind=\"service-defaults\"} 0",
+            "consul_state_nodes{datacenter=\"dc1\"} 0",
+            "consul_runtime_heap_objects 0",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} not in {text}");
+        }
+        // Without a root there is no end of one.
+        assert!(!text.contains("_ca_expiry"), "{text}");
+    }
+}

@@ -1,0 +1,60 @@
+//! Backups and restores: between archives and the cluster. `tribune-archive` knows the files, and
+//! the state knows what a restore changes.
+
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
+mod destination;
+pub mod previous;
+pub mod restore;
+pub mod resync;
+pub mod schedule;
+pub mod tokens;
+
+use std::io::{self, Write as _};
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use tokio::runtime::Handle;
+use tribune_archive::Meta;
+use tribune_config::runtime::BackupConfig;
+use tribune_runtime::Cluster as _;
+use tribune_runtime::clock::wall_ms;
+use tribune_runtime::cluster::Read;
+use tribune_runtime::export::{Export, ExportHead};
+use tribune_runtime::server::Server;
+use tribune_state::{Caller, Source};
+
+use self::destination::BackupName;
+
+/// The bytes of an archive. After an error it is incomplete.
+type ArchiveParts = BoxStream<'static, io::Result<Bytes>>;
+
+/// Compresses one part after the other, on the threads for long work.
+pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
+    let ExportHead { index, term, bytes: size } = export.head;
+    let id = format!("{term}-{index}-{}", wall_ms());
+    let writer = tribune_archive::begin(Vec::new(), Meta { id, size, index, term, version: 0 })?;
+    let parts = stream::try_unfold(Some((writer, export.parts)), move |state| {
+        let next = long_work.spawn(async move {
+            let Some((mut writer, mut rows)) = state else { return Ok(None) };
+            while writer.output().is_empty() {
+                match rows.next().await {
+                    Some(part) => writer.write_all(&part.map_err(io::Error::other)?)?,
+                    None => return Ok(Some((writer.finish()?.into(), None))),
+                }
+            }
+            Ok(Some((std::mem::take(writer.output()).into(), Some((writer, rows)))))
+        });
+        async { next.await? }
+    });
+    Ok(parts.boxed())
+}
+
+/// Saves a backup of a server's state, and returns the name of its file.
+async fn save(server: &Server, config: &BackupConfig, long_work: Handle) -> io::Result<String> {
+    let read = Read { source: Source::Agent, ..Read::of(&Caller::Server) };
+    let export = server.export(read).await.map_err(io::Error::other)?;
+    let name = BackupName::new(server.view().system().cluster_id, export.head.index);
+    destination::store(config, &name, archive(export, long_work)?).await?;
+    Ok(name.file)
+}

@@ -1,0 +1,256 @@
+//! A restore has two halves. First this agent reads and checks the whole archive, and keeps its
+//! rows in temporary files. Only then does it write them to the log.
+//!
+//! Invariant: the files have no name, so that nothing is left of them after a crash.
+
+use std::io::{self, BufWriter, Read, Seek as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tribune_api::operator::backup::RestoreReport;
+use tribune_runtime::Cluster;
+use tribune_runtime::cluster::{ClusterError, Read as ReadOptions, Write};
+use tribune_runtime::entropy::random_u64;
+use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
+use tribune_state::backup::{BackupCommand, RestoreScope, Row};
+use tribune_state::level::LEVEL_HISTORY;
+use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
+
+use super::{previous, tokens};
+
+/// The bytes of one entry. Other writes pass between two of them.
+const PART_BYTES: usize = 256 << 10;
+/// So many bytes of each rank need no file.
+const MEMORY_BYTES_MAX: usize = 2 << 20;
+/// How long one entry is repeated while the cluster has no leader or is overloaded.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a new cluster may take to learn the versions of its servers.
+const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const EARLIER_VERSION: &str = "a server has an earlier version, which cannot restore: upgrade it";
+
+/// The rows of an archive that has passed its checks.
+pub struct CheckedArchive {
+    pub report: RestoreReport,
+    scope: RestoreScope,
+    /// True if it has rows that only servers with access control can read.
+    has_acl: bool,
+    /// The same for the history of keys.
+    has_history: bool,
+    /// The tokens, policies and the like. They are sent last, with the tokens that must stay.
+    acl: AclTables,
+    rows: Box<dyn Read + Send>,
+}
+
+/// Why a restore failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("{0}. Nothing was changed")]
+    Unchanged(String),
+    #[error(
+        "{0}. The cluster has either its old data or that of the snapshot: compare them with \
+         `tribune snapshot diff`"
+    )]
+    Unknown(String),
+}
+
+impl CheckedArchive {
+    /// Reads an archive; of its rows, those in the scope. This blocks.
+    pub fn read(input: &mut dyn Read, mut scope: RestoreScope, folder: &Path) -> io::Result<Self> {
+        let unwritable = |error: io::Error| {
+            let folder = folder.display();
+            io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
+        };
+        let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
+        let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
+        let (mut has_acl, mut has_history, mut unusable) = (false, false, 0);
+        let mut acl = AclTables::default();
+        let contents = tribune_archive::read(input, &mut |row| {
+            match (&scope, &row) {
+                (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
+                }
+                (RestoreScope::Acl(_), row) if row.is_acl() => {}
+                (RestoreScope::All(_), _) => {}
+                _ => return Ok(()),
+            }
+            has_acl |= row.is_secret();
+            has_history |= matches!(row, Row::History(_));
+            if let Row::Acl(row) = row {
+                unusable += u64::from(!add_acl_row(&mut acl, row)?);
+                return Ok(());
+            }
+            count += 1;
+            row.put(&mut bytes);
+            let file = ranks.entry(row.rank()).or_insert_with(new);
+            file.write_all(bytes.drain(..).as_slice()).map_err(unwritable)
+        })?;
+        let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
+        for file in ranks.into_values() {
+            let mut file = file.into_inner().map_err(|error| unwritable(error.into()))?;
+            file.rewind()?;
+            rows = Box::new(rows.chain(file));
+        }
+        let mut report = contents.report;
+        if unusable > 0 {
+            let what = "ACL auth methods of these allow no login: see the agent's log";
+            report.taken.insert(what.to_owned(), unusable);
+        }
+        match &scope {
+            RestoreScope::All(_) => {}
+            RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
+            RestoreScope::Keys(prefix) => {
+                report.keep_keys(&prefix.to_string(), count).map_err(io::Error::other)?
+            }
+        }
+        if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
+            *index = Index(report.index);
+        }
+        Ok(Self { report, scope, has_acl, has_history, acl, rows })
+    }
+
+    /// What a restore would do now.
+    pub async fn dry_run(
+        mut self,
+        cluster: &dyn Cluster,
+        caller: &Caller,
+    ) -> Result<RestoreReport, ClusterError> {
+        self.report.tokens = tokens::keep(cluster, caller, &mut self.acl).await?;
+        Ok(self.report)
+    }
+
+    /// Writes the rows to the log, and puts them in place. With `saves`, a server first saves the
+    /// current data.
+    pub async fn restore(
+        mut self,
+        cluster: &dyn Cluster,
+        options: &Write,
+        saves: bool,
+    ) -> Result<RestoreReport, RestoreError> {
+        let (id, caller) = (random_u64(), &options.caller);
+        if self.has_acl {
+            // The leader refuses this unless all servers can read such rows.
+            write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
+        }
+        if self.has_history {
+            await_history(cluster, caller).await?;
+        }
+        if saves {
+            self.report.previous = previous::request(cluster, caller, id).await?;
+        }
+        let send = async {
+            let offset = send_parts(cluster, options, (id, 0), self.rows).await?;
+            let kept = tokens::keep(cluster, caller, &mut self.acl).await;
+            self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
+            let mut rows = Vec::new();
+            self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));
+            send_parts(cluster, options, (id, offset), Box::new(io::Cursor::new(rows))).await
+        };
+        match send.await {
+            Ok(bytes) => {
+                let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
+                write(cluster, options, Command::Backup(finish)).await?
+            }
+            Err(RestoreError::Unchanged(why) | RestoreError::Unknown(why)) => {
+                // If this fails too, the leader does it later.
+                let cancel = Command::Backup(BackupCommand::Cancel { id });
+                let _ = cluster.propose(cancel, options.clone()).await;
+                return Err(RestoreError::Unchanged(why));
+            }
+        }
+        Ok(self.report)
+    }
+}
+
+/// False for an auth method that allows no login.
+fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool> {
+    let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));
+    compiled.map_err(|why| io::Error::other(format!("policy {:?}: {why}", row.name)))?;
+    if tables.rival(&row).is_some() {
+        return Err(io::Error::other(format!(
+            "two of its rows have the name or secret of {:?}",
+            row.id
+        )));
+    }
+    tables.put(row.clone());
+    if row.kind() == AclKind::Method
+        && let Err(why) = tribune_login::Method::of(&row)
+    {
+        tracing::warn!(method = row.name, why, "nobody can log in by this auth method");
+        return Ok(false);
+    }
+    Ok(true)
+}
+
+/// Waits until all servers can read the rows of the history.
+async fn await_history(cluster: &dyn Cluster, caller: &Caller) -> Result<(), RestoreError> {
+    let began = Instant::now();
+    loop {
+        let (why, time_max) = match cluster.read(query::system(), ReadOptions::of(caller)).await {
+            Ok(info) if info.servers.iter().all(|it| it.level >= LEVEL_HISTORY) => return Ok(()),
+            Ok(_) => (EARLIER_VERSION.to_owned(), LEVEL_TIME_MAX),
+            Err(why) => (why.to_string(), RETRY_TIME_MAX),
+        };
+        if began.elapsed() >= time_max {
+            return Err(RestoreError::Unchanged(why));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Returns the offset after these rows.
+async fn send_parts(
+    cluster: &dyn Cluster,
+    options: &Write,
+    (id, mut offset): (u64, u64),
+    mut rows: Box<dyn Read + Send>,
+) -> Result<u64, RestoreError> {
+    loop {
+        let read = spawn_blocking(move || {
+            let mut part = Vec::with_capacity(PART_BYTES);
+            rows.by_ref().take(PART_BYTES as u64).read_to_end(&mut part)?;
+            Ok((Bytes::from(part), rows))
+        });
+        let read = read.await.map_err(io::Error::from).flatten();
+        let (bytes, rest) = read.map_err(|error| RestoreError::Unchanged(error.to_string()))?;
+        if bytes.is_empty() {
+            return Ok(offset);
+        }
+        let next = offset + bytes.len() as u64;
+        write(cluster, options, Command::Backup(BackupCommand::Part { id, offset, bytes })).await?;
+        (offset, rows) = (next, rest);
+    }
+}
+
+async fn write(
+    cluster: &dyn Cluster,
+    options: &Write,
+    command: Command,
+) -> Result<(), RestoreError> {
+    use ClusterError::{LeadershipLost, NoLeader, Overloaded, RateLimited};
+    let began = Instant::now();
+    loop {
+        let why = match cluster.propose(command.clone(), options.clone()).await {
+            Ok(Outcome::Refused(why @ Refusal::Level { .. }))
+                if began.elapsed() < LEVEL_TIME_MAX =>
+            {
+                why.to_string()
+            }
+            Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
+                return Err(RestoreError::Unchanged(EARLIER_VERSION.to_owned()));
+            }
+            Ok(Outcome::Refused(why @ Refusal::ResultUnknown)) => why.to_string(),
+            Ok(Outcome::Refused(why)) => return Err(RestoreError::Unchanged(why.to_string())),
+            Ok(_) => return Ok(()),
+            Err(why @ (NoLeader | LeadershipLost | Overloaded | RateLimited)) => why.to_string(),
+            Err(why) => return Err(RestoreError::Unknown(why.to_string())),
+        };
+        if began.elapsed() >= RETRY_TIME_MAX {
+            return Err(RestoreError::Unknown(why));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

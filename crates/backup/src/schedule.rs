@@ -1,0 +1,161 @@
+//! Scheduled backups. Every server runs this, and the one that leads makes them. The time of the
+//! last one is in the state, so that the next leader goes on where this one stopped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tribune_config::RuntimeConfig;
+use tribune_config::runtime::BackupConfig;
+use tribune_runtime::Cluster as _;
+use tribune_runtime::clock::{wall_ms, whole_ms};
+use tribune_runtime::cluster::Write;
+use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_runtime::server::Server;
+use tribune_state::backup::{BackupCommand, Schedule};
+use tribune_state::{Command, Outcome};
+
+use super::{destination, save};
+type Configs = watch::Receiver<Arc<RuntimeConfig>>;
+
+/// How often a server checks whether it leads, and whether a backup is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time from a backup that failed to the next attempt.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How often the log says that backups are late.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Runs until it is dropped.
+pub async fn run(server: Server, configs: Configs, registry: Registry, long_work: Handle) {
+    let measured = server.clone();
+    registry.compute(move |gauges| {
+        let Some(schedule) = measured.view().backup_schedule() else { return };
+        let mut put = |name, value| gauges.push(ComputedGauge { name, labels: Vec::new(), value });
+        let seconds = schedule.last.as_ref().map_or(0, |_| schedule.since_ms / 1000);
+        put("backup.last_success", count_as_f64(seconds));
+        put("backup.late", schedule.is_late(wall_ms()).into());
+    });
+    tokio::join!(
+        make_backups(&server, &configs, &registry, &long_work),
+        warn_if_late(&server),
+        warn_if_none(&server, &configs)
+    );
+}
+
+async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, long_work: &Handle) {
+    let (mut known, mut not_before) = (None::<BackupConfig>, Instant::now());
+    loop {
+        let all = configs.borrow().clone();
+        let config = &all.backup;
+        if known.as_ref() != Some(config) {
+            destination::prepare(config).await;
+            (known, not_before) = (Some(config.clone()), Instant::now());
+        }
+        let (last, interval_ms) = (server.view().backup_schedule(), whole_ms(config.interval));
+        let is_due = last.as_ref().is_none_or(|last| last.is_due(wall_ms(), interval_ms));
+        let next = if !server.status().is_leader {
+            last.clone()
+        } else if interval_ms == 0 {
+            None
+        } else if !has_destination(config) || Instant::now() < not_before {
+            last.clone()
+        } else if is_due {
+            let began = Instant::now();
+            let next = tokio::select! {
+                next = attempt(server, &all, long_work, last.as_deref()) => next,
+                () = config_changed(configs, config) => continue,
+            };
+            if !next.error.is_empty() {
+                registry.counter("backup.failed", Vec::new()).incr();
+            }
+            // The cluster may fail to record the result.
+            let pause_max = if next.error.is_empty() { Duration::MAX } else { RETRY_PAUSE_MAX };
+            not_before = began + config.interval.min(pause_max);
+            Some(Arc::new(next))
+        } else {
+            last.as_deref().map(|last| Arc::new(Schedule { interval_ms, ..last.clone() }))
+        };
+        if next != last {
+            let command = Command::Backup(BackupCommand::Schedule(next));
+            let error = match server.propose(command, Write::of_server()).await {
+                Ok(Outcome::Refused(_)) => Some("a server has an earlier version".to_owned()),
+                result => result.err().map(|error| error.to_string()),
+            };
+            if let Some(error) = error {
+                tracing::warn!(error, "cannot record the last backup: the next one may come early");
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+async fn config_changed(configs: &Configs, config: &BackupConfig) {
+    while configs.borrow().backup == *config {
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Without a first backup none is late, for example if only the leader lacks the block.
+async fn warn_if_none(server: &Server, configs: &Configs) {
+    loop {
+        let config = configs.borrow().backup.clone();
+        let is_wanted = has_destination(&config) && !config.interval.is_zero();
+        let is_same = timeout(WARNING_INTERVAL, config_changed(configs, &config)).await.is_err();
+        if is_wanted && is_same && server.view().backup_schedule().is_none() {
+            tracing::warn!("no backup is recorded: give all servers the block `backup`");
+        }
+    }
+}
+
+fn has_destination(config: &BackupConfig) -> bool {
+    config.directory.is_some() || !config.command.is_empty()
+}
+
+/// Makes one backup, and returns how the schedule stands after it.
+async fn attempt(
+    server: &Server,
+    all: &RuntimeConfig,
+    long_work: &Handle,
+    last: Option<&Schedule>,
+) -> Schedule {
+    let config = &all.backup;
+    let (interval_ms, since_ms) = (whole_ms(config.interval), wall_ms());
+    let first = Schedule { interval_ms, since_ms, ..Schedule::default() };
+    let late = |_| format!("not finished within backup.timeout, {:?}", config.timeout);
+    let saved =
+        timeout(config.timeout, save(server, config, long_work.clone())).await.map_err(late);
+    match saved.and_then(|saved| saved.map_err(|error| error.to_string())) {
+        Ok(name) => {
+            tracing::info!(name, "saved a backup");
+            Schedule { last: Some((all.node.name.clone(), name)), ..first }
+        }
+        Err(error) => {
+            tracing::error!(error, "a backup failed; trying again within a minute");
+
+            Schedule { interval_ms, error, ..last.cloned().unwrap_or(first) }
+        }
+    }
+}
+
+async fn warn_if_late(server: &Server) {
+    let mut was_late = false;
+    loop {
+        let late = server.view().backup_schedule().filter(|schedule| schedule.is_late(wall_ms()));
+        let late = late.filter(|_| server.status().is_leader);
+        // A server that has just begun to lead gets a moment to make one.
+        if std::mem::replace(&mut was_late, late.is_some())
+            && let Some(schedule) = late
+        {
+            tracing::warn!(
+                last = schedule.last.as_ref().map(|(_, name)| name),
+                error = schedule.error,
+                "the backup is late: check the block `backup` of this server, or set its interval \
+                 to \"0s\" to end scheduled backups"
+            );
+            sleep(WARNING_INTERVAL).await;
+        }
+        sleep(2 * CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,79 @@
+//! Finds the tokens that must survive a restore. Each agent tells the leader which ones it has, and
+//! the agent that restores asks the leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tribune_access::AgentAccess;
+use tribune_api::operator::backup::TokenChanges;
+use tribune_client::plan::Watching;
+use tribune_config::RuntimeConfig;
+use tribune_runtime::cluster::{ClusterError, Read, Signal, SignalOutcome};
+use tribune_runtime::{Cluster, Local};
+use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
+use tribune_state::backup::tokens::{fingerprint, keep_needed};
+use tribune_state::{Caller, query};
+
+/// How soon the leader learns of a new token, and a new leader of all.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a refusal, for example by servers of an earlier version.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Never returns.
+pub async fn report(
+    configs: watch::Receiver<Arc<RuntimeConfig>>,
+    access: Arc<AgentAccess>,
+    cluster: Arc<dyn Cluster>,
+    local: Local,
+) {
+    let (mut reported, began) = (None, Instant::now());
+    loop {
+        let config = configs.borrow().clone();
+        let (tokens, term) = (own_tokens(&config, &access, &local).await, cluster.status().term);
+        if reported.replace((tokens.clone(), term)) != reported {
+            let signal = Signal::ReportTokens(config.node.name.as_str().into(), tokens);
+            let sent = cluster.signal(signal, access.agent_token()).await;
+            reported.take_if(|_| sent.is_err());
+        }
+        let is_refused = reported.is_none() && began.elapsed() > RETRY_INTERVAL;
+        sleep(if is_refused { RETRY_INTERVAL } else { CHECK_INTERVAL }).await;
+    }
+}
+
+async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local) -> Vec<u64> {
+    let tokens = access.tokens.borrow().clone();
+    let mut callers = BTreeSet::from([tokens.default, tokens.agent, tokens.files, tokens.dns]);
+    callers.extend(config.syncs.iter().map(|block| block.token.expose().as_str().into()));
+    let watches = config.watches.expose().iter().flat_map(Watching::parse);
+    callers.extend(watches.map(|watch| watch.token.secret().into()));
+    callers.extend(local.registrations().await.into_iter().map(|item| item.caller));
+    callers.iter().map(|caller| fingerprint(caller.expose())).collect()
+}
+
+/// Adds them to the rows of a backup. None if that has no tokens, or access control is off.
+pub(super) async fn keep(
+    cluster: &dyn Cluster,
+    caller: &Caller,
+    restored: &mut AclTables,
+) -> Result<Option<TokenChanges>, ClusterError> {
+    if restored.list(AclKind::Token).next().is_none() {
+        return Ok(None);
+    }
+    let mut present = AclTables::default();
+    for kind in [AclKind::Token, AclKind::Role, AclKind::Policy] {
+        match cluster.read(query::acl(AclQuery::List(kind)), Read::of(caller)).await {
+            Err(ClusterError::Denied(Denial::Disabled)) => return Ok(None),
+            rows => rows?.iter().for_each(|row| present.put(Arc::new(row.clone()))),
+        }
+    }
+    let mut in_use = BTreeSet::from([fingerprint(caller.expose())]);
+    match cluster.signal(Signal::Tokens, caller.clone()).await {
+        Ok(SignalOutcome::Tokens(of_agents)) => in_use.extend(of_agents),
+        Ok(_) | Err(ClusterError::UnknownRequest) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(Some(keep_needed(&present, restored, &in_use)))
+}

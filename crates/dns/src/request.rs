@@ -1,0 +1,118 @@
+//! Decodes a DNS request. It does not interpret the question.
+//!
+//! Invariant: any bytes result in a request, a refusal or no answer. Source: RFC 1035, 6891, 7871.
+
+use bytes::Buf as _;
+
+use super::wire::{Code, FLAG_RECURSION_DESIRED, FLAG_RESPONSE, HEADER_BYTES, Name, TYPE_OPT};
+
+const OPCODE_MASK: u16 = 0x7800;
+/// In the lower half of the field that is the TTL of other records.
+pub const EDNS_FLAG_DNSSEC_OK: u16 = 0x8000;
+/// In its upper half, below the upper bits of the response code.
+const EDNS_VERSION_MASK: u16 = 0x00ff;
+pub const OPTION_SUBNET: u16 = 8;
+/// The family, the source length and the scope length come before a subnet's address.
+const SUBNET_HEAD_BYTES: usize = 4;
+const SUBNET_BYTES_MAX: usize = SUBNET_HEAD_BYTES + 16;
+
+/// A request for one question.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub id: u16,
+    pub flags: u16,
+    pub name: Name,
+    pub qtype: u16,
+    pub class: u16,
+    pub edns: Option<Edns>,
+}
+
+/// The extensions (EDNS) of a request.
+#[derive(Clone, Debug)]
+pub struct Edns {
+    /// True for version 0, the only one that is defined. The meaning of another one is not known.
+    pub is_known: bool,
+    /// The longest answer by UDP that the requester takes.
+    pub payload_bytes: u16,
+    /// True if the requester wants the signatures of records too.
+    pub dnssec_ok: bool,
+    /// The client's subnet, as it was sent.
+    pub subnet: Option<Vec<u8>>,
+}
+
+/// Reads a request.
+///
+/// # Errors
+/// What to send instead of an answer: a refusal, or nothing to bytes that have no id or are an
+/// answer themselves.
+pub fn parse(bytes: &[u8]) -> Result<Request, Option<Vec<u8>>> {
+    let mut rest = bytes;
+    let (Some(id), Some(flags)) = (read_u16(&mut rest), read_u16(&mut rest)) else {
+        return Err(None);
+    };
+    if bytes.len() < HEADER_BYTES || flags & FLAG_RESPONSE != 0 {
+        return Err(None);
+    }
+    if flags & OPCODE_MASK != 0 {
+        return Err(refusal(id, flags, Code::NotImp));
+    }
+    read_request(id, flags, bytes).ok_or_else(|| refusal(id, flags, Code::FormErr))
+}
+
+fn refusal(id: u16, flags: u16, code: Code) -> Option<Vec<u8>> {
+    let copied = flags & (OPCODE_MASK | FLAG_RECURSION_DESIRED);
+    let words = [id, FLAG_RESPONSE | copied | code as u16, 0, 0, 0, 0];
+    Some(words.into_iter().flat_map(u16::to_be_bytes).collect())
+}
+
+fn read_request(id: u16, flags: u16, message: &[u8]) -> Option<Request> {
+    let mut rest = message.get(4..)?;
+    let questions = read_u16(&mut rest)?;
+    let records = [read_u16(&mut rest)?, read_u16(&mut rest)?, read_u16(&mut rest)?];
+    if questions != 1 {
+        return None;
+    }
+    let (name, qtype, class) = read_question(&mut rest)?;
+    let mut edns = None;
+    for _ in 0..records.into_iter().map(usize::from).sum::<usize>() {
+        match read_edns(&mut rest, message)? {
+            Some(_) if edns.is_some() => return None,
+            found => edns = edns.or(found),
+        }
+    }
+    Some(Request { id, flags, name, qtype, class, edns })
+}
+
+/// Takes a question off the front of some bytes: its name, type and class.
+pub fn read_question(rest: &mut &[u8]) -> Option<(Name, u16, u16)> {
+    Some((Name::read(rest, &[])?, read_u16(rest)?, read_u16(rest)?))
+}
+
+/// Reads a record; within, nothing if it is not the one that carries the extensions.
+fn read_edns<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Option<Edns>> {
+    Name::read(rest, message)?;
+    let (record_type, payload_bytes) = (read_u16(rest)?, read_u16(rest)?);
+    let (version, flags) = (read_u16(rest)? & EDNS_VERSION_MASK, read_u16(rest)?);
+    let length = read_u16(rest)?;
+    let mut data = rest.split_off(..usize::from(length))?;
+    if record_type != TYPE_OPT {
+        return Some(None);
+    }
+    let mut subnet = None;
+    let is_known = version == 0;
+    while is_known && !data.is_empty() {
+        let (option, length) = (read_u16(&mut data)?, read_u16(&mut data)?);
+        let value = data.split_off(..usize::from(length))?;
+        if option == OPTION_SUBNET && (SUBNET_HEAD_BYTES..=SUBNET_BYTES_MAX).contains(&value.len())
+        {
+            subnet = Some(value.to_vec());
+        }
+    }
+    let dnssec_ok = flags & EDNS_FLAG_DNSSEC_OK != 0;
+    Some(Some(Edns { is_known, payload_bytes, dnssec_ok, subnet }))
+}
+
+/// Takes a number off the front of some bytes.
+pub fn read_u16(rest: &mut &[u8]) -> Option<u16> {
+    rest.try_get_u16().ok()
+}

@@ -1,0 +1,99 @@
+//! Opens a socket at the start of an agent, while an earlier process may still hold it.
+
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+/// Describes why the agent cannot listen on an address. `purpose` is the protocol, as in the name
+/// of the flag that sets its port.
+pub fn cannot_listen(address: &impl Display, purpose: &str) -> impl Fn(io::Error) -> String {
+    move |error| {
+        let hint = match error.kind() {
+            io::ErrorKind::AddrInUse => format!(
+                ". Another agent (Tribune or Consul) may be running: stop it, or choose another \
+                 port with -{}-port",
+                purpose.to_lowercase()
+            ),
+            _ => String::new(),
+        };
+        format!("cannot listen on {address} for {purpose}: {error}{hint}")
+    }
+}
+
+/// How long a start waits for a socket of an earlier process. Even after `kill -9` the system needs
+/// a moment to end one, longer if it had much memory.
+pub const ENDING_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The same for a socket without which the agent works too.
+pub const ENDING_TIME_OPTIONAL: Duration = Duration::from_millis(300);
+
+/// The wait before the next attempt.
+pub const ENDING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Opens a socket at the start. If its address is in use, this tries again for `time_max`: an
+/// earlier process may be ending.
+///
+/// # Errors
+/// As `open`, if the address is still in use then, or at once for another reason.
+pub async fn open_at_start<T>(
+    address: &impl Display,
+    purpose: &str,
+    time_max: Duration,
+    mut open: impl AsyncFnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    let until = Instant::now() + time_max;
+    let mut is_reported = false;
+    loop {
+        match open().await {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    tracing::warn!(
+                        %address, purpose,
+                        "the address is in use, perhaps by a process that is ending: this is \
+                         tried again for {time_max:?}"
+                    );
+                }
+                sleep(ENDING_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_a_used_port_names_the_flag_for_another_one() {
+        let text = |kind: io::ErrorKind| cannot_listen(&"127.0.0.1:8600", "DNS")(kind.into());
+        let hint = "Another agent (Tribune or Consul) may be running: stop it, or choose another \
+                    port with -dns-port";
+        assert!(text(io::ErrorKind::AddrInUse).ends_with(hint));
+        assert!(!text(io::ErrorKind::PermissionDenied).contains("agent"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_start_waits_for_the_port_of_a_process_that_is_ending() {
+        let open_after = async |attempts: u32| {
+            let (mut tries, began) = (0, Instant::now());
+            let result = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, async || {
+                tries += 1;
+                if tries > attempts { Ok(()) } else { Err(io::ErrorKind::AddrInUse.into()) }
+            });
+            (result.await.map_err(|error| error.kind()), began.elapsed())
+        };
+        assert_eq!(open_after(0).await, (Ok(()), Duration::ZERO));
+        assert_eq!(open_after(3).await, (Ok(()), ENDING_INTERVAL * 3));
+        let (refused, took) = open_after(u32::MAX).await;
+        assert_eq!(refused, Err(io::ErrorKind::AddrInUse));
+        assert!(took <= ENDING_TIME_MAX + ENDING_INTERVAL, "{took:?}");
+        let denied = async || Err::<(), _>(io::ErrorKind::PermissionDenied.into());
+        let began = Instant::now();
+        let denied = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, denied).await;
+        assert_eq!(denied.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        assert_eq!(began.elapsed(), Duration::ZERO, "only a port in use may become free");
+    }
+}

@@ -1,0 +1,29 @@
+//! The latest user events that have reached this agent.
+
+use std::collections::VecDeque;
+
+use tokio::sync::watch;
+use tribune_api::event::UserEvent;
+
+/// Source: Consul 2.1 documentation, `consul event`.
+pub const EVENTS_MAX: usize = 256;
+
+/// The last events that concern this agent, oldest first. Each has at most `EVENT_BYTES_MAX`.
+#[derive(Debug, Default)]
+pub struct EventRing(pub watch::Sender<VecDeque<UserEvent>>);
+
+impl EventRing {
+    pub fn push(&self, event: UserEvent) {
+        self.0.send_modify(|events| {
+            if events.len() >= EVENTS_MAX {
+                events.pop_front();
+            }
+            events.push_back(event);
+        });
+    }
+
+    pub fn list(&self, name: &str) -> Vec<UserEvent> {
+        let wanted = |event: &&UserEvent| name.is_empty() || event.name == name;
+        self.0.borrow().iter().filter(wanted).cloned().collect()
+    }
+}

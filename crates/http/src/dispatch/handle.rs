@@ -1,0 +1,57 @@
+//! The API that a reload replaces, and the configuration for the tasks that follow reloads.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::sync::watch;
+use tribune_config::RuntimeConfig;
+
+use crate::Api;
+use crate::wire::memory::Transfer;
+use crate::wire::reply::ReplyBody;
+use crate::wire::{HangUp, Service};
+
+/// The API that all listeners serve. A request keeps the API with which it began.
+pub struct ApiHandle {
+    api: ArcSwap<Api>,
+    config: watch::Sender<Arc<RuntimeConfig>>,
+}
+
+impl ApiHandle {
+    pub fn new(api: Api) -> ApiHandle {
+        ApiHandle {
+            config: watch::Sender::new(api.config.clone()),
+            api: ArcSwap::from_pointee(api),
+        }
+    }
+
+    pub fn api(&self) -> Arc<Api> {
+        self.api.load_full()
+    }
+
+    pub fn config(&self) -> watch::Receiver<Arc<RuntimeConfig>> {
+        self.config.subscribe()
+    }
+
+    /// Serves later requests with another API.
+    pub fn replace(&self, api: Api) {
+        self.config.send_replace(api.config.clone());
+        self.api.store(Arc::new(api));
+    }
+}
+
+impl Service for ApiHandle {
+    fn connections_per_client_max(&self) -> usize {
+        self.api.load().connections_per_client_max()
+    }
+
+    fn serve(
+        self: Arc<Self>,
+        transfer: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
+        self.api().serve(transfer, request)
+    }
+}

@@ -1,0 +1,135 @@
+//! Converts a request of hyper to a [`Call`], and its reply to a response, within memory limits.
+//! Invariant: the bytes that waiting requests hold are counted.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{
+    ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, EXPECT, HeaderMap, HeaderName, HeaderValue,
+};
+use hyper::{Request, Response};
+
+use crate::error::{ANSWERS_BUSY, TARGETS_BUSY};
+use crate::wire::body::{IncomingBody, RequestBody};
+use crate::wire::memory::{MemoryBudget, Reservation, Transfer};
+use crate::wire::params::Params;
+use crate::wire::reply::ReplyBody;
+use crate::wire::{HangUp, Service};
+use crate::{Api, Call, HttpError};
+
+impl Service for Api {
+    fn connections_per_client_max(&self) -> usize {
+        usize::try_from(self.config.limits.http_conns_per_client_max).unwrap_or(usize::MAX)
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        transfer: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> Result<Response<ReplyBody>, HangUp> {
+        let client = transfer.client;
+        let (head, body) = request.into_parts();
+        let awaits_continue = head.headers.contains_key(EXPECT);
+        let incoming = (!body.is_end_stream()).then(|| {
+            IncomingBody::new(body, awaits_continue, self.budgets.bodies.clone(), transfer.clone())
+        });
+        let body = incoming.clone();
+        let body = body.map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming);
+        let path = head.uri.path().to_owned();
+        let query = head.uri.query().unwrap_or_default();
+        let query_bytes = query.len();
+        let params = Params::parse(query);
+        let call = Call {
+            notes: Default::default(),
+            method: head.method,
+            rest: Vec::new(),
+            query: query.to_owned(),
+            caller: crate::access::caller(&params, &head.headers),
+            params,
+            headers: headers_read(&head.headers),
+            body,
+            transfer: transfer.clone(),
+        };
+        // Free the buffer of the request head: a query may wait for minutes.
+        drop((head.uri, head.headers));
+        let reply = match reserve_target(&self.budgets.targets, path.len() + query_bytes, &transfer)
+        {
+            Err(busy) => busy.into(),
+            Ok(reservation) => {
+                let mut answering = pin!(super::answer(&self, &path, call));
+                if reservation.is_none() {
+                    answering.await
+                } else {
+                    tokio::select! {
+                        reply = &mut answering => reply,
+                        () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
+                    }
+                }
+            }
+        };
+        if reply.hangs_up {
+            let reason = String::from_utf8_lossy(&reply.body);
+            tracing::warn!(%client, %reason, "refused a request by closing its connection");
+            return Err(HangUp);
+        }
+        let reply = reply.reserved(&self.budgets.answers, &transfer).await;
+        let mut reply = reply.unwrap_or_else(|| HttpError::busy(ANSWERS_BUSY).into());
+        if let Some(incoming) = incoming
+            && !incoming.is_at_end(&self.lingering).await
+        {
+            reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(reply.into_response())
+    }
+}
+
+/// Reserves the memory of a long target. A short one needs none.
+fn reserve_target(
+    targets: &Arc<MemoryBudget>,
+    bytes: usize,
+    transfer: &Arc<Transfer>,
+) -> Result<Option<Reservation>, HttpError> {
+    if bytes <= TARGET_BYTES_FREE {
+        return Ok(None);
+    }
+    let mut reservation = targets.reservation(transfer);
+    match reservation.grow_to(bytes * TARGET_COPIES) {
+        true => Ok(Some(reservation)),
+        false => Err(HttpError::busy(TARGETS_BUSY)),
+    }
+}
+
+/// Targets up to this length are not counted. Longer ones share one budget until the
+/// request is answered, which may take minutes.
+const TARGET_BYTES_FREE: usize = 1 << 10;
+
+/// The number of copies of a target that a request may hold: raw, decoded, as a query, and as the
+/// key of a waiting query.
+const TARGET_COPIES: usize = 8;
+
+/// The headers that handlers read.
+const HEADERS_READ: [HeaderName; 8] = [
+    HeaderName::from_static(crate::ui::PROXY_PREFIX),
+    HeaderName::from_static("last-event-id"),
+    hyper::header::IF_NONE_MATCH,
+    ACCEPT,
+    ACCEPT_ENCODING,
+    CACHE_CONTROL,
+    HeaderName::from_static("x-consul-namespace"),
+    HeaderName::from_static("x-consul-partition"),
+];
+
+/// A copy of these headers, without the others.
+fn headers_read(headers: &HeaderMap) -> HeaderMap {
+    let mut read = HeaderMap::new();
+    for (name, value) in headers {
+        if let Some(known) = HEADERS_READ.iter().find(|known| *known == name)
+            && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
+        {
+            read.append(known.clone(), value);
+        }
+    }
+    read
+}

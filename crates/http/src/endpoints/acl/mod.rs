@@ -1,0 +1,153 @@
+//! `/v1/acl/`: tokens, policies, roles, auth methods and binding rules, and what tells of rights.
+//!
+//! Source: recordings acl/*; Consul 2.1 documentation, "ACL HTTP API".
+
+pub mod insight;
+pub mod login;
+pub mod read;
+pub mod templates;
+pub mod write;
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tribune_access::{TokenKind, new_id, tasks};
+use tribune_api::acl as wire;
+use tribune_api::decode::{Unknown, decode};
+use tribune_api::time::ZERO_TIME;
+use tribune_runtime::cluster::{Read, Write};
+use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
+use tribune_state::{Caller, Command, Outcome, Refusal, query};
+
+use crate::error::undecodable;
+use crate::wire::body::{BODY_BYTES_FREE, too_large};
+use crate::{Api, Call, HttpError, Reply, json_body, options};
+
+/// The longest policy, and the like. It has room for thousands of rules.
+const BODY_BYTES_MAX: usize = 512 << 10;
+
+pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // The caller may already send the secret that is to be made.
+    let write = Write { caller: Caller::Anonymous, ..options::write(&call, &api.config)? };
+    let body = call.body.read(BODY_BYTES_FREE, too_large).await?;
+    let sent: wire::Bootstrap = if body.is_empty() {
+        Default::default()
+    } else {
+        decode(&body, Unknown::Refuse).map_err(undecodable)?
+    };
+    let secret = Some(sent.bootstrap_secret).filter(|secret| !secret.is_empty());
+    let secret = secret.unwrap_or_else(|| new_id().as_str().into());
+    let id = json!(secret);
+    tasks::allow_bootstrap(&api.config, &*api.cluster).await;
+    let command = AclCommand::Bootstrap { accessor: new_id(), secret };
+    let mut outcome = propose(&api, command.clone(), write.clone()).await;
+    if !api.config.dev && outcome.as_ref().is_err_and(|it| it.status == StatusCode::FORBIDDEN) {
+        // Another server may have a reset file that it has not read yet.
+        tokio::time::sleep(2 * tasks::REPORT_INTERVAL).await;
+        outcome = propose(&api, command, write).await;
+    }
+    let token = written(outcome?);
+    tracing::info!(client = %call.transfer.client, "made the first management token");
+    Ok(Reply::json(&merged(json!({ "ID": id }), token), api.layout(&call.params)))
+}
+
+/// There is one datacenter.
+pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let status = json!({
+        "Enabled": false, "Running": false, "SourceDatacenter": "", "ReplicationType": "",
+        "ReplicatedIndex": 0, "ReplicatedRoleIndex": 0, "ReplicatedTokenIndex": 0,
+        "LastSuccess": ZERO_TIME, "LastError": ZERO_TIME, "LastErrorMessage": "",
+    });
+    Ok(Reply::json(&status, api.layout(&call.params)))
+}
+
+pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = call.rest_text();
+    let unknown = || HttpError::new(StatusCode::NOT_FOUND, format!("Token {name:?} is unknown"));
+    let kind = TokenKind::parse(&name).ok_or_else(unknown)?;
+    let sent: wire::AgentToken = json_body(call.body, BODY_BYTES_FREE).await?;
+    let access = api.operation.access.clone();
+    api.operation.run_long(async move { access.set(kind, sent.token) }).await??;
+    tracing::info!(kind = name, "a token of this agent was replaced");
+    Ok(Reply::done())
+}
+
+async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome, HttpError> {
+    match api.cluster.propose(Command::Acl(command), write).await? {
+        Outcome::Refused(why @ Refusal::Bootstrapped(_)) => {
+            Err(HttpError::new(StatusCode::FORBIDDEN, why.to_string()))
+        }
+        Outcome::Refused(Refusal::Level { .. }) => Err(HttpError::internal(
+            "access control is not ready: the cluster is still starting, or a server has an \
+             earlier version",
+        )),
+        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        outcome => Ok(outcome),
+    }
+}
+
+fn written(outcome: Outcome) -> Value {
+    if let Outcome::Acl(row) = outcome { Value::from(&*row) } else { Value::Null }
+}
+
+/// The fields of two objects.
+fn merged(mut first: Value, second: Value) -> Value {
+    if let (Value::Object(first), Value::Object(second)) = (&mut first, second) {
+        first.extend(second);
+    }
+    first
+}
+
+/// The rows of the newest state, without expired tokens.
+async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>, HttpError> {
+    Ok(read::unexpired(&api.cluster.read(query::acl(which), Read::of(caller)).await?)
+        .cloned()
+        .collect())
+}
+
+async fn find(
+    api: &Api,
+    caller: &Caller,
+    kind: AclKind,
+    id: &str,
+) -> Result<Option<AclRow>, HttpError> {
+    Ok(rows(api, caller, AclQuery::Get(kind, id.to_owned())).await?.pop())
+}
+
+/// All policies and roles.
+async fn linked_rows(api: &Api, caller: &Caller) -> Result<AclTables, HttpError> {
+    let mut tables = AclTables::default();
+    for kind in [AclKind::Policy, AclKind::Role] {
+        rows(api, caller, AclQuery::List(kind))
+            .await?
+            .into_iter()
+            .for_each(|row| tables.put(Arc::new(row)));
+    }
+    Ok(tables)
+}
+
+/// The id in the path.
+fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
+    let id = call.rest_or(&format!("Missing {} ID", kind.noun()))?;
+    if kind == AclKind::Method || tribune_state::acl::is_uuid(&id) {
+        return Ok(id);
+    }
+    Err(HttpError::internal(format!(
+        "failed acl {} lookup: the ID is not a UUID of 36 characters",
+        kind.noun()
+    )))
+}
+
+fn not_found(kind: AclKind) -> HttpError {
+    match kind {
+        AclKind::Token => {
+            HttpError::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found").with_meta()
+        }
+        _ => HttpError::new(
+            StatusCode::NOT_FOUND,
+            format!("Requested {} does not exist: ACL not found", kind.noun()),
+        ),
+    }
+}

@@ -1,0 +1,114 @@
+//! `/v1/operator/keyring`: lists and changes the keys of gossip. A server asks the pools.
+//!
+//! Source: recordings status/basic, status/paths, and those of Consul 1.8.7.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::Method;
+use tribune_api::flags::parse_bool;
+use tribune_api::json::decode_base64;
+use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
+use tribune_runtime::gossip::keys::{KeyringRequest, PoolReport};
+use tribune_runtime::gossip::{KeyAction, RELAY_FACTOR_MAX};
+use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_state::Secret;
+
+use crate::wire::body::BODY_BYTES_FREE;
+use crate::wire::params::Params;
+use crate::{Api, Call, HttpError, Reply, json_body};
+
+pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let action = match call.method {
+        Method::POST => KeyAction::Install,
+        Method::PUT => KeyAction::Use,
+        Method::DELETE => KeyAction::Remove,
+        _ => KeyAction::List,
+    };
+    let change: KeyringChange = match action {
+        KeyAction::List => KeyringChange::default(),
+        _ => json_body(call.body, BODY_BYTES_FREE).await?,
+    };
+    let (relay_factor, is_local_only) =
+        (relay_factor(&call.params)?, local_only(&call.params, action)?);
+    let datacenter = &api.config.node.datacenter;
+    let key = decode_base64(change.key.expose()).map_err(|why| {
+        failure(&[true, false].map(|is_wan| format!("{} error: {why}", name(is_wan, datacenter))))
+    })?;
+    let request =
+        KeyringRequest { action, key: Secret::new(key.into()), relay_factor, is_local_only };
+    let reports = match api.cluster.call(ServerCall::Keyring(request), call.caller).await? {
+        CallOutcome::Keyring(reports) if !reports.is_empty() => reports,
+        _ => return Err(HttpError::internal("gossip is disabled: ports.serf_lan is -1")),
+    };
+    let errors: Vec<String> =
+        reports.iter().flat_map(|report| errors(report, datacenter)).collect();
+    if !errors.is_empty() {
+        return Err(failure(&errors));
+    }
+    let pools: Vec<_> = reports.iter().map(|report| listed(report, datacenter)).collect();
+    Ok(match action {
+        KeyAction::List => Reply::json(&pools, api.layout(&call.params)),
+        _ => Reply::done(),
+    })
+}
+
+fn relay_factor(params: &Params) -> Result<u8, HttpError> {
+    let text = params.get("relay-factor");
+    let number: i64 = if text.is_empty() { "0" } else { text }.parse().map_err(|_| {
+        HttpError::bad(format!(
+            "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
+        ))
+    })?;
+    u8::try_from(number).ok().filter(|factor| *factor <= RELAY_FACTOR_MAX).ok_or_else(|| {
+        HttpError::bad("Invalid relay-factor: Relay factor must be in range: [0, 5]")
+    })
+}
+
+fn local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
+    let text = params.get("local-only");
+    match if text.is_empty() { Some(false) } else { parse_bool(text) } {
+        None => Err(HttpError::bad(format!(
+            "Error parsing local-only: strconv.ParseBool: parsing {text:?}: invalid syntax"
+        ))),
+        Some(true) if action != KeyAction::List => Err(HttpError::bad(
+            "Invalid use of local-only: local-only can only be set for list requests",
+        )),
+        Some(is_local_only) => Ok(is_local_only),
+    }
+}
+
+fn name(is_wan: bool, datacenter: &str) -> String {
+    if is_wan { "WAN".to_owned() } else { format!("{datacenter} (LAN)") }
+}
+
+fn errors(report: &PoolReport, datacenter: &str) -> Vec<String> {
+    let PoolReport { nodes, failed, silent, .. } = report;
+    let summary = match (failed, silent) {
+        (0, 0) => return Vec::new(),
+        (0, _) => format!("{}/{nodes} nodes reported success", nodes - silent),
+        _ => format!("{failed}/{nodes} nodes reported failure"),
+    };
+    let of_pool = format!("{} error: {summary}", name(report.is_wan, datacenter));
+    let of_nodes = report.messages.iter().map(|(node, why)| format!("{node}: {why}"));
+    [of_pool].into_iter().chain(of_nodes).collect()
+}
+
+fn failure(errors: &[String]) -> HttpError {
+    HttpError::internal(format!("{} errors occurred:\n\t* {}", errors.len(), errors.join("\n\t* ")))
+}
+
+fn listed(report: &PoolReport, datacenter: &str) -> PoolKeyring {
+    let counts = |count: fn(&(usize, usize)) -> usize| -> BTreeMap<_, _> {
+        let keys = report.keys.expose().iter().map(|(key, counts)| (key.clone(), count(counts)));
+        keys.filter(|(_, count)| *count > 0).collect()
+    };
+    PoolKeyring {
+        wan: report.is_wan,
+        datacenter: datacenter.to_owned(),
+        segment: String::new(),
+        keys: counts(|(installed, _)| *installed),
+        primary_keys: counts(|(_, used)| *used),
+        num_nodes: report.nodes,
+    }
+}

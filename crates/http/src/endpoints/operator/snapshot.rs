@@ -1,0 +1,149 @@
+//! `/v1/snapshot` saves and restores, and `/v1/operator/backup` says how scheduled backups go.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt as _;
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::spawn_blocking;
+use tokio_util::io::{StreamReader, SyncIoBridge};
+use tribune_api::duration::GoDuration;
+use tribune_api::operator::backup::BackupStatus;
+use tribune_api::time::GoTime;
+use tribune_backup::restore::CheckedArchive;
+use tribune_backup::{archive, resync};
+use tribune_runtime::clock::wall_ms;
+use tribune_runtime::cluster::{Read, Write};
+use tribune_state::backup::RestoreScope;
+use tribune_state::history::Trial;
+use tribune_state::{Index, Key, Refusal, query};
+
+use crate::endpoints::kv::changed::ChangedKeys;
+use crate::meta::Meta;
+use crate::options::Options;
+use crate::wire::body::RequestBody;
+use crate::{Api, Call, HttpError, Reply, options};
+
+/// The most archives that an agent unpacks at a time.
+const RESTORES_MAX: usize = 2;
+
+/// Source: Consul 2.1 documentation, "Snapshots API"; transcripts/status/paths.txt.
+pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Options::parse(&call, &api.config)?.read;
+    let consistency = read.consistency;
+    let export = api.cluster.export(read).await?;
+    let meta = Meta::new(export.head.index, api.cluster.contact(), consistency);
+    let parts = archive(export, api.operation.long_work.clone())?;
+    let parts = parts.inspect_err(|error| {
+        tracing::warn!(%error, "a snapshot for a client is incomplete: save it again");
+    });
+    Ok(meta.put(Reply::download(HeaderValue::from_static("application/x-gzip"), parts)))
+}
+
+/// Source: transcripts/status/basic.txt.
+pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    restore_rows(api, call, RestoreScope::All(Index(0))).await
+}
+
+/// It has a path of its own: an agent that ignored a parameter would replace everything.
+pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let prefix = prefix(&call)?;
+    let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
+    let reply = restore_rows(api.clone(), call, RestoreScope::Keys(prefix)).await;
+    keys.name(&api).await;
+    reply
+}
+
+fn prefix(call: &Call) -> Result<Key, HttpError> {
+    let prefix = call.params.find("prefix").filter(|text| !text.is_empty()).map(Key::from);
+    prefix.ok_or(HttpError::bad("the parameter prefix is missing"))
+}
+
+/// Tribune's own route: replaces only the tokens, policies and the like.
+pub async fn restore_acl(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    restore_rows(api, call, RestoreScope::Acl(Index(0))).await
+}
+
+/// The report of a restore that does not happen. `prefix` and `only=acl` select its scope.
+pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let scope = match (call.params.find("only"), call.params.has("prefix")) {
+        (None, false) => RestoreScope::All(Index(0)),
+        (None, true) => RestoreScope::Keys(prefix(&call)?),
+        (Some("acl"), false) => RestoreScope::Acl(Index(0)),
+        _ => return Err(HttpError::bad("`only` must be acl, and excludes `prefix`")),
+    };
+    let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await?;
+    if let RestoreScope::Keys(prefix) = scope {
+        let trial = api
+            .cluster
+            .read(query::kv_trial(Trial::Push { prefix, cas: None }), Read::of(&call.caller))
+            .await;
+        if let Ok(Err(Refusal::Conflict(why))) = trial.as_deref() {
+            return Err(HttpError::new(StatusCode::CONFLICT, why.clone()));
+        }
+    }
+    Ok(Reply::json(&checked.dry_run(&*api.cluster, &call.caller).await?, api.layout(&call.params)))
+}
+
+async fn read_archive(
+    api: &Api,
+    body: RequestBody,
+    scope: RestoreScope,
+) -> Result<(CheckedArchive, SemaphorePermit<'static>), HttpError> {
+    static RUNNING: Semaphore = Semaphore::const_new(RESTORES_MAX);
+    let busy = |_| HttpError::busy("other restores are under way: try again later");
+    let permit = RUNNING.try_acquire().map_err(busy)?;
+    let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
+    let folder = data_dir.unwrap_or_else(std::env::temp_dir);
+    let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
+    let read = move || Ok((CheckedArchive::read(&mut body, scope, &folder)?, permit));
+    spawn_blocking(read).await.map_err(io::Error::from)?
+}
+
+async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    // The rate limits of one client must not break a restore off.
+    let mut write = Write { client: None, ..options::write_of_keys(&call, &api.config)? };
+    let shown_prefix =
+        if let RestoreScope::Keys(prefix) = &scope { Some(prefix.to_string()) } else { None };
+    let (checked, _permit) = read_archive(&api, call.body, scope).await?;
+    if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
+        note.reason = format!("restore of the backup with index {}", checked.report.index);
+    }
+    let saves = shown_prefix.is_none() && !call.params.is_off("save");
+    let report = checked.restore(&*api.cluster, &write, saves).await;
+    let report =
+        report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
+    if shown_prefix.is_none() {
+        resync::announce(&api.operation.pool, api.local.clone()).await;
+    }
+    let client = call.transfer.client;
+    tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
+    for (what, left) in &report.left_out {
+        tracing::warn!(count = left.count, "{what} of the snapshot are left out: {}", left.reason);
+    }
+    let wants_report = call.params.is_on("report");
+    Ok(if wants_report { Reply::json(&report, api.layout(&call.params)) } else { Reply::done() })
+}
+
+/// `null` without scheduled backups.
+pub async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let found = api.read(query::backup_schedule(), &Options::parse(&call, &api.config)?).await?;
+    let status = found.as_deref().map(|schedule| {
+        let (node, name) = schedule.last.clone().unwrap_or_default();
+        let seconds = schedule.last.as_ref().map(|_| (schedule.since_ms / 1000).cast_signed());
+        let interval = std::time::Duration::from_millis(schedule.interval_ms);
+        BackupStatus {
+            interval: GoDuration::from(interval).to_string(),
+            last_success: seconds.map(GoTime::from_unix_secs).unwrap_or_default(),
+            node,
+            name,
+            is_late: schedule.is_late(wall_ms()),
+            error: schedule.error.clone(),
+        }
+    });
+    Ok(Reply::json(&status, api.layout(&call.params)))
+}

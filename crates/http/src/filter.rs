@@ -1,0 +1,105 @@
+//! The parameter `filter`. The state applies it to replicated rows; this file applies it to rows
+//! that only the agent has.
+
+use serde::Serialize;
+use tribune_state::filter::{Budget, CHECK, Filter, FilterError, Model};
+
+use crate::{Call, HttpError};
+
+/// The filter of a request, if it has one that is not empty.
+///
+/// # Errors
+/// 500 with Consul's text if it is refused; 400 beyond a limit.
+pub fn filter(call: &Call, model: &'static Model) -> Result<Option<Filter>, HttpError> {
+    let text = call.params.find("filter").filter(|text| !text.is_empty());
+    Ok(text.map(|text| Filter::new(text, model)).transpose()?)
+}
+
+/// The rows that match a filter, which sees their JSON form; all rows without a filter.
+///
+/// # Errors
+/// 400 if the filter takes too many steps.
+pub fn matching<T, N: Serialize, L: FromIterator<T>>(
+    filter: Option<Filter>,
+    rows: impl IntoIterator<Item = T>,
+    shown: impl Fn(&T) -> N,
+) -> Result<L, HttpError> {
+    let budget = Budget::default();
+    let matches =
+        |row: &T| filter.as_ref().is_none_or(|filter| filter.matches(&shown(row), &budget));
+    let found = rows.into_iter().filter(matches).collect();
+    if budget.is_exceeded() { Err(FilterError::TooCostly.into()) } else { Ok(found) }
+}
+
+/// The filter for the agent's own checks. Consul has other error texts here.
+///
+/// # Errors
+/// 500 if it is refused; 400 beyond a limit.
+///
+/// Source: transcripts agent/types.
+pub fn filter_of_checks(call: &Call) -> Result<Option<Filter>, HttpError> {
+    let text = call.params.find("filter").filter(|text| !text.is_empty());
+    text.map(|text| Filter::new(text, &CHECK)).transpose().map_err(|error| match error {
+        FilterError::Limit { .. } => error.into(),
+        _ => HttpError::internal(error.to_string()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_api::agent::{self as wire, AgentService};
+    use tribune_state::filter::{MEMBER, NODE_SERVICE};
+
+    use super::*;
+
+    fn wants(text: &str, model: &'static Model, shown: &impl Serialize) -> bool {
+        let filter = Filter::new(text, model).ok();
+        let found: Vec<()> = matching(filter, [()], |()| shown).unwrap();
+        !found.is_empty()
+    }
+
+    #[test]
+    fn members_can_be_filtered_by_their_tags() {
+        let member = wire::Member {
+            name: "node1".into(),
+            port: 8301,
+            tags: [("role".to_owned(), "consul".to_owned())].into(),
+            ..wire::Member::default()
+        };
+        for (text, expected) in [
+            ("Name == node1", true),
+            ("Tags.role == consul and Port == 8301", true),
+            ("Status == 1", false),
+            ("role in Tags", true),
+        ] {
+            assert_eq!(wants(text, &MEMBER, &member), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn agent_services_can_be_filtered_by_the_fields_of_the_catalog() {
+        let service = AgentService {
+            service: "web".into(),
+            tags: vec!["a".into()],
+            port: 80,
+            ..AgentService::default()
+        };
+        for (text, expected) in [
+            ("Service == web and a in Tags and Port == 80", true),
+            ("Meta is empty and Proxy.Upstreams is empty", true),
+            ("Kind == \"\"", true),
+            ("Connect.Native == true", false),
+        ] {
+            assert_eq!(wants(text, &NODE_SERVICE, &service), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_filter_with_too_many_steps_is_refused() {
+        let output = "x".repeat(4 << 10);
+        let check = tribune_api::health::HealthCheck { output, ..Default::default() };
+        let filter = Filter::new("Output matches `^a{1000}`", &CHECK).ok();
+        let found: Result<Vec<_>, _> = matching(filter, vec![check; 5], Clone::clone);
+        assert_eq!(found.unwrap_err().status, hyper::StatusCode::BAD_REQUEST);
+    }
+}

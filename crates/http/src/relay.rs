@@ -1,0 +1,204 @@
+//! Requests between agents. The caller's agent leaves a request with the leader, and names the node
+//! in a gossip event. The agent of that node fetches the request, and leaves the answer.
+//!
+//! Invariant: the event is only a hint. An agent carries out what the leader holds, and a server
+//! has checked the caller's right for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde::Serialize;
+use tokio::time::{Instant, sleep, timeout};
+use tribune_agent_core::Request;
+use tribune_api::agent::CheckRegistration;
+use tribune_api::duration::GoDuration;
+use tribune_api::health::STATUS_WARNING;
+use tribune_api::messages::{self, SERVICE_DRAIN_CHECK};
+use tribune_runtime::Local;
+use tribune_runtime::cluster::relay::{
+    NodeWork, RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest,
+};
+use tribune_runtime::cluster::{ClusterError, Signal, SignalOutcome};
+use tribune_state::Caller;
+
+use crate::api::relays::Relays;
+use crate::{Api, HttpError, access};
+
+/// Its payload is the name of a node.
+pub const EVENT: &str = "tribune:relay";
+pub const DRAIN_NAME: &str = "Drain";
+pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
+
+/// Gossip reaches 10,000 nodes within a few seconds.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+/// The time between two questions to the leader, and between two events.
+const ASK_INTERVAL: Duration = Duration::from_millis(100);
+const EVENT_INTERVAL: Duration = Duration::from_secs(3);
+/// A drain is a TTL check that never ends by itself.
+const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
+
+/// Gets the answer of another agent.
+///
+/// # Errors
+/// Those of the cluster, and 504 if the agent does not answer in time.
+pub async fn ask(
+    api: &Api,
+    caller: &Caller,
+    request: RelayedRequest,
+) -> Result<RelayedAnswer, HttpError> {
+    let Relays { reads, writes, .. } = &*api.relays;
+    let (turns, node) = (if request.work.is_write() { writes } else { reads }, &request.node);
+    let _turn = timeout(ANSWER_TIME_MAX, turns.acquire()).await.map_err(|_| {
+        HttpError::busy("too many requests for other nodes are under way: try again later")
+    })?;
+    let asking = async {
+        let mut event_due = Instant::now();
+        loop {
+            if let SignalOutcome::Relayed(Some(answer)) =
+                signal(api, Relay::Ask(request.clone()), caller.clone()).await?
+            {
+                return Ok(answer);
+            }
+            if Instant::now() >= event_due {
+                event_due = Instant::now() + EVENT_INTERVAL;
+                let sent = api.operation.pool.send_event(EVENT.to_owned(), node.as_str().into());
+                sent.await.map_err(|_| ClusterError::Stopping)?;
+            }
+            sleep(ASK_INTERVAL).await;
+        }
+    };
+    timeout(ANSWER_TIME_MAX, asking).await.map_err(|_| {
+        let text = format!(
+            "the agent of {:?} did not answer in {} s. It needs this version of Tribune, a server, \
+             and an agent token with node:write. It may have carried the request out",
+            node.as_str(),
+            ANSWER_TIME_MAX.as_secs()
+        );
+        HttpError::new(StatusCode::GATEWAY_TIMEOUT, text)
+    })?
+}
+
+async fn signal(api: &Api, relay: Relay, caller: Caller) -> Result<SignalOutcome, ClusterError> {
+    api.cluster.signal(Signal::Relay(Box::new(relay)), caller).await
+}
+
+/// Answers the requests of other agents. Never returns.
+pub async fn serve(current: impl Fn() -> Arc<Api>) {
+    let relays = current().relays.clone();
+    loop {
+        relays.has_request.notified().await;
+        if let Err(error) = answer_all(&current()).await {
+            tracing::warn!(
+                %error,
+                "cannot answer what other agents ask of this node, such as maintenance. This \
+                 agent needs a server, and a token with node:write"
+            );
+        }
+    }
+}
+
+async fn answer_all(api: &Api) -> Result<(), ClusterError> {
+    let token = || api.operation.access.agent_token();
+    let fetch = Relay::Fetch(api.config.node.name.as_str().into());
+    let SignalOutcome::Fetched(requests) = signal(api, fetch, token()).await? else {
+        return Ok(());
+    };
+    for request in requests {
+        let answer = if request.work.is_write() && !api.config.http.allow_write_from.is_empty() {
+            refusal("allow_write_http_from")
+        } else if access::refuse_blocked(api, &own_route(&request)).is_err() {
+            refusal("block_endpoints")
+        } else {
+            carry_out(api, &request).await
+        };
+        signal(api, Relay::Answer { node: request.node, id: request.id, answer }, token()).await?;
+    }
+    Ok(())
+}
+
+/// Carries out a request for this node. The caller has the right for it.
+pub async fn carry_out(api: &Api, request: &RelayedRequest) -> RelayedAnswer {
+    match run(api, request).await {
+        Ok(body) => RelayedAnswer { status: StatusCode::OK.as_u16(), body },
+        Err(error) => RelayedAnswer { status: error.status.as_u16(), body: error.text.into() },
+    }
+}
+
+fn refusal(setting: &str) -> RelayedAnswer {
+    let body = format!("the agent of this node refuses the request: see its http_config.{setting}");
+    RelayedAnswer { status: StatusCode::FORBIDDEN.as_u16(), body }
+}
+
+/// The path of the agent's own API that does the same.
+pub fn own_route(request: &RelayedRequest) -> String {
+    let id = request.instance.as_ref().map(|(_, id)| id.as_str());
+    match (&request.work, id.unwrap_or_default()) {
+        (NodeWork::Maintain { .. }, "") => "/v1/agent/maintenance".to_owned(),
+        (NodeWork::Maintain { .. }, id) => format!("/v1/agent/service/maintenance/{id}"),
+        (NodeWork::Drain { enable: true }, _) => "/v1/agent/check/register".to_owned(),
+        (NodeWork::Drain { enable: false }, _) => "/v1/agent/check/deregister/".to_owned(),
+        (NodeWork::Deregister, id) => format!("/v1/agent/service/deregister/{id}"),
+        (NodeWork::Runs, _) => "/v1/agent/why/service/".to_owned(),
+        (NodeWork::LoadBalancers, _) => "/v1/agent/load-balancers".to_owned(),
+    }
+}
+
+/// Returns the body of the answer.
+async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
+    let local = api.local.as_ref().ok_or(ClusterError::Stopping)?;
+    let id = own_instance(local, request)?;
+    let drain_check = format!("{SERVICE_DRAIN_CHECK}{id}");
+    let change = match &request.work {
+        NodeWork::Runs => return json(&local.runs(id).await?),
+        NodeWork::LoadBalancers => return json(&api.operation.load_balancers.status()),
+        NodeWork::Maintain { enable, reason } => {
+            // The check of an instance is written with the token of that instance.
+            let (service, token) = match id {
+                "" => (None, api.operation.access.agent_token()),
+                id => (Some(id.into()), Caller::Anonymous),
+            };
+            Request::Maintain { service, enable: *enable, reason: reason.clone(), token }
+        }
+        _ if id.is_empty() => return Err(HttpError::bad(messages::MISSING_SERVICE_ID)),
+        NodeWork::Drain { enable: true } => Request::RegisterCheck(Box::new(CheckRegistration {
+            id: drain_check,
+            service_id: id.to_owned(),
+            name: DRAIN_NAME.to_owned(),
+            notes: DRAIN_NOTES.to_owned(),
+            status: STATUS_WARNING.to_owned(),
+            ttl: DRAIN_TTL,
+            ..CheckRegistration::default()
+        })),
+        NodeWork::Drain { .. } if !local.checks().contains_key(&drain_check) => {
+            return Ok(String::new());
+        }
+        NodeWork::Drain { .. } => Request::DeregisterCheck(drain_check.into()),
+        NodeWork::Deregister => Request::DeregisterService(id.into()),
+    };
+    local.request(change).await?;
+    let service = Some(id).filter(|id| !id.is_empty());
+    let request = match request.work {
+        NodeWork::Maintain { enable: true, .. } => "start maintenance",
+        NodeWork::Maintain { .. } => "end maintenance",
+        NodeWork::Drain { enable: true } => "drain",
+        NodeWork::Drain { .. } => "end draining",
+        _ => "deregister",
+    };
+    tracing::info!(request, service, "carried out a request for this node");
+    Ok(String::new())
+}
+
+/// The id of the instance; empty for the node. The right was checked for the name of its service.
+fn own_instance<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a str, HttpError> {
+    let Some((service, id)) = &request.instance else { return Ok("") };
+    match local.service(id.as_str()) {
+        Some(row) if row.service == *service => Ok(id.as_str()),
+        _ => Err(HttpError::new(StatusCode::NOT_FOUND, messages::unknown_service_id(id.as_str()))),
+    }
+}
+
+fn json(value: &impl Serialize) -> Result<String, HttpError> {
+    let text = serde_json::to_string(value).ok().filter(|text| text.len() <= RELAYED_BYTES_MAX);
+    text.ok_or_else(|| HttpError::internal("the answer is too long: ask that agent directly"))
+}

@@ -1,0 +1,105 @@
+//! The files of the UI: those in the program, or those in `ui_config.dir`.
+//! Invariant: no path leads to a hidden file, or out of that folder.
+
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use hyper::header::HeaderValue;
+
+use crate::HttpError;
+
+/// Each path with its content. `build.rs` lists them.
+static EMBEDDED: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/ui_files.rs"));
+
+/// Far more than the scripts of any UI.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Files with other endings are not served.
+const TYPES: [(&str, &str); 7] = [
+    ("html", "text/html; charset=utf-8"),
+    ("js", "text/javascript; charset=utf-8"),
+    ("css", "text/css; charset=utf-8"),
+    ("svg", "image/svg+xml"),
+    ("png", "image/png"),
+    ("ico", "image/x-icon"),
+    ("woff2", "font/woff2"),
+];
+
+/// The type and the content of a file. Without a folder, it is one in the program.
+///
+/// # Errors
+/// If the file exists and cannot be read.
+pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, Bytes)>, HttpError> {
+    let ending = path.rsplit_once('.').map(|(_, ending)| ending);
+    let Some((_, content_type)) = TYPES.iter().find(|(known, _)| Some(*known) == ending) else {
+        return Ok(None);
+    };
+    let bytes = if dir.is_empty() {
+        EMBEDDED
+            .iter()
+            .find(|(known, _)| *known == path)
+            .map(|(_, bytes)| Bytes::from_static(bytes))
+    } else {
+        let (dir, file) = (PathBuf::from(dir), path.to_owned());
+        let read = tokio::task::spawn_blocking(move || read(&dir, &file)).await;
+        let failed = |why| HttpError::internal(format!("cannot read {path:?} of the UI: {why}"));
+        read.map_err(io::Error::other).flatten().map_err(failed)?
+    };
+    Ok(bytes.map(|bytes| (HeaderValue::from_static(content_type), bytes)))
+}
+
+fn read(dir: &Path, path: &str) -> io::Result<Option<Bytes>> {
+    if path.split('/').any(|name| name.is_empty() || name.starts_with('.')) {
+        return Ok(None);
+    }
+    let (Ok(dir), Ok(file)) = (dir.canonicalize(), dir.join(path).canonicalize()) else {
+        return Ok(None);
+    };
+    if !file.starts_with(dir) || !file.is_file() {
+        return Ok(None);
+    }
+    let mut bytes = Vec::new();
+    std::fs::File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it has more than {FILE_BYTES_MAX} bytes")));
+    }
+    Ok(Some(bytes.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+
+    #[test]
+    fn the_ui_has_at_most_66_kb_compressed() {
+        let compressed = |bytes: &[u8]| {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+            encoder.write_all(bytes).unwrap();
+            encoder.finish().unwrap().len()
+        };
+        let bytes: usize = EMBEDDED.iter().map(|(_, bytes)| compressed(bytes)).sum();
+        assert!((20_000..=66_000).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
+    fn no_path_leads_out_of_the_folder_or_to_a_hidden_file() {
+        let top = tempfile::tempdir().unwrap();
+        let dir = top.path().join("ui");
+        std::fs::create_dir(&dir).unwrap();
+        for name in ["secret.js", "ui/app.js", "ui/.hidden.js"] {
+            std::fs::write(top.path().join(name), name).unwrap();
+        }
+        std::os::unix::fs::symlink(top.path().join("secret.js"), dir.join("link.js")).unwrap();
+        assert_eq!(read(&dir, "app.js").unwrap().unwrap(), "ui/app.js");
+        let absolute = top.path().join("secret.js").display().to_string();
+        for path in ["../secret.js", ".hidden.js", "link.js", &absolute, "a\0.js"] {
+            assert_eq!(read(&dir, path).unwrap(), None, "{path}");
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The page for browsers without scripts, and for `curl`: the nodes, the services with their
+//! health, and the keys. What fails comes first.
+//! Invariant: `escape` escapes all data on the page, and the page stays short with any amount of
+//! data.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use tribune_state::acl::Resource;
+use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
+use tribune_state::summary::First;
+use tribune_state::{Caller, Key, query};
+
+use super::balancers;
+use crate::{Api, HttpError, access, lookup};
+
+/// The page names this many failing checks of a row.
+const CHECKS_MAX: usize = 8;
+/// The page shortens longer texts, such as tags or keys.
+const TEXT_CHARS_MAX: usize = 200;
+/// Pages that are rendered at a time; others wait.
+const PAGES_MAX: usize = 4;
+
+static PAGES: Semaphore = Semaphore::const_new(PAGES_MAX);
+
+/// The content of the page.
+///
+/// # Errors
+/// Those of the cluster.
+pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpError> {
+    let _turn = PAGES.acquire().await.map_err(|error| HttpError::internal(error.to_string()))?;
+    let summary = lookup::ask(api, caller, query::summary()).await?;
+    let rights = access::rights(api, caller).await?;
+    let mut html = String::new();
+    nodes(&mut html, &summary.nodes);
+    services(&mut html, summary.services, &summary.instances);
+    if rights.allows(Resource::Agent.read(&api.config.node.name)) {
+        balancers::put(&mut html, &api.operation.load_balancers.status());
+    }
+    keys(&mut html, &summary.keys);
+    Ok(html)
+}
+
+fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
+    let mut rows = String::new();
+    for NodeInfo { node, checks, .. } in &nodes.rows {
+        let (name, address) = (shown(node.node.as_str()), shown(&node.address));
+        let _ = write!(rows, "<tr><td>{name}</td><td>{address}</td>{}</tr>", health_cell(checks));
+    }
+    table(html, &format!("Nodes ({})", nodes.total), &["Node", "Address", "Health"], &rows);
+    and_more_checked(html, nodes, |node| &node.checks);
+}
+
+pub(super) fn table(html: &mut String, title: &str, columns: &[&str], rows: &str) {
+    let columns = columns.join("</th><th>");
+    let _ = write!(html, "<h2>{title}</h2><table><tr><th>{columns}</th></tr>{rows}</table>");
+}
+
+fn services(html: &mut String, services: usize, instances: &First<Instance>) {
+    let mut rows = String::new();
+    instances.rows.iter().for_each(|row| instance(&mut rows, row));
+    let columns = ["Service", "Instance", "Node", "Address", "Tags", "Health"];
+    table(html, &format!("Services ({services})"), &columns, &rows);
+    and_more_checked(html, instances, |instance| &instance.checks);
+}
+
+fn instance(html: &mut String, instance: &Instance) {
+    let service = &instance.service;
+    let address =
+        if service.address.is_empty() { &instance.node.address } else { &service.address };
+    let tags = service.tags.as_deref().unwrap_or_default().join(", ");
+    let _ = write!(
+        html,
+        "<tr><td>{}</td><td>{}</td><td>{}</td><td>{}:{}</td><td>{}</td>{}</tr>",
+        shown(service.service.as_str()),
+        shown(service.id.as_str()),
+        shown(instance.node.node.as_str()),
+        shown(address),
+        service.port,
+        shown(&tags),
+        health_cell(&instance.checks),
+    );
+}
+
+/// The worst status of the checks, and the names of those that do not pass.
+fn health_cell(checks: &[Arc<CheckRow>]) -> String {
+    let mut worst = None;
+    let mut names = Vec::new();
+    let mut failing = 0_usize;
+    for row in checks {
+        worst = worst.max(Some(&row.status));
+        if row.status != CheckStatus::Passing {
+            failing += 1;
+            if names.len() < CHECKS_MAX {
+                names.push(shown(&row.name));
+            }
+        }
+    }
+    let class = match worst {
+        None => return "<td class=\"none\">no checks</td>".to_owned(),
+        Some(CheckStatus::Passing) => "passing",
+        Some(CheckStatus::Warning) => "warning",
+        Some(CheckStatus::Critical | CheckStatus::Other(_)) => "critical",
+    };
+    if failing > names.len() {
+        names.push(format!("and {} more", failing - names.len()));
+    }
+    let status = escape(worst.map_or("", CheckStatus::as_str));
+    format!("<td class=\"{class}\">{status} {}</td>", names.join(", "))
+}
+
+fn keys(html: &mut String, keys: &First<Key>) {
+    let _ = write!(html, "<h2>Keys ({})</h2><ul>", keys.total);
+    for key in &keys.rows {
+        let _ = write!(html, "<li><code>{}</code></li>", shown(&key.to_string()));
+    }
+    html.push_str("</ul>");
+    and_more(html, keys);
+}
+
+pub(super) fn and_more<T>(html: &mut String, list: &First<T>) {
+    if let Some(more) = list.total.checked_sub(list.rows.len()).filter(|more| *more > 0) {
+        let _ = write!(html, "<p class=\"none\">and {more} more</p>");
+    }
+}
+
+/// The same for rows with checks. Failing ones come first: if the last row passes, so do others.
+fn and_more_checked<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[Arc<CheckRow>]) {
+    let passes = |item: &T| checks(item).iter().all(|row| row.status == CheckStatus::Passing);
+    if list.total > list.rows.len() && list.rows.last().is_some_and(passes) {
+        let more = list.total - list.rows.len();
+        let _ = write!(html, "<p class=\"none\">and {more} more, none of which fails</p>");
+    } else {
+        and_more(html, list);
+    }
+}
+
+/// A text from the state, shortened and escaped.
+pub(super) fn shown(text: &str) -> String {
+    match text.char_indices().nth(TEXT_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", escape(text.get(..end).unwrap_or_default())),
+        None => escape(text),
+    }
+}
+
+/// Escapes a text for HTML, also within the quotes of an attribute.
+pub fn escape(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    text.replace('"', "&#34;").replace('\'', "&#39;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(status: CheckStatus, name: &str) -> Arc<CheckRow> {
+        Arc::new(CheckRow { name: name.to_owned(), status, ..CheckRow::default() })
+    }
+
+    #[test]
+    fn nothing_from_outside_can_end_a_tag_or_an_attribute() {
+        assert_eq!(escape("<a b='c' d=\"&\">"), "&lt;a b=&#39;c&#39; d=&#34;&amp;&#34;&gt;");
+    }
+
+    #[test]
+    fn the_worst_check_decides_and_the_failing_are_named() {
+        let checks = [check(CheckStatus::Passing, "fine"), check(CheckStatus::Critical, "<bad>")];
+        let cell = health_cell(&checks);
+        assert_eq!(cell, "<td class=\"critical\">critical &lt;bad&gt;</td>");
+        assert!(health_cell(&[]).contains("no checks"));
+    }
+
+    #[test]
+    fn long_texts_are_cut_and_many_checks_are_counted() {
+        let long = "ü".repeat(TEXT_CHARS_MAX);
+        assert_eq!(shown(&long), long);
+        assert_eq!(shown(&format!("{long}<")), format!("{long}…"));
+        let many: Vec<_> = (0..20).map(|n| check(CheckStatus::Warning, &format!("c{n}"))).collect();
+        assert!(health_cell(&many).ends_with("c6, c7, and 12 more</td>"));
+    }
+
+    #[test]
+    fn omitted_rows_are_counted() {
+        let omitted = |total| {
+            let mut html = String::new();
+            and_more(&mut html, &First { total, rows: vec![(); 500] });
+            html
+        };
+        assert_eq!(omitted(500), "");
+        assert_eq!(omitted(502), "<p class=\"none\">and 2 more</p>");
+    }
+}

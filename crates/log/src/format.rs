@@ -1,0 +1,259 @@
+//! One event as a line: `2026-11-23T09:00:00.000Z [INFO]  agent: message: key=value`, or as JSON.
+//! Each form is made once, for the first reader that needs it.
+
+use std::cell::OnceCell;
+use std::fmt;
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use serde_json::{Map, Value};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level};
+use tribune_api::visible;
+use tribune_host::unix_time;
+
+/// One event, ready to be written.
+#[derive(Debug)]
+pub(super) struct Line {
+    pub level: Level,
+    unix_ms: u64,
+    module: String,
+    message: String,
+    fields: Vec<(&'static str, Value)>,
+    text: OnceCell<Bytes>,
+    json: OnceCell<Bytes>,
+}
+
+impl Line {
+    pub fn new(event: &Event<'_>) -> Line {
+        let metadata = event.metadata();
+        let mut line = Line::of(*metadata.level(), module(metadata.target()), String::new());
+        event.record(&mut line);
+        line
+    }
+
+    /// A line without fields.
+    pub fn of(level: Level, module: String, message: String) -> Line {
+        Line {
+            level,
+            unix_ms: now_ms(),
+            module,
+            message,
+            fields: Vec::new(),
+            text: OnceCell::new(),
+            json: OnceCell::new(),
+        }
+    }
+
+    /// A line about lines that are missing before it.
+    pub fn dropped(count: u64) -> Line {
+        let message = "log lines were dropped, since the reader is too slow";
+        let mut line = Line::of(Level::WARN, "agent.log".to_owned(), message.to_owned());
+        line.fields.push(("dropped_count", count.into()));
+        line
+    }
+
+    /// The line as JSON or text, with its line end.
+    pub fn bytes(&self, json: bool) -> Bytes {
+        match json {
+            true => self.json.get_or_init(|| self.as_json()).clone(),
+            false => self.text.get_or_init(|| self.as_text()).clone(),
+        }
+    }
+
+    /// The text without its time, which syslog adds.
+    pub fn syslog_text(&self) -> String {
+        let mut text = format!("[{}] {}: ", self.level, self.module);
+        self.write_message(&mut text);
+        text
+    }
+
+    fn as_text(&self) -> Bytes {
+        let time = utc(self.unix_ms);
+        let bracket = format!("[{}]", self.level);
+        let mut text = format!("{time} {bracket:<7} {}: ", self.module);
+        self.write_message(&mut text);
+        text.push('\n');
+        Bytes::from(text)
+    }
+
+    fn write_message(&self, text: &mut String) {
+        // A line break within a message would look like another line, perhaps a forged one.
+        text.push_str(&visible::line(&self.message));
+        for (number, (name, value)) in self.fields.iter().enumerate() {
+            text.push_str(if number == 0 { ": " } else { " " });
+            text.push_str(name);
+            text.push('=');
+            match value {
+                // A URL stays as it is: people look for `url=/v1/kv/a?dc=dc1`.
+                Value::String(value) if value.is_empty() || value.contains([' ', '"']) => {
+                    text.push_str(&visible::line(&format!("{value:?}")));
+                }
+                Value::String(value) => text.push_str(&visible::line(value)),
+                other => {
+                    let _ = write!(text, "{other}");
+                }
+            }
+        }
+    }
+
+    fn as_json(&self) -> Bytes {
+        let mut object = Map::new();
+        object.insert("@level".into(), self.level.as_str().to_lowercase().into());
+        object.insert("@message".into(), self.message.as_str().into());
+        object.insert("@module".into(), self.module.as_str().into());
+        object.insert("@timestamp".into(), utc(self.unix_ms).into());
+        for (name, value) in &self.fields {
+            object.insert((*name).to_owned(), value.clone());
+        }
+        let text = Value::Object(object).to_string();
+        Bytes::from(format!("{}\n", visible::json(&text)))
+    }
+
+    fn put(&mut self, field: &Field, mut value: Value) {
+        if let Value::String(text) = &mut value {
+            shorten(text);
+        }
+        match (field.name(), value) {
+            ("message", Value::String(text)) => self.message = text,
+            ("message", other) => self.message = other.to_string(),
+            (name, value) => self.fields.push((name, value)),
+        }
+    }
+}
+
+/// The source of an event, from its crate and module, such as `agent.http`.
+fn module(target: &str) -> String {
+    let module_path = target.strip_prefix("tribune_").unwrap_or(target);
+    let mut parts = module_path.split("::");
+    match (parts.next().unwrap_or_default(), parts.next()) {
+        (part, _) if PARTS.contains(&part) => format!("agent.{part}"),
+        ("agent" | "host" | "pool" | "runtime", Some(module)) if module != "run" => {
+            format!("agent.{module}")
+        }
+        ("agent", _) => "agent".to_owned(),
+        (owner, Some(module)) => format!("agent.{owner}.{module}"),
+        (owner, None) => format!("agent.{owner}"),
+    }
+}
+
+/// The crates that log under one name each.
+const PARTS: [&str; 8] = ["access", "backup", "dns", "http", "log", "login", "telemetry", "tls"];
+
+pub(super) fn now_ms() -> u64 {
+    u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// RFC 3339 with milliseconds.
+fn utc(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    format!("{:.3}", time.unwrap_or_default())
+}
+
+/// The longest text of a line: names in it come from outside, and thousands of lines may wait for a
+/// slow terminal.
+const TEXT_BYTES_MAX: usize = 2 << 10;
+
+fn shorten(text: &mut String) {
+    if text.len() > TEXT_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        text.push_str("...");
+    }
+}
+
+impl Visit for Line {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.put(field, format!("{value:?}").into());
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.put(field, value.into());
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.put(field, value.into());
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.put(field, value.into());
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.put(field, value.into());
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.put(field, value.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn line(message: &str, fields: Vec<(&'static str, Value)>) -> Line {
+        let line = Line::of(Level::INFO, "agent".into(), message.into());
+        Line { unix_ms: 1_795_424_523_004, fields, ..line }
+    }
+
+    #[test]
+    fn a_line_has_the_form_that_readers_of_consuls_logs_know() {
+        let line = line("started", vec![("a", 1.into()), ("b", "x y".into()), ("c", "z".into())]);
+        assert_eq!(
+            line.bytes(false),
+            "2026-11-23T09:02:03.004Z [INFO]  agent: started: a=1 b=\"x y\" c=z\n"
+        );
+        let json: Value = serde_json::from_slice(&line.bytes(true)).unwrap();
+        assert_eq!(json["@level"], "info");
+        assert_eq!(json["@timestamp"], "2026-11-23T09:02:03.004Z");
+        assert_eq!((&json["@message"], &json["b"]), (&"started".into(), &"x y".into()));
+    }
+
+    #[test]
+    fn a_long_text_is_cut() {
+        let mut text = "ü".repeat(TEXT_BYTES_MAX);
+        shorten(&mut text);
+        assert_eq!(text.len(), TEXT_BYTES_MAX + 3);
+        assert!(text.ends_with("ü..."));
+    }
+
+    #[test]
+    fn days_are_those_of_the_calendar() {
+        for (unix_s, expected) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_400, "2000-02-29T00:00:00.000Z"),
+            (4_107_542_399, "2100-02-28T23:59:59.000Z"),
+            (4_107_542_400, "2100-03-01T00:00:00.000Z"),
+        ] {
+            assert_eq!(utc(unix_s * 1000), expected);
+        }
+    }
+
+    #[test]
+    fn modules_are_named_after_the_parts_of_an_agent() {
+        for (target, expected) in [
+            ("tribune_agent::run", "agent"),
+            ("tribune_http::wire::server", "agent.http"),
+            ("tribune_pool", "agent.pool"),
+            ("tribune_pool::joining", "agent.joining"),
+            ("tribune_runtime::server::start", "agent.server"),
+            ("hyper", "agent.hyper"),
+        ] {
+            assert_eq!(module(target), expected);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_message_always_stays_on_one_line(message: String, value: String) {
+            let line = line(&message, vec![("a", value.into())]);
+            for json in [false, true] {
+                let bytes = line.bytes(json);
+                prop_assert_eq!(bytes.iter().filter(|byte| **byte == b'\n').count(), 1);
+            }
+        }
+    }
+}

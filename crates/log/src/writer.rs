@@ -1,0 +1,118 @@
+//! The thread that writes lines to the standard output, the file and syslog. Logging only puts a
+//! line into its queue; a full queue drops the line.
+//! Invariant: the thread writes lines in the order of the queue.
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tracing::Level;
+use tribune_config::runtime::LogConfig;
+use tribune_host::Failure;
+
+use super::file::{LogFile, Rotation, of_agent};
+use super::format::{Line, now_ms};
+use super::listener::Dropped;
+use super::syslog::Syslog;
+
+/// Lines that may wait for a slow terminal or disk.
+const QUEUE_LINES_MAX: usize = 8192;
+
+/// The destinations of lines besides the standard output.
+pub(super) struct Sinks {
+    file: Option<LogFile>,
+    syslog: Option<Syslog>,
+}
+
+impl Sinks {
+    pub fn open(config: &LogConfig) -> Result<Sinks, Failure> {
+        let open_file = |path: &PathBuf| {
+            let rotation = Rotation {
+                after: config.rotate_duration,
+                bytes_max: config.rotate_bytes.into(),
+                kept: config.rotate_files_max,
+                mode: 0o640,
+            };
+            let failed = |error| format!("Failed to setup logging: {path:?}: {error}");
+            LogFile::open(&of_agent(path), rotation, now_ms()).map_err(failed)
+        };
+        let syslog = config.syslog.then(|| Syslog::open(&config.syslog_facility)).transpose();
+        Ok(Sinks {
+            file: config.file.as_ref().map(open_file).transpose()?,
+            syslog: syslog.map_err(|why| format!("Failed to setup logging: syslog: {why}"))?,
+        })
+    }
+
+    fn write(&mut self, job: &Job) {
+        let mut out = io::stdout().lock();
+        // An error of the log itself cannot be logged.
+        let _ = out.write_all(&job.bytes).and_then(|()| out.flush());
+        if let Some(file) = &mut self.file {
+            let _ = file.write(&job.bytes, now_ms());
+        }
+        if let (Some(syslog), Some(text)) = (&mut self.syslog, &job.syslog) {
+            syslog.write(job.level, text);
+        }
+    }
+}
+
+struct Job {
+    level: Level,
+    bytes: Bytes,
+    syslog: Option<String>,
+}
+
+enum Order {
+    Write(Job),
+    /// Answer when all earlier lines are written.
+    Flush(SyncSender<()>),
+}
+
+#[derive(Debug)]
+pub(super) struct Writer {
+    queue: SyncSender<Order>,
+    dropped: Dropped,
+    wants_syslog: bool,
+}
+
+impl Writer {
+    #[expect(clippy::print_stderr, reason = "there is no log")]
+    pub fn start(sinks: Sinks) -> Writer {
+        let wants_syslog = sinks.syslog.is_some();
+        let (queue, orders) = sync_channel(QUEUE_LINES_MAX);
+        let started =
+            std::thread::Builder::new().name("log".to_owned()).spawn(move || run(sinks, &orders));
+        if let Err(error) = started {
+            eprintln!("==> cannot start the thread of the log: {error}");
+        }
+        Writer { queue, dropped: Dropped::default(), wants_syslog }
+    }
+
+    pub fn send(&self, line: &Line, json: bool) {
+        self.dropped.send(line, |line| {
+            let syslog = self.wants_syslog.then(|| line.syslog_text());
+            let job = Job { level: line.level, bytes: line.bytes(json), syslog };
+            self.queue.try_send(Order::Write(job)).is_ok()
+        });
+    }
+
+    pub fn flush(&self, limit: Duration) {
+        let (done, wait) = sync_channel(1);
+        if self.queue.try_send(Order::Flush(done)).is_ok() {
+            let _ = wait.recv_timeout(limit);
+        }
+    }
+}
+
+fn run(mut sinks: Sinks, orders: &Receiver<Order>) {
+    for order in orders {
+        match order {
+            Order::Write(job) => sinks.write(&job),
+            Order::Flush(done) => {
+                let _ = done.try_send(());
+            }
+        }
+    }
+}

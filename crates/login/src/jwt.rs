@@ -1,0 +1,107 @@
+//! Checks a JWT: its signature first, then its times, issuer and audience.
+//!
+//! Source: RFC 7519; recording acl/login for the texts.
+
+use serde_json::Value;
+use tribune_api::duration::GoDuration;
+use tribune_host::unix_time;
+use tribune_state::acl::Credential;
+
+use super::Method;
+use super::fetch::text;
+use super::keys::{ALGORITHMS, decode};
+use super::method::MethodConfig;
+use super::provider::{FETCH_PAUSE, Providers, RENEW_AFTER};
+
+/// How far the clocks of the provider and this server may differ, unless the method says so.
+const SKEW_S: f64 = 60.0;
+/// How long a JWT without `exp` lasts.
+const LIFE_S: f64 = 150.0;
+
+/// The claims of a valid JWT.
+pub(super) async fn verify(
+    providers: &Providers,
+    method: &Method,
+    token: &Credential,
+) -> Result<Value, String> {
+    let (header, payload, signature) =
+        match *token.expose().trim().splitn(4, '.').collect::<Vec<_>>() {
+            [""] => return Err("missing jwt".to_owned()),
+            [header, payload, signature] => (header, payload, signature),
+            _ => return Err(
+                "error parsing token: go-jose/go-jose: compact JWS format must have three parts"
+                    .into(),
+            ),
+        };
+    let json = |part| {
+        let value = decode(part).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        value.filter(Value::is_object).ok_or("error parsing token: a part is not JSON in base64")
+    };
+    let (fields, allowed) = (json(header)?, &method.config.algorithms);
+    let algorithm = text(&fields, "/alg");
+    let is_allowed = ALGORITHMS.contains(&algorithm)
+        && (allowed.is_empty() || allowed.iter().any(|name| name == algorithm));
+    if !is_allowed || fields.get("crit").is_some() {
+        return Err("error parsing token: its algorithm or extension is not allowed".to_owned());
+    }
+    let (message, signature) =
+        (format!("{header}.{payload}"), decode(signature).unwrap_or_default());
+    for age_max in [RENEW_AFTER, FETCH_PAUSE] {
+        let provider = providers.of(method, age_max).await?;
+        if provider.keys.iter().any(|key| key.has_signed(algorithm, &message, &signature)) {
+            let claims = json(payload)?;
+            let checked = check(&method.config, text(&provider.discovery, "/issuer"), &claims);
+            return checked
+                .map(|()| claims)
+                .map_err(|why| format!("error validating claims: {why}"));
+        }
+    }
+    Err("no known key successfully validated the token signature".to_owned())
+}
+
+fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), String> {
+    let failed = |why| Err(format!("go-jose/go-jose/jwt: validation failed, {why}"));
+    let time = |name| {
+        claims.get(name).map(|at| at.as_f64().ok_or(format!("{name} is no number"))).transpose()
+    };
+    let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
+    let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);
+    let now = unix_time().as_secs_f64();
+    // The other two leeways only stand in for missing claims. Source: Consul 1.8.7, observed.
+    let begins = time("nbf")?.into_iter().chain(time("iat")?).reduce(f64::max);
+    let ends = time("exp")?
+        .or(begins.map(|at| at + seconds(config.expiration_leeway).unwrap_or(LIFE_S)))
+        .ok_or("the token has none of exp, nbf and iat")?;
+    let begins = begins.or(seconds(config.not_before_leeway).map(|leeway| ends - leeway));
+    if [issuer, &config.bound_issuer]
+        .iter()
+        .any(|wanted| !wanted.is_empty() && *wanted != text(claims, "/iss"))
+    {
+        return failed("invalid issuer claim (iss)");
+    }
+    if begins.is_some_and(|at| now + skew < at) {
+        return failed("token not valid yet (nbf)");
+    }
+    if now - skew > ends {
+        return failed("token is expired (exp)");
+    }
+    let audiences = list(claims.get("aud"));
+    let has = |name: &String| audiences.iter().any(|audience| audience == name);
+    let fits = match (config.bound_audiences.is_empty(), config.client_id.is_empty()) {
+        (true, true) => audiences.is_empty(),
+        (is_unbound, has_no_client) => {
+            (is_unbound || config.bound_audiences.iter().any(has))
+                && (has_no_client || has(&config.client_id))
+        }
+    };
+    if fits { Ok(()) } else { Err("aud claim does not match any bound audience".to_owned()) }
+}
+
+/// A claim may have one value in place of a list.
+pub(super) fn list(claim: Option<&Value>) -> &[Value] {
+    match claim {
+        None | Some(Value::Null) => &[],
+        Some(Value::Array(all)) => all,
+        Some(one) => std::slice::from_ref(one),
+    }
+}

@@ -1,0 +1,159 @@
+//! Login on a server. An auth method turns the credential of another system into claims, and
+//! binding rules turn claims into the grants of a new token.
+//!
+//! Invariant: no credential, and no free text of a provider, appears in an error.
+//! Source: Consul 2.1 documentation, "ACL auth methods"; recording acl/login.
+
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
+mod binding;
+mod fetch;
+mod jwt;
+mod keys;
+mod kubernetes;
+mod method;
+mod oidc;
+mod provider;
+
+use std::collections::BTreeMap;
+
+use tokio::sync::Semaphore;
+use tribune_access::new_id;
+use tribune_runtime::cluster::{Cluster, ClusterError, Pending, Read, Write};
+use tribune_runtime::login::{Authenticator, Login, LoginOutcome, LoginStep};
+use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, Details, Grant, TokenDetails};
+use tribune_state::{Caller, Command, Outcome, query};
+
+use self::binding::Claims;
+pub use self::binding::check_rule;
+pub use self::method::Method;
+use self::provider::Providers;
+
+/// The most logins at a time. Each may wait for a provider.
+const LOGINS_MAX: usize = 512;
+
+#[derive(Debug)]
+pub struct Logins {
+    providers: Providers,
+    datacenter: String,
+}
+
+impl Logins {
+    pub fn new(datacenter: &str) -> Logins {
+        Logins { providers: Providers::default(), datacenter: datacenter.to_owned() }
+    }
+}
+
+/// Somebody whose credential is valid.
+#[derive(Default)]
+struct Identity {
+    claims: Claims,
+    meta: BTreeMap<String, String>,
+    logout_url: String,
+}
+
+impl Authenticator for Logins {
+    fn login<'a>(
+        &'a self,
+        server: &'a dyn Cluster,
+        login: Login,
+    ) -> Pending<'a, Result<LoginOutcome, ClusterError>> {
+        static RUNNING: Semaphore = Semaphore::const_new(LOGINS_MAX);
+        Box::pin(async move {
+            let _permit = RUNNING.try_acquire().map_err(|_| ClusterError::Overloaded)?;
+            let Login { method: name, meta, step } = login;
+            let Some(row) = read(server, AclQuery::Get(AclKind::Method, name.clone())).await?.pop()
+            else {
+                return Ok(LoginOutcome::Denied(format!(
+                    "ACL not found: auth method {name:?} not found"
+                )));
+            };
+            let method = match Method::of(&row) {
+                Ok(method) => method,
+                Err(why) => return Ok(LoginOutcome::Failed(why)),
+            };
+            let with_meta = |claims| Identity { claims, meta: meta.clone(), ..Identity::default() };
+            let identity = match (method.details.kind.as_str(), step) {
+                ("jwt", LoginStep::Bearer(token)) => {
+                    let claims = jwt::verify(&self.providers, &method, &token).await;
+                    claims.and_then(|claims| Claims::mapped(&method, &claims)).map(with_meta)
+                }
+                ("kubernetes", LoginStep::Bearer(token)) => {
+                    kubernetes::verify(&method, &token).await.map(with_meta)
+                }
+                ("oidc", LoginStep::Begin { redirect_uri, client_nonce }) => {
+                    let page =
+                        oidc::begin(&self.providers, &method, redirect_uri, meta, &client_nonce)
+                            .await;
+                    return Ok(page.map_or_else(LoginOutcome::Failed, LoginOutcome::Page));
+                }
+                ("oidc", LoginStep::Finish { state, code, client_nonce }) => {
+                    oidc::finish(&self.providers, &method, (&state, &client_nonce), &code).await
+                }
+                (kind, _) => Err(format!(
+                    "auth method {name:?} has the type {kind}: log in with -type={kind}"
+                )),
+            };
+            match identity {
+                Ok(identity) => make_token(server, &method, identity, &self.datacenter).await,
+                Err(why) => Ok(LoginOutcome::Failed(why)),
+            }
+        })
+    }
+}
+
+async fn read(server: &dyn Cluster, which: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
+    Ok(server.read(query::acl(which), Read::of(&Caller::Server)).await?.clone())
+}
+
+async fn make_token(
+    server: &dyn Cluster,
+    method: &Method,
+    identity: Identity,
+    datacenter: &str,
+) -> Result<LoginOutcome, ClusterError> {
+    let Identity { claims, meta, logout_url } = identity;
+    let mut grants = Vec::new();
+    for row in read(server, AclQuery::List(AclKind::BindingRule)).await? {
+        let Details::BindingRule(rule) = row.details else { continue };
+        let grant = match binding::bind(method, &rule, &claims, datacenter) {
+            Ok(grant) => grant,
+            Err(why) => return Ok(LoginOutcome::Failed(format!("binding rule {}: {why}", row.id))),
+        };
+        if let Some(Grant::Link { kind, name, .. }) = &grant
+            && read(server, AclQuery::Named(*kind, name.clone())).await?.is_empty()
+        {
+            continue;
+        }
+        grants.extend(grant);
+    }
+    if grants.is_empty() {
+        tracing::info!(method = method.name, "refused a login: no binding rule gives it a right");
+        return Ok(LoginOutcome::Denied("Permission denied".to_owned()));
+    }
+    let token = TokenDetails {
+        secret: new_id().as_str().into(),
+        grants,
+        is_local: method.details.token_locality != "global",
+        method: method.name.clone(),
+        ttl_ns: method.details.token_ttl_ns,
+        ..TokenDetails::default()
+    };
+    let meta =
+        if meta.is_empty() { String::new() } else { format!(": {}", serde_json::json!(meta)) };
+    let row = AclRow {
+        name: claims
+            .fill_in(method, &method.details.token_name_format, str::to_owned)
+            .unwrap_or_default(),
+        description: format!("token created via login{meta}"),
+        ..AclRow::new(&new_id(), Details::Token(token))
+    };
+    match server
+        .propose(Command::Acl(AclCommand::Create(Box::new(row))), Write::of_server())
+        .await?
+    {
+        Outcome::Acl(row) => Ok(LoginOutcome::Token { row, logout_url }),
+        Outcome::Refused(why) => Ok(LoginOutcome::Failed(why.to_string())),
+        _ => Err(ClusterError::UnknownRequest),
+    }
+}

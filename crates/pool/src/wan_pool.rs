@@ -1,0 +1,178 @@
+//! The gossip pool of the servers of all datacenters, on `ports.serf_wan`. It shows which servers
+//! there are; requests are not passed on to other datacenters yet.
+//!
+//! The servers of one datacenter join each other here too. So a join with any server of another
+//! datacenter connects all.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use tribune_config::RuntimeConfig;
+use tribune_config::runtime::JoinConfig;
+use tribune_host::Failure;
+use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
+use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
+use tribune_runtime::gossip::keys::PoolKeys;
+use tribune_runtime::gossip::{
+    AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, TagRules,
+    Tags, Timing,
+};
+use tribune_runtime::server::Identity;
+
+use crate::joining::{join_one, keep_joining_agent};
+use crate::{LanPool, keyring, self_registration};
+
+/// This server's part in the pool.
+#[derive(Debug, Default)]
+pub struct WanPool {
+    /// None on client agents, and if the pool is disabled or its port in use.
+    gossip: Option<Gossip>,
+}
+
+/// How often the servers of the own datacenter are compared with the pool.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
+/// A new server joins sooner, or it would miss a change of keys. The pause doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+
+impl WanPool {
+    /// Starts with only this server. If the port is in use, the agent works without the pool, as
+    /// long as it does not have to join another datacenter.
+    ///
+    /// # Errors
+    /// If a setting cannot be used.
+    pub async fn open(config: &RuntimeConfig, identity: &Identity) -> Result<WanPool, Failure> {
+        let Some(bind) = config.network.serf_wan.filter(|_| config.role.server) else {
+            return Ok(WanPool::default());
+        };
+        let is_optional = config.join.wan_agents.is_empty();
+        let time_max = if is_optional { ENDING_TIME_OPTIONAL } else { ENDING_TIME_MAX };
+        let open = async || GossipSockets::bind(bind);
+        let sockets = match open_at_start(&bind, "Serf-WAN", time_max, open).await {
+            Ok(sockets) => sockets,
+            Err(error) if is_optional => {
+                tracing::warn!(
+                    address = %bind, %error,
+                    "cannot listen for servers of other datacenters: set ports.serf_wan to a free \
+                     port, or to -1 if there are none"
+                );
+                return Ok(WanPool::default());
+            }
+            Err(error) => {
+                return Err(format!("cannot listen on {bind} for Serf-WAN: {error}").into());
+            }
+        };
+        let mut tags = self_registration::tags(config, identity);
+        tags.remove("wan_join_port");
+        let (keyring, key_file) = keyring(config, "wan")?;
+        let settings = PoolConfig {
+            name: format!("{}.{}", config.node.name, config.node.datacenter),
+            address: SocketAddr::new(config.network.advertise_wan, bind.port()),
+            tags: Tags::new(&tags)?,
+            label: config.join.label.clone(),
+            keyring,
+            tag_rules: TagRules { same: None, unique: Some("id") },
+            allowed_networks: AllowedNetworks {
+                networks: config.join.wan_allowed_networks.clone(),
+                setting: "serf_wan_allowed_cidrs",
+            },
+            timing: timing(&config.join),
+        };
+        Ok(WanPool { gossip: Some(Gossip::start(sockets, settings, key_file)?) })
+    }
+
+    /// None without the pool.
+    pub fn keys(&self) -> Option<&PoolKeys> {
+        self.gossip.as_ref().map(|gossip| &gossip.keys)
+    }
+
+    /// The servers of all datacenters, named `node.datacenter`.
+    pub fn members(&self) -> Vec<Member> {
+        self.gossip.as_ref().map(Gossip::members).unwrap_or_default()
+    }
+
+    /// Joins the servers of the configuration and those of this datacenter. Never returns.
+    pub async fn keep_joining(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
+        let Some(gossip) = &self.gossip else { return pending().await };
+        let has_other = |members: &Members| {
+            let mut living = members.values().filter(|member| member.status == MemberStatus::Alive);
+            living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
+        };
+        let interval = config.retry_interval_wan;
+        let loss = "no server of another datacenter answers";
+        let join = |agent| keep_joining_agent(gossip, agent, interval, has_other, |_| (), loss);
+        let joins = join_all(config.wan_agents.iter().map(|agent| join(agent)));
+        let follow = async {
+            let mut pause = FIRST_PAUSE;
+            loop {
+                for address in missing(&lan.members(), &self.members()) {
+                    // The next comparison tries again.
+                    let _ = join_one(gossip, address).await;
+                }
+                sleep(pause).await;
+                pause = COMPARE_INTERVAL.min(pause * 2);
+            }
+        };
+        tokio::join!(joins, follow);
+    }
+
+    /// Joins the server of another datacenter.
+    ///
+    /// # Errors
+    /// The reason, if it does not answer.
+    pub async fn join(&self, address: SocketAddr) -> Result<(), String> {
+        let gossip = self.gossip.as_ref();
+        join_one(gossip.ok_or("this agent has no pool between datacenters")?, address).await?;
+        Ok(())
+    }
+
+    /// Removes a failed server, from the list too if `prune`. Its name may lack the datacenter.
+    /// False if there is no such server.
+    pub async fn force_leave(&self, name: &str, datacenter: &str, prune: bool) -> bool {
+        let Some(gossip) = &self.gossip else { return false };
+        let whole = format!("{name}.{datacenter}");
+        // It fails only if this server has left.
+        gossip.force_leave(name, prune).await.unwrap_or_default()
+            || gossip.force_leave(&whole, prune).await.unwrap_or_default()
+    }
+
+    /// Leaves the pool, so that others do not take this server for failed. It takes a few seconds.
+    pub async fn leave(&self) {
+        if let Some(gossip) = &self.gossip {
+            // It has left already if somebody else called this.
+            let _ = gossip.leave().await;
+        }
+    }
+}
+
+/// The addresses in this pool of the living servers of the own datacenter that are not in it.
+fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
+    let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
+    let known: BTreeSet<&str> = wan.iter().filter(is_alive).map(|member| &*member.name).collect();
+    let servers = lan.iter().filter(is_alive);
+    let servers = servers.filter(|member| member.tags.get(ROLE) == Some(ROLE_SERVER));
+    let missing = servers.filter_map(|member| {
+        let name = format!("{}.{}", member.name, member.tags.get("dc")?);
+        let port = member.tags.get("wan_join_port")?.parse().ok()?;
+        (!known.contains(&*name)).then(|| SocketAddr::new(member.address.ip(), port))
+    });
+    missing.collect()
+}
+
+/// Messages between datacenters take longer, and a wrong failure costs more than a late one.
+fn timing(config: &JoinConfig) -> Timing {
+    Timing {
+        gossip_interval: config.wan_gossip_interval,
+        gossip_nodes: usize::try_from(config.wan_gossip_nodes).unwrap_or(usize::MAX),
+        probe_interval: config.wan_probe_interval,
+        probe_timeout: config.wan_probe_timeout.min(config.wan_probe_interval),
+        suspicion_mult: config.wan_suspicion_mult,
+        retransmit_mult: config.wan_retransmit_mult,
+        reconnect_timeout: config.wan_reconnect_timeout,
+        push_pull_interval: Duration::from_secs(60),
+        ..Timing::default()
+    }
+}

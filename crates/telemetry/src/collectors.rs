@@ -1,0 +1,293 @@
+//! Sends the metrics of each interval to the collectors of the configuration: to statsd and
+//! DogStatsD in datagrams, to statsite on a connection. Each collector has a task of its own.
+//! Invariant: nothing else waits for a collector or its name server. The log says when a collector
+//! does not get its metrics, and when it gets them again.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpStream, UdpSocket, UnixDatagram};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tribune_config::rules::telemetry::{COLLECTOR_PORT, CollectorAddress};
+use tribune_config::runtime::TelemetryConfig;
+
+use super::Telemetry;
+use super::statsd::{Dialect, packets};
+
+/// One receiver of metrics.
+#[derive(Debug)]
+pub struct Collector {
+    /// The key that names it, for the log.
+    key: &'static str,
+    dialect: Dialect,
+    target: Target,
+    socket: Socket,
+    is_failing: bool,
+}
+
+#[derive(Debug)]
+enum Target {
+    /// `host:port`.
+    Network(Name),
+    Path(PathBuf),
+}
+
+#[derive(Debug)]
+enum Socket {
+    Datagrams,
+    /// A connection, if there is one.
+    Stream(Option<TcpStream>),
+}
+
+/// Below the size at which a datagram is cut on the way in common networks.
+const PACKET_BYTES_MAX: usize = 1400;
+/// Many collectors end their own intervals at the same moment. So the agent sends a bit later: else
+/// two of its intervals could fall into one of theirs, and none into the next.
+const SEND_DELAY: Duration = Duration::from_secs(1);
+/// Time to find the address, to connect, and to send.
+const SEND_TIME_MAX: Duration = Duration::from_secs(3);
+
+impl Collector {
+    /// The collectors of a configuration.
+    pub fn all(config: &TelemetryConfig) -> Vec<Collector> {
+        let tags = config.dogstatsd_tags.clone();
+        let all = [
+            ("statsd_address", &config.statsd_address, Dialect::Statsd, Socket::Datagrams),
+            ("statsite_address", &config.statsite_address, Dialect::Statsd, Socket::Stream(None)),
+            (
+                "dogstatsd_addr",
+                &config.dogstatsd_addr,
+                Dialect::DogStatsd { tags },
+                Socket::Datagrams,
+            ),
+        ];
+        // The configuration warns of an address that cannot be used.
+        let used = all.into_iter().filter_map(|(key, address, dialect, socket)| {
+            let target = match CollectorAddress::parse(address)? {
+                CollectorAddress::Path(path) => Target::Path(path),
+                CollectorAddress::Network { host, port } => {
+                    let port = port.unwrap_or(COLLECTOR_PORT);
+                    Target::Network(Name { host, port, known: None, lookup: None })
+                }
+            };
+            Some(Collector { key, dialect, target, socket, is_failing: false })
+        });
+        used.collect()
+    }
+
+    /// Sends the metrics of each interval, and at the end those of the last one.
+    pub async fn run(mut self, telemetry: Arc<Telemetry>, shutdown: CancellationToken) {
+        let mut intervals = telemetry.intervals();
+        let mut goes_on = true;
+        while goes_on {
+            goes_on = shutdown.run_until_cancelled(intervals.changed()).await.is_some();
+            if !goes_on {
+                // The telemetry ends the last interval early.
+                let _ = timeout(SEND_DELAY, intervals.changed()).await;
+            }
+            let lines = telemetry.lines(&self.dialect);
+            if goes_on {
+                shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;
+            }
+            let packets = packets(&lines, PACKET_BYTES_MAX);
+            let sent = timeout(SEND_TIME_MAX, self.send(&packets)).await;
+            self.report(sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())));
+        }
+    }
+
+    async fn send(&mut self, packets: &[String]) -> io::Result<()> {
+        match (&mut self.target, &mut self.socket) {
+            (Target::Path(path), _) => {
+                let socket = UnixDatagram::unbound()?;
+                socket.connect(path)?;
+                for packet in packets {
+                    socket.send(packet.as_bytes()).await?;
+                }
+            }
+            (Target::Network(name), Socket::Datagrams) => {
+                send_datagrams(name.address().await?, packets).await?;
+            }
+            (Target::Network(name), Socket::Stream(connection)) => {
+                // After an error or a timeout the next interval has a new connection.
+                let mut stream = match connection.take().filter(is_open) {
+                    Some(stream) => stream,
+                    None => TcpStream::connect(name.address().await?).await?,
+                };
+                stream.write_all(packets.concat().as_bytes()).await?;
+                *connection = Some(stream);
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs the first failure and its end.
+    fn report(&mut self, sent: io::Result<()>) {
+        let collector = format!("telemetry.{}", self.key);
+        match (sent, self.is_failing) {
+            (Ok(()), true) => tracing::info!(collector, "the collector gets metrics again"),
+            (Err(error), false) => tracing::warn!(
+                collector,
+                %error,
+                "cannot send metrics: those of this time are lost. Check the address and whether \
+                 the collector runs; the agent tries again every ten seconds"
+            ),
+            _ => return,
+        }
+        self.is_failing = !self.is_failing;
+    }
+}
+
+/// Sends datagrams from a new socket, so that a change of this machine's addresses does no harm.
+///
+/// # Errors
+/// Also if nothing listens there: the system reports it at the next datagram.
+async fn send_datagrams(to: SocketAddr, packets: &[String]) -> io::Result<()> {
+    let any: SocketAddr = match to {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    };
+    let socket = UdpSocket::bind(any).await?;
+    socket.connect(to).await?;
+    for packet in packets {
+        socket.send(packet.as_bytes()).await?;
+    }
+    sleep(REFUSAL_TIME_MAX).await;
+    socket.take_error()?.map_or(Ok(()), Err)
+}
+
+/// How long to wait for the answer that nothing listens on the port. It comes at once from this
+/// machine, and from others within their distance.
+const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// Collectors send nothing, so there is something to read only if the other side has closed.
+fn is_open(stream: &TcpStream) -> bool {
+    matches!(stream.try_read(&mut [0; 64]), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+}
+
+/// A host with a port. Its address is looked up for each interval, since it may change.
+#[derive(Debug)]
+struct Name {
+    host: String,
+    port: u16,
+    /// The last address, for times without a name server.
+    known: Option<SocketAddr>,
+    lookup: Option<oneshot::Receiver<io::Result<SocketAddr>>>,
+}
+
+/// A lookup that takes longer goes on, and its answer counts for a later interval.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
+
+impl Name {
+    async fn address(&mut self) -> io::Result<SocketAddr> {
+        if let Ok(ip) = self.host.parse() {
+            return Ok(SocketAddr::new(ip, self.port));
+        }
+        let lookup = match &mut self.lookup {
+            Some(lookup) => lookup,
+            none => none.insert(look_up(self.host.clone(), self.port)?),
+        };
+        let found = match timeout(LOOKUP_TIME_MAX, lookup).await {
+            Ok(found) => {
+                self.lookup = None;
+                found.unwrap_or_else(|_| Err(io::ErrorKind::Interrupted.into()))
+            }
+            Err(_) => {
+                Err(io::Error::new(io::ErrorKind::TimedOut, "no answer from the name server"))
+            }
+        };
+        match (found, self.known) {
+            (Ok(address), _) => Ok(*self.known.insert(address)),
+            (Err(_), Some(known)) => Ok(known),
+            (Err(error), None) => Err(error),
+        }
+    }
+}
+
+/// Looks up a name on a thread of its own, which does not keep the agent from ending.
+fn look_up(host: String, port: u16) -> io::Result<oneshot::Receiver<io::Result<SocketAddr>>> {
+    let (answer, found) = oneshot::channel();
+    std::thread::Builder::new().name("collector-name".to_owned()).spawn(move || {
+        let addresses = (host.as_str(), port).to_socket_addrs();
+        let first = addresses.and_then(|mut all| all.next().ok_or(io::ErrorKind::NotFound.into()));
+        // The receiver is gone if the agent ends.
+        let _ = answer.send(first);
+    })?;
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+
+    use tokio::task::JoinHandle;
+    use tribune_runtime::metrics::Registry;
+
+    use super::*;
+    use crate::tests::config;
+
+    /// Runs the only collector of a configuration. Its last interval has one write.
+    fn start(config: &TelemetryConfig) -> (Arc<Telemetry>, CancellationToken, JoinHandle<()>) {
+        let registry = Registry::new();
+        registry.counter("raft.apply", Vec::new()).add(3);
+        let telemetry = Arc::new(Telemetry::new(registry, config, "machine"));
+        let shutdown = CancellationToken::new();
+        let collector = Collector::all(config).pop().unwrap();
+        let task = tokio::spawn(collector.run(telemetry.clone(), shutdown.clone()));
+        (telemetry, shutdown, task)
+    }
+
+    #[tokio::test]
+    async fn the_metrics_up_to_the_end_arrive_at_each_kind_of_collector() {
+        let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = udp.local_addr().unwrap().to_string().replace("127.0.0.1", "localhost");
+        let path = std::env::temp_dir().join(format!("tribune-dsd-{}", std::process::id()));
+        let _ = std::fs::remove_file(&path);
+        let unix = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
+        let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let statsite_address = tcp.local_addr().unwrap().to_string();
+        let dogstatsd_addr = format!("unix://{}", path.display());
+        let dogstatsd_tags = vec!["env:prod".to_owned()];
+        let configs = [
+            TelemetryConfig { statsd_address: address, ..config() },
+            TelemetryConfig { dogstatsd_addr, dogstatsd_tags, ..config() },
+            TelemetryConfig { statsite_address, ..config() },
+        ];
+        for config in configs {
+            let (telemetry, shutdown, task) = start(&config);
+            shutdown.cancel();
+            telemetry.registry().rotate();
+            task.await.unwrap();
+        }
+        let mut bytes = [0; 100];
+        let deadline = Some(Duration::from_secs(20));
+        udp.set_read_timeout(deadline).unwrap();
+        unix.set_read_timeout(deadline).unwrap();
+        let length = udp.recv(&mut bytes).unwrap();
+        assert_eq!(&bytes[..length], b"consul.raft.apply:3|c\n");
+        let length = unix.recv(&mut bytes).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(&bytes[..length], b"consul.raft.apply:3|c|#env:prod\n");
+        let mut text = String::new();
+        tcp.accept().unwrap().0.read_to_string(&mut text).unwrap();
+        assert_eq!(text, "consul.raft.apply:3|c\n");
+    }
+
+    #[tokio::test]
+    async fn a_collector_that_is_away_is_noticed_and_found_again() {
+        let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let to = udp.local_addr().unwrap();
+        let packets = ["a:1|c\n".to_owned()];
+        send_datagrams(to, &packets).await.unwrap();
+        drop(udp);
+        let error = send_datagrams(to, &packets).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+        let _back = std::net::UdpSocket::bind(to).unwrap();
+        send_datagrams(to, &packets).await.unwrap();
+    }
+}

@@ -1,0 +1,154 @@
+//! The agent's metrics as clients see them: names with their prefix, filters, and output formats.
+//! The registry of `runtime` does the counting.
+//!
+//! Source: Consul 2.1 documentation, "Agent telemetry" and "Telemetry parameters";
+//! transcripts/agent/node.txt, transcripts/agent/metrics.txt.
+
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
+mod collectors;
+mod filter;
+
+mod prometheus;
+
+mod statsd;
+mod summary;
+
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tribune_api::agent::metrics::MetricsSummary;
+use tribune_config::runtime::TelemetryConfig;
+use tribune_host::unix_time;
+use tribune_runtime::metrics::{INTERVAL, Registry, Snapshot};
+
+pub use self::collectors::Collector;
+use self::filter::Filter;
+use self::statsd::Dialect;
+
+/// At the end of the agent, collectors get their last metrics within this time, or not at all.
+const END_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The metrics of this agent.
+#[derive(Debug)]
+pub struct Telemetry {
+    registry: Registry,
+    names: Names,
+    /// Zero: there is no output for Prometheus.
+    prometheus_retention: Duration,
+    filter: RwLock<Filter>,
+}
+
+/// The parts of printed names.
+#[derive(Clone, Debug)]
+struct Names {
+    prefix: String,
+    /// Precedes the names of gauges; empty if that is disabled.
+    hostname: String,
+}
+
+impl Names {
+    fn dotted(&self, name: &str) -> String {
+        joined(&[&self.prefix, name])
+    }
+
+    fn dotted_gauge(&self, name: &str) -> String {
+        joined(&[&self.prefix, &self.hostname, name])
+    }
+}
+
+/// The parts that are not empty, with points between.
+fn joined(parts: &[&str]) -> String {
+    let parts: Vec<&str> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
+    parts.join(".")
+}
+
+impl Telemetry {
+    /// The metrics of a registry. `hostname` is that of the machine.
+    pub fn new(registry: Registry, config: &TelemetryConfig, hostname: &str) -> Telemetry {
+        let hostname = if config.disable_hostname { "" } else { hostname }.to_owned();
+        Telemetry {
+            registry,
+            names: Names { prefix: config.metrics_prefix.clone(), hostname },
+            prometheus_retention: config.prometheus_retention,
+            filter: RwLock::new(Filter::new(config)),
+        }
+    }
+
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Applies the filters of another configuration; other settings need a restart.
+    pub fn reload(&self, config: &TelemetryConfig) {
+        let mut filter = self.filter.write().unwrap_or_else(PoisonError::into_inner);
+        *filter = Filter::new(config);
+    }
+
+    /// The interval that ended last, for JSON.
+    pub fn summary(&self) -> MetricsSummary {
+        summary::summary(&self.snapshot(), &self.names, unix_time().as_secs())
+    }
+
+    /// The text for Prometheus; none if that is disabled.
+    pub fn prometheus(&self) -> Option<String> {
+        if self.prometheus_retention.is_zero() {
+            return None;
+        }
+        Some(prometheus::text(&self.snapshot(), &self.names.prefix))
+    }
+
+    /// The interval that ended last, with a line for each series, for SIGUSR1.
+    pub fn dump(&self) -> String {
+        summary::dump(&self.snapshot(), &self.names, unix_time().as_secs())
+    }
+
+    /// The interval that ended last, for a collector.
+    fn lines(&self, dialect: &Dialect) -> Vec<String> {
+        statsd::lines(&self.snapshot(), &self.names, dialect)
+    }
+
+    /// Changes whenever an interval has ended.
+    pub fn intervals(&self) -> watch::Receiver<usize> {
+        self.registry.intervals()
+    }
+
+    /// Ends an interval every ten seconds, when the clock's seconds are a multiple of ten.
+    /// The collectors get its metrics.
+    pub async fn run(self: Arc<Self>, collectors: Vec<Collector>, shutdown: CancellationToken) {
+        let sending =
+            collectors.into_iter().map(|collector| collector.run(self.clone(), shutdown.clone()));
+        let mut sending: JoinSet<()> = sending.collect();
+        let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(into_interval()));
+        while shutdown.run_until_cancelled(next_end()).await.is_some() {
+            self.registry.rotate();
+        }
+        // Collectors wait for the rest, and the end of the agent for them.
+        self.registry.rotate();
+        let _ = timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let filter = self.filter.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut snapshot = self.registry.snapshot();
+        let allows = |name: &str| filter.allows(&self.names.dotted(name));
+        snapshot.gauges.retain(|gauge| allows(gauge.name));
+        snapshot.counters.retain(|reading| allows(reading.name));
+        snapshot.samples.retain(|reading| allows(reading.name));
+        snapshot
+    }
+}
+
+/// The time since the interval began. At least a part of a second is left, so that a timer that
+/// fires early does not end an interval twice.
+fn into_interval() -> Duration {
+    let into = u64::try_from(unix_time().as_nanos() % INTERVAL.as_nanos()).unwrap_or(0);
+    Duration::from_nanos(into).min(INTERVAL.saturating_sub(Duration::from_millis(100)))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,166 @@
+//! A client agent gets its certificate from the servers. It asks for a new one, with a new key, at
+//! half of its life, when another root signs, and when a server refuses it.
+//!
+//! Invariant: the key never leaves the agent.
+//! Source: Consul 2.1 documentation, "Encryption parameters".
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tribune_access::AgentAccess;
+use tribune_config::RuntimeConfig;
+use tribune_runtime::client_agent::ClientAgent;
+use tribune_runtime::cluster::{ClusterError, Consistency, Read, Wait};
+use tribune_runtime::disk::private_file;
+use tribune_runtime::entropy::random_bytes;
+use tribune_runtime::tls::built_in::{self, CertificateRequest};
+use tribune_runtime::tls::{CertificateInfo, OwnCertificate};
+use tribune_runtime::{Cluster, PortAccess};
+use tribune_state::{Caller, Index, Source, query};
+
+use super::{expiry, now_s};
+
+/// In the data directory, with the key.
+const FILE: &str = "agent-certificate.pem";
+/// The wait after a failure doubles between these.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+/// Shorter waits are usual while a cluster starts.
+const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
+/// How often the agent reads the clock, which may be set.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+
+pub struct AutoEncrypt {
+    pub config: RuntimeConfig,
+    pub node_id: String,
+    pub agent: ClientAgent,
+    pub port: Arc<PortAccess>,
+    pub access: Arc<AgentAccess>,
+    pub own: Arc<OwnCertificate>,
+}
+
+impl AutoEncrypt {
+    /// Never returns.
+    pub async fn run(self) {
+        let saved = self.file().and_then(|file| private_file::read(&file).ok()?);
+        let saved = saved.and_then(|pem| parse(&pem)).filter(|(_, info)| {
+            info.not_after_s > now_s() && built_in::is_of_node(info, &self.config.node.name)
+        });
+        // The configuration may have other names now, so the saved one only bridges the start.
+        self.own.0.send_replace(saved.map(|(own, _)| own));
+        loop {
+            self.renew().await;
+            let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
+            tokio::select! {
+                            () = half_of_life(&used.info) => {}
+                            () = self.other_root(&used.info.issuer) => {}
+                            () = self.port.certificate_refused.notified() => {}
+            () = self.token_lost() => {}
+                        }
+            // All agents learn of a new root at once, and a refusal may have another cause.
+            let [random] = random_bytes();
+            sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
+        }
+    }
+
+    /// Returns with a new certificate.
+    async fn renew(&self) {
+        let (mut delay, mut reported) = (RETRY_DELAY_MIN, String::new());
+        while let Err(why) = self.request().await {
+            if delay > SILENT_DELAY_MAX && reported != why.split_once(": ").map_or("", |it| it.1) {
+                tracing::warn!("this agent gets no certificate, and tries again: {why}");
+                reported = why.split_once(": ").map_or("", |(_, cause)| cause).to_owned();
+            }
+            sleep(delay).await;
+            delay = RETRY_DELAY_MAX.min(delay * 2);
+        }
+        tracing::info!("got a certificate from the servers");
+    }
+
+    async fn request(&self) -> Result<(), String> {
+        let (key, signing_request) = built_in::new_key().map_err(|why| why.to_string())?;
+        let (node, security) = (&self.config.node, &self.config.security);
+        let token = Caller::from(&*self.config.settings.get::<String>("auto_encrypt.token"));
+        let request = CertificateRequest {
+            node: node.name.clone(),
+            datacenter: node.datacenter.clone(),
+            caller: self.access.agent_token(),
+            new_node: (!token.is_anonymous()).then(|| (token, self.node_id.clone())),
+            signing_request,
+            dns_names: security.certificate_names.clone(),
+            addresses: security.certificate_addresses.iter().flat_map(|ip| ip.parse()).collect(),
+        };
+        let pem = self.agent.request_certificate(&request).await? + &key;
+        let (own, _) = parse(pem.as_bytes()).ok_or("a server: its certificate is damaged")?;
+        self.own.0.send_replace(Some(own));
+        let Some(file) = self.file() else { return Ok(()) };
+        let saved = spawn_blocking(move || private_file::write(&file, pem.as_bytes())).await;
+        if let Err(error) = saved.map_err(io::Error::from).flatten() {
+            tracing::warn!(%error, "after a restart, this agent needs a leader for a certificate");
+        }
+        Ok(())
+    }
+
+    /// Returns once the servers do not know the agent's token, as after a loss of their data. The
+    /// request for a certificate may create it again.
+    async fn token_lost(&self) {
+        loop {
+            sleep(RETRY_DELAY_MAX).await;
+            let rights = self.agent.rights(self.access.agent_token(), Consistency::Stale).await;
+            if matches!(rights, Err(ClusterError::Denied(why)) if why.is_unknown_token()) {
+                return;
+            }
+        }
+    }
+
+    /// Returns once a root with another name signs.
+    async fn other_root(&self, issuer: &str) {
+        let (cluster, mut index): (&dyn Cluster, _) = (&self.agent, Index(0));
+        loop {
+            let wait = (index.0 > 0).then_some(Wait { index, max: 10 * CLOCK_INTERVAL });
+            let read = Read { wait, source: Source::Agent, ..Read::default() };
+            let Ok(roots) = cluster.read(query::ca_roots(), read).await else {
+                sleep(RETRY_DELAY_MAX).await;
+                continue;
+            };
+            let active = roots.iter().filter(|root| root.active);
+            let mut active =
+                active.flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
+            if active.any(|root| root.subject != issuer) {
+                return;
+            }
+            index = roots.shared().answer().index;
+            sleep(SILENT_DELAY_MAX).await;
+        }
+    }
+
+    fn file(&self) -> Option<PathBuf> {
+        Some(self.config.role.data_dir.as_ref().filter(|_| !self.config.dev)?.join(FILE))
+    }
+}
+
+async fn half_of_life(certificate: &CertificateInfo) {
+    let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
+    // A clock that is far ahead must not cause one request after the other.
+    let half_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
+    sleep(CLOCK_INTERVAL.min(Duration::from_secs(half_s / 2))).await;
+    while let Ok(left_s @ 1..) = u64::try_from(renew_at_s - now_s()) {
+        sleep(CLOCK_INTERVAL.min(Duration::from_secs(left_s))).await;
+    }
+}
+
+/// A certificate with its key.
+fn parse(pem: &[u8]) -> Option<(Arc<CertifiedKey>, CertificateInfo)> {
+    let (certificate, key) =
+        (CertificateDer::from_pem_slice(pem).ok()?, PrivateKeyDer::from_pem_slice(pem).ok()?);
+    let info = CertificateInfo::parse(&certificate)?;
+    Some((CertifiedKey::from_der(vec![certificate], key, &default_provider()).ok()?.into(), info))
+}

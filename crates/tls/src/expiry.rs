@@ -1,0 +1,176 @@
+//! Lists the certificates that an agent uses, and warns before one of them ends: in the log, and by
+//! a tag in the gossip pool, from which the leader writes a note into the health of the node.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tribune_api::time::GoTime;
+use tribune_balancer::LoadBalancer;
+use tribune_client::tls::{TlsFiles, read};
+use tribune_config::RuntimeConfig;
+use tribune_pool::LanPool;
+use tribune_runtime::gossip::agents::CERTIFICATE_END;
+use tribune_runtime::tls::{CertificateInfo, OwnCertificate, built_in};
+
+use super::{AgentTls, now_s};
+
+const DAY_S: i64 = 24 * 3600;
+/// Most programs renew a certificate earlier.
+const WARNING_DAYS: i64 = 30;
+/// More CAs are a collection, such as that of the system, of which most are never used.
+const LISTED_CAS_MAX: usize = 16;
+/// The clock may be set, and the machine may be suspended.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Of a certificate that the agent renews itself.
+const AUTOMATIC: &str = "auto_encrypt";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UsedCertificate {
+    /// The block of the configuration, such as `https`.
+    pub usage: &'static str,
+    /// True if the agent trusts it, false if it shows it.
+    pub is_ca: bool,
+    /// Empty if servers have signed it.
+    pub file: String,
+    pub info: CertificateInfo,
+}
+
+impl UsedCertificate {
+    /// The days until its end, rounded up, if somebody should look; 0 after it.
+    pub fn warning_days(&self, now_s: i64) -> Option<i64> {
+        let CertificateInfo { not_before_s, not_after_s, .. } = self.info;
+        let warning_s = match self.usage {
+            // Only if its renewal has failed for long.
+            AUTOMATIC => (not_after_s - built_in::renew_at_s(not_before_s, not_after_s)) / 2,
+            _ => WARNING_DAYS * DAY_S,
+        };
+        let left_s = not_after_s.saturating_sub(now_s).max(0);
+        (left_s <= warning_s).then_some((left_s + DAY_S - 1) / DAY_S)
+    }
+}
+
+/// The certificates in the files of a configuration. Others report a file that cannot be read.
+pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
+    let mut all = of_block("internal_rpc", &(&config.rpc_tls.files).into());
+    if !config.network.https.is_empty() {
+        let of_https = of_block("https", &(&config.https).into());
+        all.extend(of_https.into_iter().filter(|used| !used.is_ca || config.https.verify_incoming));
+    }
+    for used in config.load_balancers.iter().flat_map(of_balancer) {
+        if !all.contains(&used) {
+            all.push(used);
+        }
+    }
+    all
+}
+
+pub fn of_balancer(balancer: &LoadBalancer) -> Vec<UsedCertificate> {
+    let path = |file: &String| (!file.is_empty()).then(|| PathBuf::from(file));
+    let (cert_file, ca_file) = (path(&balancer.cert_file), path(&balancer.instance_ca_file));
+    of_block("load_balancer", &TlsFiles { cert_file, ca_file, ..TlsFiles::default() })
+}
+
+fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
+    let of_file = |file: &Path, is_ca| {
+        // A pipe of the shell can be read only once.
+        let pem = file.is_file().then(|| read(file).ok()).flatten().unwrap_or_default();
+        let file = file.display().to_string();
+        let used = move |info| UsedCertificate { usage, is_ca, file: file.clone(), info };
+        CertificateInfo::parse_pem(&pem).into_iter().map(used)
+    };
+    let own: Vec<_> = files.cert_file.iter().flat_map(|file| of_file(file, false)).collect();
+    let in_folder = files.ca_path.iter().flat_map(fs::read_dir).flatten().flatten();
+    let ca_files: BTreeSet<_> =
+        in_folder.map(|entry| entry.path()).chain(files.ca_file.clone()).collect();
+    let mut cas: Vec<_> = ca_files.iter().flat_map(|file| of_file(file, true)).collect();
+    if cas.len() > LISTED_CAS_MAX {
+        cas.retain(|ca| own.iter().any(|own| own.info.issuer == ca.info.subject));
+    }
+    [own, cas].concat()
+}
+
+pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
+    let info = CertificateInfo::parse(own.0.borrow().as_ref()?.cert.first()?)?;
+    Some(UsedCertificate { usage: AUTOMATIC, is_ca: false, file: String::new(), info })
+}
+
+/// The warnings that are in the log: the serial number, and the days before and after the end.
+type Warned = BTreeSet<(String, i64, i64)>;
+
+/// Warns once on each of the last days of a certificate, and on each day after them. Returns the
+/// first end of those that need a warning.
+fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
+    let (now_s, earlier) = (now_s(), std::mem::take(warned));
+    let ending = certificates.iter().filter_map(|used| {
+        let (days, end_s) = (used.warning_days(now_s)?, used.info.not_after_s);
+        let warning = (used.info.serial.clone(), days, (now_s - end_s).max(0) / DAY_S);
+        if warned.insert(warning.clone()) && !earlier.contains(&warning) {
+            log(used, days);
+        }
+        Some(end_s)
+    });
+    ending.min()
+}
+
+/// For a program that is no agent. Never returns.
+pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
+    let mut warned = Warned::new();
+    loop {
+        check(&certificates, &mut warned);
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Never returns.
+pub async fn warn(tls: Arc<AgentTls>, pool: Arc<LanPool>) {
+    let (mut warned, mut changes) = (Warned::new(), tls.of_files.subscribe());
+    loop {
+        let first_end_s = check(&tls.certificates(), &mut warned);
+        let day = first_end_s.map(|end_s| GoTime::from_unix_secs(end_s).to_string());
+        let day = day.as_deref().and_then(|time| time.split('T').next());
+        // It fails only after this agent has left the pool.
+        let _ = pool.set_tags([(CERTIFICATE_END, day)]).await;
+        tokio::select! {
+            () = sleep(CHECK_INTERVAL) => {}
+            Ok(()) = changes.changed() => {}
+        }
+    }
+}
+
+fn log(UsedCertificate { usage, file, info, .. }: &UsedCertificate, days: i64) {
+    let what = match days {
+        0 => "has expired".to_owned(),
+        1 => "expires within a day".to_owned(),
+        _ => format!("expires in {days} days"),
+    };
+    let (file, advice) = match *usage {
+        AUTOMATIC => (None, "no server renews it; earlier lines say why"),
+        _ => (Some(file), "replace its file, then reload"),
+    };
+    tracing::warn!(of = usage, file, subject = info.subject, "a certificate {what}: {advice}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_begin_30_days_before_the_end_or_when_a_renewal_is_overdue() {
+        let days = |usage, left_s: i64| {
+            let (subject, issuer, serial, uris) = Default::default();
+            let (not_before_s, not_after_s) = (-3 * DAY_S - 60, 0);
+            let info = CertificateInfo { subject, issuer, serial, not_before_s, not_after_s, uris };
+            UsedCertificate { usage, is_ca: false, file: String::new(), info }.warning_days(-left_s)
+        };
+        assert_eq!(days("https", 30 * DAY_S + 1), None);
+        for left in [30, 7, 1, 0] {
+            assert_eq!(days("https", left * DAY_S), Some(left));
+            assert_eq!(days("https", left * DAY_S - 1), Some(left));
+        }
+        assert_eq!([days(AUTOMATIC, DAY_S), days(AUTOMATIC, DAY_S / 2)], [None, Some(1)]);
+    }
+}

@@ -1,0 +1,52 @@
+//! The TLS settings of HTTPS, made from the configuration's files.
+//! Invariant: the settings work: a key that does not fit its certificate is refused here.
+//!
+//! Source: Consul 2.1 documentation, "TLS parameters", "Agent configuration reference" `tls`.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::sign::SingleCertAndKey;
+use tribune_client::tls::{TlsFiles, certified, identity, roots};
+use tribune_config::{TlsListener, tls_provider};
+use tribune_host::Failure;
+use tribune_runtime::tls::{ClientVerifier, OwnCertificate};
+
+use super::versions;
+
+/// `name` is the block of the configuration, such as `https`.
+///
+/// Without a certificate in its files it shows `automatic`. While there is none, it listens and
+/// refuses every client, as Consul does: a reload may bring one.
+///
+/// # Errors
+/// If a file cannot be read, or the files do not fit together.
+pub fn server(
+    listener: &TlsListener,
+    name: &'static str,
+    automatic: &Arc<OwnCertificate>,
+) -> Result<Arc<ServerConfig>, Failure> {
+    let (provider, files) = (Arc::new(tls_provider(listener, name)?), TlsFiles::from(listener));
+    let unfit = |error: &dyn Display| format!("TLS for {name}: {error}");
+    let builder = ServerConfig::builder_with_provider(provider.clone());
+    let builder = builder.with_protocol_versions(versions(&listener.version_min));
+    let builder = builder.map_err(|error| unfit(&error))?;
+    let builder = if listener.verify_incoming {
+        let roots = roots(&files)?
+            .filter(|it| !it.is_empty())
+            .ok_or_else(|| unfit(&"ca_file and ca_path have no certificate"))?;
+        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
+            roots,
+            provider.signature_verification_algorithms,
+        )))
+    } else {
+        builder.with_no_client_auth()
+    };
+    let mut config = match identity(&files)? {
+        None => builder.with_cert_resolver(automatic.clone()),
+        Some(own) => builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified(&own)?))),
+    };
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}

@@ -1,0 +1,148 @@
+//! The certificates of the running agent: it reads their files, gets and renews those that servers
+//! sign, and warns before any of them ends.
+
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
+pub mod auto_encrypt;
+pub mod expiry;
+pub mod https;
+pub mod rotation;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use rustix::fs::{Access, access};
+use rustls::{ALL_VERSIONS, RootCertStore, SupportedProtocolVersion, version};
+use tokio::sync::watch;
+use tribune_client::tls::{TlsFiles, certified, identity, roots};
+use tribune_config::{RuntimeConfig, TlsListener, tls_provider};
+use tribune_host::Failure;
+use tribune_runtime::tls::{OwnCertificate, PortTls, PortTlsSettings, server_name, trial};
+
+use self::expiry::UsedCertificate;
+
+#[derive(Debug, Default)]
+pub struct AgentTls {
+    /// For connections between agents.
+    pub port: watch::Sender<Arc<PortTls>>,
+    /// The certificate of `auto_encrypt`.
+    pub automatic: Arc<OwnCertificate>,
+    /// The certificates in the files of the configuration.
+    of_files: watch::Sender<Vec<UsedCertificate>>,
+}
+
+/// The content of the files, before it counts.
+pub struct PreparedTls(PortTls, Vec<UsedCertificate>);
+
+impl AgentTls {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// If they are of no use. That is only a warning if the agent has no TLS so far, and need not
+    /// have it: the files may be meant for something else. A server does not give up a good
+    /// certificate for one that others would refuse.
+    pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
+        let is_required = config.rpc_tls.is_required(config.role.server);
+        let port = match self.port_of(config) {
+            Err(error) if !is_required && !self.port.borrow().has_files() => {
+                tracing::warn!(%error, "connections between agents have no TLS");
+                PortTls::default()
+            }
+            port => port?,
+        };
+        if let Some(why) = port.own_fault().filter(|_| config.role.server && is_required) {
+            let running = self.port.borrow();
+            if running.has_files() && running.own_fault().is_none() {
+                return Err(format!("other servers would refuse this one: {why}").into());
+            }
+            tracing::warn!("other servers will refuse this one: {why}");
+        }
+        Ok(PreparedTls(port, expiry::of_files(config)))
+    }
+
+    /// Uses them for later connections, and ends those that they forbid.
+    pub fn replace(&self, PreparedTls(port, certificates): PreparedTls) {
+        self.port.send_replace(port.into());
+        self.of_files.send_replace(certificates);
+    }
+
+    /// Every certificate that this agent shows or trusts.
+    pub fn certificates(&self) -> Vec<UsedCertificate> {
+        let automatic = expiry::of_auto_encrypt(&self.automatic);
+        self.of_files.borrow().iter().cloned().chain(automatic).collect()
+    }
+
+    fn port_of(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
+        let (rpc, security) = (&config.rpc_tls, &config.security);
+        let (provider, files) =
+            (tls_provider(&rpc.files, "internal_rpc")?, TlsFiles::from(&rpc.files));
+        let gets_certificate = config.has_auto_encrypt();
+        let own = match identity(&files)?.filter(|_| !gets_certificate) {
+            Some(identity) => {
+                let own = certified(&identity)?;
+                Arc::new(OwnCertificate(watch::Sender::new(Some(own.into()))))
+            }
+            None => self.automatic.clone(),
+        };
+        let roots = roots(&files)?;
+        if roots.as_ref().is_some_and(RootCertStore::is_empty) {
+            return Err("TLS for internal_rpc: ca_file and ca_path have no certificate".into());
+        }
+        Ok(PortTls::new(PortTlsSettings {
+            provider: provider.into(),
+            versions: versions(&rpc.files.version_min),
+            roots: roots.unwrap_or_else(RootCertStore::empty).into(),
+            own,
+            server_name: server_name(&config.node.datacenter, &config.dns.domain),
+            verifies_incoming: rpc.files.verify_incoming,
+            verifies_outgoing: rpc.verify_outgoing,
+            verifies_server_name: rpc.verify_server_hostname,
+            has_auto_encrypt: gets_certificate
+                || (config.role.server && security.signs_certificates),
+        })?)
+    }
+}
+
+/// Tries the certificates for `validate`. Files that cannot be opened may be on another machine.
+/// Returns a warning if the agent may work in spite of a fault.
+///
+/// # Errors
+/// If the agent would not start, or its peers would refuse it.
+pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
+    let are_here = |it: &TlsListener| {
+        [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file]
+            .into_iter()
+            .flatten()
+            .all(|path| access(path, Access::READ_OK).is_ok())
+    };
+    let (tls, rpc, is_server) = (AgentTls::default(), &config.rpc_tls, config.role.server);
+    if !config.network.https.is_empty() && are_here(&config.https) {
+        https::server(&config.https, "https", &tls.automatic)?;
+    }
+    if !are_here(&rpc.files) || !rpc.is_required(is_server) {
+        return Ok(None);
+    }
+    // A client agent cannot know which CAs its servers trust.
+    let has_peers = config.role.bootstrap_expect > 1
+        || !config.role.bootstrap && config.role.bootstrap_expect == 0;
+    match trial(&tls.port_of(config)?, is_server) {
+        Some(why) if is_server && has_peers => Err(why.into()),
+        warning => Ok(warning),
+    }
+}
+
+/// There are no versions below 1.2, whatever the configuration allows.
+fn versions(least: &str) -> &'static [&'static SupportedProtocolVersion] {
+    match least {
+        "TLSv1_3" | "tls13" => NEWEST,
+        _ => ALL_VERSIONS,
+    }
+}
+
+static NEWEST: &[&SupportedProtocolVersion] = &[&version::TLS13];
+
+/// The time in seconds since 1970.
+pub fn now_s() -> i64 {
+    i64::try_from(tribune_host::unix_time().as_secs()).unwrap_or(i64::MAX)
+}

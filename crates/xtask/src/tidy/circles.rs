@@ -1,0 +1,168 @@
+//! Finds files of one crate that import each other in a circle. An import counts for the file that
+//! defines the item. Tests, `mod` lines and re-exports do not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+
+use super::Complaint;
+use super::source::Source;
+
+const CIRCLE_FILES_MAX: usize = 5;
+/// Crates with larger circles, and the size of the largest. These numbers may only fall.
+const LARGER_CIRCLES: &[(&str, usize)] = &[
+    ("agent-core", 11),
+    ("archive", 8),
+    ("balancer", 13),
+    ("client", 20),
+    ("config", 9),
+    ("gossip", 10),
+    ("replica", 15),
+    ("runtime", 18),
+    ("sim", 67),
+    ("state", 66),
+    ("xtask", 15),
+];
+/// Ends a chain of re-exports that leads back to itself.
+const RE_EXPORTS_MAX: usize = 8;
+
+/// The parts of a path. That of a module starts with the directory of its crate.
+type ItemPath = Vec<String>;
+type Modules<'a> = BTreeMap<ItemPath, Module<'a>>;
+
+struct Module<'a> {
+    file: &'a str,
+    used: Vec<ItemPath>,
+    /// All paths of its `use` lines: other files can import through them.
+    imported: Vec<ItemPath>,
+}
+
+pub fn judge(files: &[Source]) -> Result<Vec<Complaint>, regex::Error> {
+    let paths = Regex::new(
+        r#"//.*|"[^"\n]*"|(pub(?:\([^)]*\))? )?\buse ([^;]*);|pub\([^)]*\)|(\w+(?:::\w+)+)"#,
+    )?;
+    let modules: Modules = files.iter().filter_map(|file| module(file, &paths)).collect();
+    let imports = BTreeMap::from_iter(modules.iter().map(|(name, module)| {
+        let found = module.used.iter().filter_map(|path| resolve(&modules, name, path, 0));
+        (module.file, found.collect())
+    }));
+    let reached = BTreeMap::from_iter(imports.keys().map(|file| (*file, reach(&imports, file))));
+    let complaint = |(name, Module { file, .. }): (&ItemPath, &Module)| {
+        let circle =
+            Vec::from_iter(reached[file].iter().copied().filter(|it| reached[it].contains(file)));
+        let larger = LARGER_CIRCLES.iter().find(|(folder, _)| *folder == name[0]);
+        (circle.len() > larger.map_or(CIRCLE_FILES_MAX, |(_, size)| *size) && circle[0] == *file)
+            .then(|| {
+                let found =
+                    format!("{} files import each other: {}", circle.len(), circle.join(" "));
+                Complaint::new(
+                    file,
+                    0,
+                    found,
+                    "move what they share into a file that imports none of them",
+                )
+            })
+    };
+    Ok(modules.iter().filter_map(complaint).collect())
+}
+
+fn module<'a>(source: &'a Source, paths: &Regex) -> Option<(ItemPath, Module<'a>)> {
+    let (folder, rest) =
+        source.path.strip_prefix("crates/")?.strip_suffix(".rs")?.split_once("/src/")?;
+    let parts = rest.split('/').filter(|part| !["mod", "lib"].contains(part));
+    let mut module = Module { file: &source.path, used: Vec::new(), imported: Vec::new() };
+    let text = Vec::from_iter(source.own().map(|(_, line)| line)).join("\n");
+    for found in paths.captures_iter(&text) {
+        let [public, import, inline] = [1, 2, 3].map(|it| found.get(it).map(|it| it.as_str()));
+        module.imported.extend(import.into_iter().flat_map(expand));
+        module
+            .used
+            .extend(import.filter(|_| public.is_none()).or(inline).into_iter().flat_map(expand));
+    }
+    Some(([folder].into_iter().chain(parts).map(str::to_owned).collect(), module))
+}
+
+/// `a::{b, c::d as e}` gives `a::b` and `a::c::d`.
+fn expand(tree: &str) -> Vec<ItemPath> {
+    let (mut prefixes, mut all) = (Vec::<ItemPath>::new(), Vec::new());
+    for piece in tree.split_inclusive(['{', ',', '}']) {
+        let name = piece.trim_end_matches(['{', ',', '}']).split_whitespace().next();
+        let mut path = prefixes.last().cloned().unwrap_or_default();
+        path.extend(name.unwrap_or_default().split_terminator("::").map(str::to_owned));
+        if piece.ends_with('{') {
+            prefixes.push(path);
+        } else if name.is_some() {
+            all.push(path);
+        }
+        prefixes.pop_if(|_| piece.ends_with('}'));
+    }
+    all
+}
+
+/// The file that defines an item; none if it is in another crate.
+fn resolve<'a>(
+    modules: &Modules<'a>,
+    from: &[String],
+    path: &[String],
+    depth: usize,
+) -> Option<&'a str> {
+    let mut at = from.to_vec();
+    for (number, part) in path.iter().enumerate() {
+        match part.as_str() {
+            "crate" => at.truncate(1),
+            "super" => drop(at.pop()),
+            "self" => {}
+            _ if modules.contains_key(&[&at, &path[number..=number]].concat()) => {
+                at.push(part.clone())
+            }
+            _ => match modules.get(&at)?.imported.iter().find(|it| it.last() == Some(part)) {
+                Some(import) if depth < RE_EXPORTS_MAX => {
+                    return resolve(
+                        modules,
+                        &at,
+                        &[import, &path[number + 1..]].concat(),
+                        depth + 1,
+                    );
+                }
+                _ if number == 0 => return None,
+                _ => break,
+            },
+        }
+    }
+    modules.get(&at).map(|module| module.file)
+}
+
+fn reach<'a>(imports: &BTreeMap<&str, BTreeSet<&'a str>>, file: &'a str) -> BTreeSet<&'a str> {
+    let (mut open, mut reached) = (vec![file], BTreeSet::new());
+    while let Some(next) = open.pop() {
+        open.extend(imports[next].iter().filter(|it| reached.insert(**it)));
+    }
+    reached
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn six_files_form_a_circle_by_any_kind_of_import() {
+        let circles = |last: &str| {
+            let files = [
+                ("lib", "pub use self::a::A;"),
+                ("a", "use crate::{b::{self, B as C}, Other};"),
+                ("b/mod", "fn f() { c::f() }"),
+                ("b/c", "use super::super::d::*;"),
+                ("d", "type D = crate::e::E;"),
+                ("e", "use super::f::{\n    F,\n};"),
+                ("f", last),
+            ];
+            judge(&files.map(|(name, text)| Source::new(&format!("crates/x/src/{name}.rs"), text)))
+                .unwrap()
+                .len()
+        };
+        assert_eq!(circles("use crate::A;"), 1);
+        for harmless in ["use crate::b::B;", "pub use crate::A;", "// crate::A", "use a::A;"] {
+            assert_eq!(circles(harmless), 0, "{harmless}");
+        }
+    }
+}
