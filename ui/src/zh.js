@@ -389,6 +389,7 @@ export default {
   'Settings': '设置',
   'Auth methods': '认证方式',
   'auth method': '认证方式',
-  'last confirmed': '上次确认',
+  'DNS and load balancers use these copies until a server is back.': '在服务器恢复之前，DNS 和负载均衡器使用这些副本。',
+'last confirmed': '上次确认',
   'Services that this agent knows': '此代理已知的服务',
 };

@@ -32,11 +32,20 @@ struct InitialFile {
 pub(super) fn read(config: &RuntimeConfig) -> io::Result<Vec<AclRow>> {
     let file = config.security.acl_initial_file.as_ref().filter(|_| config.role.server);
     let Some(file) = file else { return Ok(Vec::new()) };
-    let damaged = || io::Error::other("it is damaged");
+    let damaged = || io::Error::other("it is damaged: expected JSON with Policies and Tokens");
     let parsed = |text: String| parse(&text).ok_or_else(damaged);
     read_text(file)
         .and_then(|text| text.map_or(Ok(Vec::new()), parsed))
         .map_err(|why| io::Error::other(format!("acl.initial_file: cannot read {file:?}: {why}")))
+}
+
+/// For `validate`. A file that cannot be opened may be for another user or machine.
+///
+/// # Errors
+/// If the agent would refuse its content.
+pub fn try_initial_file(config: &RuntimeConfig) -> io::Result<()> {
+    let is_here = config.security.acl_initial_file.iter().any(|it| std::fs::File::open(it).is_ok());
+    if is_here { read(config).map(drop) } else { Ok(()) }
 }
 
 fn parse(text: &str) -> Option<Vec<AclRow>> {

@@ -178,6 +178,11 @@ impl AgentAccess {
     }
 }
 
+/// True for a client agent that gets its certificate from the servers.
+pub fn has_auto_encrypt(config: &RuntimeConfig) -> bool {
+    config.security.gets_certificate && !config.role.server
+}
+
 /// An id or a secret, from the random numbers of the operating system.
 pub fn new_id() -> String {
     uuid::Uuid::new_v4().to_string()
@@ -190,8 +195,7 @@ fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
 /// It is on the disk before any server learns it, so that no crash can lose it.
 fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
     let may_add_node = !config.settings.get::<String>("auto_encrypt.token").is_empty();
-    let folder =
-        config.role.data_dir.as_ref().filter(|_| may_add_node && config.has_auto_encrypt());
+    let folder = config.role.data_dir.as_ref().filter(|_| may_add_node && has_auto_encrypt(config));
     let Some(file) = folder.map(|folder| folder.join(NODE_TOKEN_FILE)) else {
         return Ok(Caller::Anonymous);
     };

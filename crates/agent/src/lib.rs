@@ -21,6 +21,7 @@ mod sync;
 mod threads;
 mod watches;
 
+pub use tribune_access::initial::try_initial_file;
 pub use tribune_host::resolver::use_built_in_resolver;
 pub use tribune_log::Log;
 pub use tribune_pool::self_registration::Build;

@@ -53,7 +53,10 @@ impl Listeners {
         let automatic = handle.api().operation.tls.automatic.clone();
         let tls =
             has_https.then(|| https::server(&config.https, "https", &automatic)).transpose()?;
-        if has_https && config.https.cert_file.is_none() && !config.has_auto_encrypt() {
+        if has_https
+            && config.https.cert_file.is_none()
+            && !tribune_access::has_auto_encrypt(config)
+        {
             tracing::warn!(
                 "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
             );

@@ -211,7 +211,7 @@ impl ClientPart {
         tasks.spawn(pool.clone().refresh(agent.foreign_servers()));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
-        if config.has_auto_encrypt() {
+        if tribune_access::has_auto_encrypt(config) {
             let (config, node_id) = (config.clone(), operation.node_id.clone());
             let (agent, access, own) =
                 (agent.clone(), access.clone(), operation.tls.automatic.clone());

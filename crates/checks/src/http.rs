@@ -11,6 +11,7 @@ use hyper::client::conn::http1;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 use tribune_agent_core::{HttpProbe, ProbeOutcome};
 use tribune_client::outside;
@@ -199,7 +200,7 @@ fn request(
     let host = HeaderValue::from_str(to.authority.as_str()).map_err(|_| "invalid host in URL")?;
     headers.insert(header::HOST, host);
     if let Some(user) = &to.user {
-        let basic = format!("Basic {}", STANDARD.encode(user));
+        let basic = format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
         headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic).map_err(text)?);
     }
     for (name, values) in &probe.headers {

@@ -78,11 +78,6 @@ pub struct Host<'a> {
 }
 
 impl RuntimeConfig {
-    /// True for a client agent that gets its certificate from the servers.
-    pub fn has_auto_encrypt(&self) -> bool {
-        self.security.gets_certificate && !self.role.server
-    }
-
     /// Builds the configuration and checks every rule, so that one run reports all mistakes.
     pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
         rules::values(settings, findings);

@@ -18,7 +18,6 @@ mod udp;
 mod wire;
 
 use tribune_config::RuntimeConfig;
-use tribune_runtime::cluster::Memory;
 use tribune_state::Query;
 
 pub use self::forward::{Forward, Forwarder};

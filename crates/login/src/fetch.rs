@@ -50,6 +50,11 @@ impl Endpoint {
             .ok()
             .filter(is_plain)
             .ok_or("the address of the provider must be an HTTP or HTTPS URL without a password")?;
+        if url.port().is_none()
+            && url.authority().is_some_and(|it| it.as_str().trim_end_matches(':') != it.host())
+        {
+            return Err("the address of the provider has an invalid port".to_owned());
+        }
         let trusted = Credentials::trusting(ca).ok_or("the CA certificate is not in PEM form")?;
         Ok(Endpoint { url, trusted })
     }

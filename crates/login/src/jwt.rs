@@ -9,7 +9,7 @@ use tribune_state::acl::Credential;
 
 use super::Method;
 use super::fetch::text;
-use super::keys::{ALGORITHMS, decode};
+use super::keys::{ALGORITHMS, KEY_KINDS, decode};
 use super::method::MethodConfig;
 use super::provider::{FETCH_PAUSE, Providers, RENEW_AFTER};
 
@@ -48,6 +48,9 @@ pub(super) async fn verify(
         (format!("{header}.{payload}"), decode(signature).unwrap_or_default());
     for age_max in [RENEW_AFTER, FETCH_PAUSE] {
         let provider = providers.of(method, age_max).await?;
+        if provider.keys.is_empty() && age_max == FETCH_PAUSE {
+            return Err(format!("the provider publishes no usable key: {KEY_KINDS}"));
+        }
         if provider.keys.iter().any(|key| key.has_signed(algorithm, &message, &signature)) {
             let claims = json(payload)?;
             let checked = check(&method.config, text(&provider.discovery, "/issuer"), &claims);
@@ -80,7 +83,12 @@ fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), Stri
         return failed("invalid issuer claim (iss)");
     }
     if begins.is_some_and(|at| now + skew < at) {
-        return failed("token not valid yet (nbf)");
+        let is_iat = time("iat")? == begins && time("nbf")?.is_none_or(|at| at <= now + skew);
+        return failed(if is_iat {
+            "token issued in the future (iat)"
+        } else {
+            "token not valid yet (nbf)"
+        });
     }
     if now - skew > ends {
         return failed("token is expired (exp)");

@@ -14,6 +14,7 @@ use super::fetch::text;
 
 pub(super) const ALGORITHMS: [&str; 9] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
+pub(super) const KEY_KINDS: &str = "RSA with at least 2048 bits, P-256, P-384 or Ed25519";
 const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
     &signature::RSA_PKCS1_2048_8192_SHA256,
     &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -33,6 +34,7 @@ pub(super) struct PublicKey(Vec<u8>);
 impl PublicKey {
     /// None unless the text has one key, or one certificate, that can be used.
     pub fn from_pem(pem: &str) -> Option<PublicKey> {
+        let pem = pem.trim_start_matches('\u{feff}');
         let der = match CertificateDer::from_pem_slice(pem.as_bytes()) {
             _ if pem.matches("-----BEGIN").count() != 1 => return None,
             Ok(whole) => ParsedCertificate::try_from(&whole).ok()?.subject_public_key_info(),
@@ -56,7 +58,7 @@ impl PublicKey {
         Some(PublicKey(match (text(key, "/kty"), text(key, "/crv")) {
             _ if text(key, "/use") == "enc" => return None,
             ("RSA", _) => {
-                let numbers = [number("/n")?, number("/e")?];
+                let numbers = [number("/n").filter(|it| it.len() >= 2048 / 8)?, number("/e")?];
                 yasna::construct_der(|writer| {
                     writer.write_sequence(|fields| {
                         numbers

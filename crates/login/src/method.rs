@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use tribune_api::decode::{Unknown, decode};
 use tribune_api::duration::GoDuration;
 use tribune_state::acl::{AclRow, Credential, Details, MethodDetails};
 
 use super::binding::Claims;
 use super::fetch::Endpoint;
-use super::keys::{ALGORITHMS, PublicKey};
+use super::keys::{ALGORITHMS, KEY_KINDS, PublicKey};
 
 pub struct Method {
     pub(super) name: String,
@@ -33,6 +34,7 @@ pub(super) struct MethodConfig {
     pub discovery_ca: String,
     #[serde(rename = "JWTSupportedAlgs")]
     pub algorithms: Vec<String>,
+    #[serde(deserialize_with = "one_or_more")]
     pub bound_audiences: Vec<String>,
     pub bound_issuer: String,
     pub claim_mappings: BTreeMap<String, String>,
@@ -127,8 +129,15 @@ impl Method {
 
     pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, String> {
         let keys = self.config.public_keys.iter().map(|pem| PublicKey::from_pem(pem));
-        let why = "each of JWTValidationPubKeys must be one public key in PEM form: RSA with at \
-                   least 2048 bits, P-256, P-384 or Ed25519";
-        keys.collect::<Option<_>>().ok_or(why.to_owned())
+        let why = "each of JWTValidationPubKeys must be one public key in PEM form";
+        keys.collect::<Option<_>>().ok_or(format!("{why}: {KEY_KINDS}, after BEGIN PUBLIC KEY"))
+    }
+}
+
+fn one_or_more<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    match Value::deserialize(from)? {
+        Value::Null => Ok(Vec::new()),
+        Value::String(one) => Ok(vec![one]),
+        more => Vec::deserialize(more).map_err(serde::de::Error::custom),
     }
 }

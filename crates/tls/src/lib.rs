@@ -77,7 +77,7 @@ impl AgentTls {
         let (rpc, security) = (&config.rpc_tls, &config.security);
         let (provider, files) =
             (tls_provider(&rpc.files, "internal_rpc")?, TlsFiles::from(&rpc.files));
-        let gets_certificate = config.has_auto_encrypt();
+        let gets_certificate = tribune_access::has_auto_encrypt(config);
         let own = match identity(&files)?.filter(|_| !gets_certificate) {
             Some(identity) => {
                 let own = certified(&identity)?;
@@ -87,7 +87,8 @@ impl AgentTls {
         };
         let roots = roots(&files)?;
         if roots.as_ref().is_some_and(RootCertStore::is_empty) {
-            return Err("TLS for internal_rpc: ca_file and ca_path have no certificate".into());
+            let why = "ca_file and ca_path have no certificate in PEM form (BEGIN CERTIFICATE)";
+            return Err(format!("TLS for internal_rpc: {why}").into());
         }
         Ok(PortTls::new(PortTlsSettings {
             provider: provider.into(),
@@ -110,25 +111,33 @@ impl AgentTls {
 /// # Errors
 /// If the agent would not start, or its peers would refuse it.
 pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
-    let are_here = |it: &TlsListener| {
-        [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file]
-            .into_iter()
-            .flatten()
-            .all(|path| access(path, Access::READ_OK).is_ok())
+    let unreadable = |it: &TlsListener| {
+        let mut paths =
+            [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file].into_iter().flatten();
+        let path = paths.find(|path| access(*path, Access::READ_OK).is_err())?;
+        Some(format!("cannot read {path:?} here, so the certificates were not tried"))
     };
     let (tls, rpc, is_server) = (AgentTls::default(), &config.rpc_tls, config.role.server);
-    if !config.network.https.is_empty() && are_here(&config.https) {
+    let has_https = !config.network.https.is_empty();
+    let of_https = unreadable(&config.https).filter(|_| has_https);
+    if has_https && of_https.is_none() {
         https::server(&config.https, "https", &tls.automatic)?;
     }
-    if !are_here(&rpc.files) || !rpc.is_required(is_server) {
-        return Ok(None);
+    if !rpc.is_required(is_server) {
+        // The files may be meant for HTTPS alone.
+        let fault = tls.port_of(config).ok().filter(|_| is_server).and_then(|it| trial(&it, true));
+        return Ok(of_https
+            .or(fault.map(|why| format!("servers will not use TLS with each other: {why}"))));
+    }
+    if let Some(warning) = unreadable(&rpc.files) {
+        return Ok(Some(warning));
     }
     // A client agent cannot know which CAs its servers trust.
-    let has_peers = config.role.bootstrap_expect > 1
-        || !config.role.bootstrap && config.role.bootstrap_expect == 0;
-    match trial(&tls.port_of(config)?, is_server) {
+    let is_single = config.role.bootstrap || config.role.bootstrap_expect == 1;
+    let (has_peers, port) = (!is_single || config.join.agents.len() > 1, tls.port_of(config)?);
+    match trial(&port, is_server).or_else(|| port.own_fault().filter(|_| is_server)) {
         Some(why) if is_server && has_peers => Err(why.into()),
-        warning => Ok(warning),
+        warning => Ok(warning.or(of_https)),
     }
 }
 

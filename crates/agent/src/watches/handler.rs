@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tribune_agent_core::{HttpProbe, ProbeRequest, ProbeSpec, TlsProbe};
 use tribune_checks::without_password;
+use tribune_client::outside::OWN_USER_AGENT;
 use tribune_client::plan::{Change, Handler, HttpHandler};
 use tribune_runtime::local::Prober;
 use tribune_state::catalog::CheckStatus;
@@ -45,6 +46,9 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     };
     put("Content-Type", "application/json");
     put("X-Consul-Index", &change.index);
+    if !http.headers.keys().any(|name| name.eq_ignore_ascii_case("user-agent")) {
+        put("User-Agent", OWN_USER_AGENT);
+    }
 
     let spec = HttpProbe {
         url: http.url.clone(),

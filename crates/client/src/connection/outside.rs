@@ -23,6 +23,8 @@ use crate::tls::Credentials;
 /// Source: the manual page resolv.conf(5).
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(12);
 
+pub const OWN_USER_AGENT: &str = concat!("tribune/", env!("CARGO_PKG_VERSION"));
+
 /// The limits of a response. The time starts once the connection is open.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -88,15 +90,13 @@ async fn connect(
     let pool = Pool::new(endpoint, tls.then(config), String::new(), proxy);
     let headers = request.headers_mut();
     headers.entry(HOST).or_insert(pool.endpoint.authority().parse()?);
-    headers.insert(
-        USER_AGENT,
-        HeaderValue::from_static(concat!("tribune/", env!("CARGO_PKG_VERSION"))),
-    );
+    headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(OWN_USER_AGENT));
     if let Some(authorization) = pool.forwarding_proxy().and_then(Proxy::authorization) {
         headers.insert(PROXY_AUTHORIZATION, authorization.parse()?);
     }
     if pool.forwarding_proxy().is_none() {
-        *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
+        let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+        *request.uri_mut() = format!("{}{query}", url.path()).parse()?;
     }
     Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)
 }

@@ -54,4 +54,12 @@ mod tests {
             ["[::1]:1", "[::1]:2", "127.0.0.1:3", "127.0.0.1:4"].map(|it| it.parse().unwrap());
         assert_eq!(Vec::from_iter(alternating(all).iter().map(SocketAddr::port)), [1, 3, 2, 4]);
     }
+
+    #[tokio::test]
+    async fn a_later_address_answers_for_one_that_fails() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let good = listener.local_addr().unwrap();
+        let stream = connect([([127, 0, 0, 1], 0).into(), good]).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), good);
+    }
 }

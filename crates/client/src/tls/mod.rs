@@ -224,7 +224,10 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     {
         return Err(TlsError::new(path, format!("it has more than {PEM_BYTES_MAX} bytes")));
     }
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    // Joined files have a byte-order mark each, and text from YAML is indented.
+    let Ok(text) = tribune_api::text::read(&bytes) else { return Ok(bytes) };
+    let lines = text.lines().map(|line| line.trim_matches(['\u{feff}', ' ', '\t']));
+    Ok(String::from_iter(lines.flat_map(|line| [line, "\n"])).into())
 }
 
 /// The bundle of all public roots has a quarter of a MiB.
@@ -233,7 +236,9 @@ const PEM_BYTES_MAX: u64 = 16 << 20;
 /// The parser's own text may quote a line, and a key may be on one line.
 fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     match error {
-        pem::Error::NoItemsFound => TlsError::new(path, "no key in it"),
+        pem::Error::NoItemsFound => {
+            TlsError::new(path, "no key in it: it must be PEM, not DER or PKCS #12")
+        }
         _ => TlsError::new(path, "it is not in PEM form: check its line breaks"),
     }
 }
@@ -251,7 +256,7 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
     };
     let chain = certificates(cert_file)?;
     if chain.is_empty() {
-        return Err(TlsError::new(cert_file, "no certificate in it"));
+        return Err(TlsError::new(cert_file, "no certificate in it: it must be PEM, not DER"));
     }
     let text = read(key_file)?;
     let key =

@@ -128,9 +128,7 @@ pub fn own_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings)
     }
 }
 
-/// Refuses what clusters cannot do yet. Other errors come first. To the agent, a configuration
-/// without `server` is one of a client. To `validate` it is not, because another file or a flag may
-/// set `server`.
+/// Refuses what clusters cannot do yet. Other errors come first.
 pub fn refuse_unsupported(
     config: &RuntimeConfig,
     settings: &Settings,
@@ -140,10 +138,10 @@ pub fn refuse_unsupported(
     if !findings.errors.is_empty() {
         return;
     }
-    let is_client = !config.role.server && (host.is_local || settings.is_set("server"));
+    let is_client = !config.role.server;
     refuse_clouds(settings, findings);
     if is_client {
-        certificates::between_agents(config, settings, host.is_local, findings);
+        certificates::between_agents(config, settings, true, findings);
     }
     let expect = config.role.bootstrap_expect;
     let has_others = is_client || expect > 1 || !config.join.agents.is_empty();

@@ -97,6 +97,12 @@ fn choice(row: &Row, value: &Json, findings: &mut Findings) {
 
 /// Refuses settings that are to keep others out, and that this release does not have.
 fn guards(settings: &Settings, findings: &mut Findings) {
+    for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
+        if !path.is_empty() && !path.starts_with('/') {
+            findings
+                .rule(format!("block_endpoints: {path:?} blocks nothing: start it with a slash"));
+        }
+    }
     for (row, value) in settings.rows() {
         if let Guard::Refused(advice) = row.guard
             && asks(value)

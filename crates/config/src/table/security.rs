@@ -4,6 +4,8 @@ use super::*;
 
 const NO_AUTO_CONFIG: &str = "this release has no auto_config, and clients would start without the \
     keys and certificates of their servers. Remove it, and write the settings into their files";
+const NO_MSP: &str = "only Consul Enterprise has it, so anybody could bootstrap. Remove it, and \
+    set acl.tokens.initial_management";
 const NO_GRPC: &str = "there is no gRPC yet";
 
 settings! { SecurityConfig "Access control, TLS, the mesh's certificates and peers."
@@ -35,7 +37,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "token that registers services of files";
     "acl.tokens.dns" Secret "" used reload : "token for DNS and load balancers";
     "acl.tokens.managed_service_provider" Objects "" : "only in Consul Enterprise";
-    "acl.msp_disable_bootstrap" Bool "false" : "only in Consul Enterprise";
+    "acl.msp_disable_bootstrap" Bool "false" refused(NO_MSP) : "only in Consul Enterprise";
     "tls.defaults.ca_file" Text "" used reload guards : "CA certificate to check peers with";
     "tls.defaults.ca_path" Text "" used reload guards
         : "folder of CA certificates to check peers with";

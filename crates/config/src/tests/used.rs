@@ -14,6 +14,7 @@ const VALUES: &[(&str, &str)] = &[
     ("ports.load_balancer", "server = false bootstrap_expect = 0 ports { load_balancer = 9 }"),
     ("load_balancer", "load_balancer { service = \"web\" listen = \":1\" allow_on_server = true }"),
     ("acl.down_policy", "acl { down_policy = \"deny\" }"),
+    ("http_config.block_endpoints", "http_config { block_endpoints = [\"/v1/kv\"] }"),
     ("acl.default_policy", "acl { enabled = false default_policy = \"deny\" }"),
     ("node_id", "node_id = \"4ab4b2a7-99a0-4a4c-8d3c-3a4b4b2a799a\""),
     ("tagged_addresses", "tagged_addresses { lan = \"10.0.0.1\" }"),

@@ -13,7 +13,6 @@ use std::time::Instant;
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 use tribune_api::messages;
-use tribune_runtime::Cluster;
 use tribune_state::acl::Denial;
 
 use crate::dispatch::audit::AuditedRequest;

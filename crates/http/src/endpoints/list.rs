@@ -60,10 +60,12 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     access::refuse_blocked(&api, "/v1/health/service/")?;
     options::own_datacenter(&call.params, &api.config)?;
     // This renews the permissions. After a restart without servers, the caller's own views remain.
-    let checked = api.cluster.rights(call.caller.clone(), Consistency::Stale).await;
+    let has_leader = api.cluster.contact().known_leader;
+    let consistency = if has_leader { Consistency::Default } else { Consistency::Stale };
+    let checked = api.cluster.rights(call.caller.clone(), consistency).await;
     let found = api.cluster.memory(&call.caller).known_services();
     match checked {
-        Err(ClusterError::NoLeader) if !found.is_empty() => {}
+        Err(ClusterError::NoLeader | ClusterError::LeadershipLost) if !found.is_empty() => {}
         checked => drop(checked?),
     }
     Ok(Reply::json(&found, api.layout(&call.params)))

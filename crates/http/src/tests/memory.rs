@@ -14,7 +14,6 @@ use tribune_config::RuntimeConfig;
 pub use tribune_fixtures::{MemoryCluster, config};
 use tribune_log::Log;
 use tribune_pool::LanPool;
-use tribune_runtime::Cluster;
 use tribune_runtime::local::{CatalogAccess, Local, Prober};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::Identity;

@@ -340,7 +340,6 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// The state of something with this as its worst check. An unknown status is a warning, as in DNS.
 /// Sums up a client agent's copy of a service. None if the filter shows no instance.
 pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Option<KnownService> {
     let (mut name, mut instances) = (None, HealthCounts::default());
@@ -352,6 +351,7 @@ pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Op
     Some(KnownService { name: name?, status: instances.overall(), instances, age_ms })
 }
 
+/// The state of something with this as its worst check. An unknown status is a warning, as in DNS.
 fn health(check: Option<&CheckRow>) -> Health {
     match check.map(|row| &row.status) {
         None | Some(CheckStatus::Passing) => Health::Passing,

@@ -132,9 +132,9 @@ mod tests {
 
     #[test]
     fn a_change_selects_its_crate_the_crates_above_it_and_the_tests_that_read_it() {
-        let everything = "tribune http agent-core config state xtask";
+        let everything = "tribune agent-core config http state xtask";
         for (files, expected) in [
-            (&["crates/http/src/kv.rs"][..], "tribune http config/tests::used:: xtask"),
+            (&["crates/http/src/kv.rs"][..], "tribune config/tests::used:: http xtask"),
             (&["crates/state/src/lib.rs"], everything),
             (&["crates/state/src/tests.rs"], "config/tests::used:: state xtask"),
             (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),

@@ -35,11 +35,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .wait(raw::get(&client, route, "", &[]), FAILURE)
             .map(|all| all.as_array().cloned().unwrap_or_default())
     };
-    if !list(console, "/v1/acl/tokens")?.iter().any(|it| it["AccessorID"] == accessor) {
-        return Err(Failure::text(format!(
-            "{FAILURE}: no client agent from setup has a token for {node:?}"
-        )));
-    }
+    let has_token = list(console, "/v1/acl/tokens")?.iter().any(|it| it["AccessorID"] == accessor);
     let members = list(console, "/v1/agent/members")?;
     let is_node = |name: &Value| name.as_str().is_some_and(|it| it.eq_ignore_ascii_case(node));
     let member = members.iter().find(|it| is_node(&it["Name"]) && it["Status"] == ALIVE);
@@ -48,24 +44,40 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         member.is_some_and(|it| it["Tags"]["id"] == row["ID"])
             && row["Meta"]["consul-version"].is_string()
     };
-    if !flags.bool("force") && list(console, "/v1/catalog/nodes")?.iter().any(works) {
+    let rows = list(console, "/v1/catalog/nodes")?;
+    let is_old_member = rows.iter().any(works);
+    // After an earlier run, only a bare row with the old id may be in the way.
+    let is_bare = |row: &Value| is_node(&row["Node"]) && row["Meta"].is_null();
+    let is_blocked =
+        |it: &Value| rows.iter().any(|row| is_bare(row) && row["ID"] != it["Tags"]["id"]);
+    if !has_token && !member.is_some_and(is_blocked) {
+        return Err(Failure::text(format!(
+            "{FAILURE}: no client agent from setup has a token for {node:?}"
+        )));
+    }
+    if is_old_member && !flags.bool("force") {
         return Err(Failure::text(format!(
             "{FAILURE}: {node} seems to work. To go on, pass -force"
         )));
     }
     let send = |method, route, name, body| {
-        console
-            .wait(async { raw::send(&client, method, route, name, &body).await }, FAILURE)
-            .map(drop)
+        console.wait(async { raw::send(&client, method, route, name, &body).await }, FAILURE)
     };
+    // The token goes last, so that a run that fails can be repeated.
+    let need = json!([{ "Resource": "acl", "Access": "write" }]);
+    if send("POST", "/v1/internal/acl/authorize", "", need)?[0]["Allow"] != true {
+        return Err(Failure::text(format!("{FAILURE}: the token lacks permission 'acl:write'")));
+    }
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
     // The leader would need up to a minute to register a member again.
-    if let Some(member) = member {
+    if let Some(member) = member.filter(|_| !is_old_member) {
         let id = &member["Tags"]["id"];
         let row = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
         send("PUT", "/v1/catalog/register", "", row)?;
     }
-    send("DELETE", "/v1/acl/token/", &accessor, Value::Null)?;
+    if has_token {
+        send("DELETE", "/v1/acl/token/", &accessor, Value::Null)?;
+    }
     console.line(&format!("The next agent named {node} gets a new token"));
     Ok(())
 }

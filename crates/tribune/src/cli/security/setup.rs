@@ -13,14 +13,16 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::de::DeserializeOwned;
 use tribune_agent::certificates::{Authority, CertificateInfo, PemPair, RootSpec, server_name};
 use tribune_agent::private_file;
 use tribune_client::tls::{TlsFiles, identity};
+use tribune_config::hcl;
 use uuid::Uuid;
 
 use super::keygen::new_key;
 use super::setup_files::{CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder};
-use super::tls::{agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
+use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
 use crate::cli::base::output::table;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
@@ -67,6 +69,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let earlier = earlier_plan(&out, flags)?;
     let management = earlier.is_none().then(Uuid::new_v4);
     let mut plan = earlier.map_or_else(|| new_plan(flags, &named), Ok)?;
+    let known = plan.servers.clone();
     let removed = change_servers(&mut plan, named, flags)?;
     let has_new_key = change_gossip_key(&out, &mut plan, flags)? && management.is_none();
     let (ca, first_tokens) =
@@ -80,8 +83,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     for server in &plan.servers {
         let folder = Folder(out.0.join(server_folder(server)));
-        let is_new = management.is_some() || folder.read(CONFIG)?.is_none();
-        let is_renewed = is_new || folder.needs_certificate()?;
+        let is_new =
+            management.is_some() || !known.contains(server) || folder.read(CONFIG)?.is_none();
+        let is_renewed = is_new || !folder.has_ca(&ca) || folder.needs_certificate()?;
         if is_renewed {
             let mut spec = agent_spec(&server_name(&plan.datacenter, &plan.domain), valid_for);
             match server.parse() {
@@ -132,6 +136,14 @@ fn change_servers(
             "-remove: {other} is not a server, or is in -servers too"
         )));
     }
+    let shares_folder = |new: &&String| {
+        known.iter().any(|old| old != *new && server_folder(old) == server_folder(new))
+    };
+    if let Some(new) = named.iter().find(shares_folder) {
+        return Err(Failure::text(format!(
+            "-servers: {new} would get the node name of another one"
+        )));
+    }
     plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
     plan.servers.retain(|server| !removed.contains(server));
     if plan.servers.is_empty() {
@@ -155,7 +167,9 @@ fn change_gossip_key(
     for name in plan.servers.iter().map(|it| server_folder(it)).chain([CLIENTS.to_owned()]) {
         let folder = Folder(out.0.join(name));
         if let Some(config) = folder.read(CONFIG)? {
-            folder.write(CONFIG, &config.replace(&plan.gossip_key, key))?;
+            let old =
+                setting::<String>(&config, "encrypt").map(|(_, it)| it).filter(|it| !it.is_empty());
+            folder.write(CONFIG, &config.replace(old.as_ref().unwrap_or(&plan.gossip_key), key))?;
         }
     }
     key.clone_into(&mut plan.gossip_key);
@@ -268,12 +282,14 @@ fn new_plan(flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> 
     })
 }
 
-/// The CA. One that ends soon gets a new certificate with the same name and key.
+/// The CA. One of our own that expires soon gets a new certificate with the same name and key.
 fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
     let (common_name, key) = match (out.read(CA_CERTIFICATE)?, out.read(CA_KEY)?) {
         (Some(certificate), Some(key)) => {
             match CertificateInfo::parse_pem(certificate.as_bytes()).pop() {
-                Some(old) if ends_soon(&certificate) => (old.subject, Some(key)),
+                Some(old) if ends_soon(&certificate) && old.subject.starts_with(CA_NAME) => {
+                    (old.subject, Some(key))
+                }
                 _ => return Ok(PemPair { certificate, key }),
             }
         }
@@ -289,6 +305,19 @@ fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
     let ca = spec.create(key.as_deref()).map_err(failed)?;
     out.write(CA_CERTIFICATE, &ca.certificate)?;
     out.write(CA_KEY, &ca.key).map(|()| ca)
+}
+
+/// A string or a list in a configuration: its text from the line break before it, and its value.
+fn setting<'a, T: DeserializeOwned>(config: &'a str, key: &str) -> Option<(&'a str, T)> {
+    let lines = config.match_indices('\n').map(|(at, _)| &config[at..]);
+    lines.filter(|rest| rest[1..].trim_start_matches([' ', '\t']).starts_with(key)).find_map(
+        |rest| {
+            let mut texts = rest.match_indices([']', '"']).map(|(end, _)| &rest[..=end]);
+            let (text, parsed) = texts.find_map(|text| Some((text, hcl::parse(text).ok()?)))?;
+            let is_only = |it: &serde_json::Value| it.as_object().is_some_and(|all| all.len() == 1);
+            Some((text, T::deserialize(Some(parsed.to_json()).filter(is_only)?.get(key)?).ok()?))
+        },
+    )
 }
 
 fn ends_soon(pem: &str) -> bool {
@@ -329,18 +358,21 @@ impl Folder {
         removed: &[String],
     ) -> Result<Option<&'static str>, Failure> {
         let config = self.read(CONFIG)?.unwrap_or_default();
-        let list =
-            config.lines().find_map(|line| line.trim().strip_prefix("retry_join")?.split_once('='));
-        let old = list
-            .and_then(|(_, text)| Some((text, serde_json::from_str::<Vec<String>>(text).ok()?)));
-        let Some((text, old)) = old else { return Ok(None) };
+        let Some((text, old)) = setting::<Vec<String>>(&config, "retry_join") else {
+            return Ok(None);
+        };
         let added = plan.servers.iter().filter(|it| !old.contains(it));
         let new =
             Vec::from_iter(old.iter().filter(|it| !removed.contains(it)).chain(added).cloned());
         if new == old {
             return Ok(None);
         }
-        self.write(CONFIG, &config.replacen(text, &format!(" {new:?}"), 1)).map(|()| Some(UPDATED))
+        self.write(CONFIG, &config.replacen(text, &format!("\nretry_join = {new:?}"), 1))
+            .map(|()| Some(UPDATED))
+    }
+
+    fn has_ca(&self, ca: &PemPair) -> bool {
+        fs::read_to_string(self.0.join(CA)).is_ok_and(|pem| pem.contains(&ca.certificate))
     }
 
     /// Writes the CA if it has changed, and then a new configuration. Returns what has changed.
@@ -349,8 +381,7 @@ impl Folder {
         ca: &PemPair,
         config: Option<String>,
     ) -> Result<Option<&'static str>, Failure> {
-        let has_ca =
-            fs::read_to_string(self.0.join(CA)).is_ok_and(|pem| pem.contains(&ca.certificate));
+        let has_ca = self.has_ca(ca);
         if !has_ca {
             self.write(CA, &ca.certificate)?;
         }

@@ -181,7 +181,7 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
 
 /// A name that no other CA has.
 pub(super) fn new_ca_name() -> String {
-    format!("Tribune Agent CA {}", Uuid::new_v4().as_fields().0)
+    format!("{CA_NAME} {}", Uuid::new_v4().as_fields().0)
 }
 
 /// The certificate of an agent with this name, which is also valid on its own machine.
@@ -272,3 +272,6 @@ fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure
     names.iter().for_each(|name| console.line(&format!("==> Saved {name}")));
     Ok(())
 }
+
+/// The start of the name of each CA that these commands make.
+pub(super) const CA_NAME: &str = "Tribune Agent CA";

@@ -156,6 +156,12 @@ fn a_jwt_needs_its_signature_times_and_audience() {
     let good = issuer.sign("ES256", &json!({}));
     assert!((0..good.len()).all(|length| login(&root, &good[..length]).status == 500));
     assert_eq!(Issuer::new().login(&root, &json!({})).status, 500);
+    assert!(issuer.login(&root, &json!({ "iat": late })).text().contains("(iat)"));
+    let keys = [issuer.0.public_key_pem()];
+    method(&root, "jwt", json!({ "JWTValidationPubKeys": keys, "BoundAudiences": "a" }));
+    assert_eq!(["a", "b"].map(|it| issuer.login(&root, &json!({ "aud": it })).status), [200, 500]);
+    let config = json!({ "JWKSURL": "http://127.0.0.1:80800/" });
+    assert_eq!(root.put("/v1/acl/auth-method/m", &json!({ "Config": config })), 500);
 }
 
 #[test]
@@ -176,6 +182,8 @@ fn keys_are_renewed_and_a_failing_provider_says_so() {
     await_text(&old, "it answers 503");
     provider.serve("/keys", &json!("a".repeat(2 << 20)));
     await_text(&old, "longer than");
+    provider.serve("/keys", &json!({ "keys": [{ "kty": "RSA", "n": "AQAB", "e": "AQAB" }] }));
+    await_text(&old, "no usable key");
     provider.serve("/keys", &old.keys());
     await_text(&old, "SecretID");
     provider.serve("/keys", &new.keys());
@@ -194,13 +202,15 @@ fn logins_and_webhooks_go_through_the_proxy_of_the_environment() {
         listener.incoming().flatten().for_each(|it| drop(serving.answer(BufReader::new(it))))
     });
     let watch = r#"watches = [{ type = "services" handler_type = "http"
-        http_handler_config { path = "http://hook.invalid/a?b" } }]"#;
+        http_handler_config { path = "http://u:%40@hook.invalid/a?b" } }]"#;
     let agent = AgentCommand::dev(program_path()).config(CLOSED).config(watch);
     let agent = agent.env("HTTP_PROXY", &address).env("NO_PROXY", "other").start().unwrap();
     let root = User::of(&agent, ROOT);
     method(&root, "jwt", json!({ "JWKSURL": "http://idp.invalid/keys" }));
     assert_eq!(service_of(&issuer.login(&root, &json!({}))), "web");
-    for line in ["POST http://hook.invalid/a?b ", "proxy-authorization: Basic YW5uOnB3"] {
+    for line in
+        ["POST http://hook.invalid/a?b ", "proxy-authorization: Basic YW5uOnB3", "Basic dTpA"]
+    {
         wait_until_equal(line, &true, || Ok(proxy.requests.lock().unwrap().contains(line)))
             .unwrap();
     }
@@ -332,6 +342,8 @@ fn each_operator_handles_absent_null_and_empty_claims() {
         ("value.x == a", "---+"),
         ("value.x != ``", "---+"),
         ("a in value.x", "---+"),
+        ("value.x contains a", "---+"),
+        ("list.x not contains a", "+++-"),
         ("value.x matches a", "---+"),
         ("value.x not matches a", "+++-"),
         ("a in list.x", "---+"),

@@ -98,9 +98,38 @@ fn without_servers_a_token_sees_only_its_part_of_the_known_services() {
     let names =
         |client, secret| crate::push::column(&parsed(&User::of(client, secret).get(KNOWN)), "Name");
     assert_eq!(names(&clients[0], &web.secret), ["web"]);
+    let gone = User::of(&clients[0], &root.grant("").secret);
+    assert_eq!(gone.get(KNOWN).status, 200);
+    root.send("DELETE", &format!("/v1/acl/token/{}", gone.accessor()), "");
+    wait_until_equal("a refusal", &403, || Ok(gone.get(KNOWN).status)).unwrap();
     drop(server);
     assert_eq!(names(&clients[0], ROOT), ["vault", "web"]);
     assert_eq!(names(&clients[0], &web.secret), ["web"]);
     assert!(names(&clients[1], "").is_empty());
     assert_eq!(User::of(&clients[0], "unknown").get(KNOWN).status, 500);
+}
+
+#[test]
+fn validate_refuses_what_the_agent_refuses() {
+    let dir = temp_dir();
+    std::fs::write(dir.path().join("first"), "{").unwrap();
+    for (config, why) in [
+        ("verify_outgoing = true", "needs ca_file"),
+        ("auto_encrypt { tls = true }", "needs ca_file"),
+        ("ports { serf_lan = -1 }", "serf_lan is disabled"),
+        ("acl { enabled = true msp_disable_bootstrap = true }", "anybody could bootstrap"),
+        (r#"http_config { block_endpoints = ["v1/kv"] }"#, "blocks nothing"),
+        (r#"server = true bootstrap = true acl { initial_file = "first" }"#, "initial_file"),
+    ] {
+        let common = r#"data_dir = "data" bind_addr = "127.0.41.9""#;
+        std::fs::write(dir.path().join("a.hcl"), format!("{common} {config}")).unwrap();
+        for words in [["validate", "a.hcl"], ["agent", "-config-file=a.hcl"]] {
+            let run = tribune_testkit::Process::spawn(
+                config,
+                crate::program(&words).current_dir(&dir),
+                None,
+            );
+            crate::push::assert_has(&crate::push::finish(run.unwrap(), 1), why);
+        }
+    }
 }

@@ -66,6 +66,15 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
         assert!(!folder_of(dir, ip).join("secrets/first-tokens.json").exists());
         assert!(!server.process.log().contains("is open to"));
     }
+    let plan: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(dir.join("out/ca/setup.json")).unwrap()).unwrap();
+    eventually(
+        servers[1].http,
+        plan["recovery_token"].as_str().unwrap(),
+        "PUT",
+        "/v1/agent/reload",
+        "",
+    );
     let http = servers[0].http;
     assert_eq!(send(http, "", "PUT", "/v1/acl/bootstrap", "").unwrap().status, 403);
     let client = start_client(&[], dir, ip(11), "Web.example");
@@ -126,10 +135,31 @@ fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
 }
 
 #[test]
+fn a_company_ca_stays_and_signs_the_servers_again() {
+    let (dir, servers) = (temp_dir(), [1, 2].map(|host| Ipv4Addr::new(10, 0, 0, host)));
+    let (dir, folder) = (dir.path(), folder_of(dir.path(), servers[0]));
+    setup(dir, &servers, "");
+    run(dir, "tls ca create -common-name=Corp -days=50");
+    for file in ["ca.pem", "ca-key.pem"] {
+        std::fs::copy(dir.join(format!("consul-agent-{file}")), dir.join("out/ca").join(file))
+            .unwrap();
+    }
+    run(dir, "setup -out=out");
+    let read = |file| std::fs::read(dir.join(file)).unwrap();
+    assert_eq!(read("out/ca/ca.pem"), read("consul-agent-ca.pem"));
+    run(&folder, "validate .");
+    std::fs::remove_file(folder.join("secrets/ca.pem")).unwrap();
+    assert!(run(&folder, "validate .").contains("were not tried"));
+}
+
+#[test]
 fn all_folders_follow_replaced_servers_and_win_over_the_sample_file() {
     let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(10, 0, 0, host));
     let dir = dir.path();
     setup(dir, &[1, 2].map(ip), "");
+    let edited = dir.join("out/clients/agent.hcl");
+    let text = std::fs::read_to_string(&edited).unwrap();
+    std::fs::write(edited, text.replace("\"]", "\",\r\n] # ours")).unwrap();
     setup(dir, &[ip(3)], " -remove=10.0.0.1");
     assert!(try_run(dir, "setup -out=out -remove=10.0.0.1").unwrap_err().contains("not a server"));
     for folder in [folder_of(dir, ip(2)), dir.join("out/clients")] {
