@@ -12,9 +12,11 @@
 
 mod access;
 mod anti_entropy;
+mod authorize;
 mod changes;
 mod check;
 pub mod client_agent;
+pub mod copies;
 mod declare;
 mod diagnostics;
 mod effect;
@@ -48,7 +50,7 @@ pub use self::check::flap::FlapSettings;
 pub use self::check::probe::{
     DockerProbe, GrpcProbe, HttpProbe, ProbeOutcome, ProbeRequest, ProbeSpec, TcpProbe, TlsProbe,
 };
-use self::check::{alias, expose, follow, run, ttl};
+use self::check::{alias, follow, listeners, run, ttl};
 pub use self::declare::refusals;
 pub use self::effect::{Change, Effect, Follow, Note};
 pub use self::error::RequestError;
@@ -135,7 +137,7 @@ impl AgentCore {
     /// # Errors
     /// If a right is missing.
     pub fn authorize(&mut self, request: &Request, rights: Rights) -> Result<(), Denial> {
-        access::authorize(&self.state, request, &rights)?;
+        authorize::authorize(&self.state, request, &rights)?;
         self.state.tokens.of_request = rights;
         Ok(())
     }
@@ -193,7 +195,7 @@ impl AgentCore {
         while let Some((at, timer)) = self.state.schedule.timers.pop_expired(self.state.now) {
             self.on_timer(at, timer);
         }
-        expose::assign_listeners(&mut self.state);
+        listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
         alias::follow(&mut self.state);

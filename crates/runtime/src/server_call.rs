@@ -1,10 +1,13 @@
 //! Work that only a server can do, and that is neither a command nor a query: it needs the gossip
 //! pool of the servers, makes a private key, or writes to a server's disk.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tribune_gossip::KeyAction;
+use tribune_state::Secret;
 
-use crate::gossip::keys::{KeyringRequest, PoolReport};
 use crate::tls::signatures::{Note, ServerKeys};
 
 /// Variants are appended, never reordered.
@@ -30,4 +33,38 @@ pub enum CallOutcome {
     Pending,
     /// The name of the server, and the path of the file. `Done` if the server stores nothing.
     Saved(String, String),
+}
+
+/// What an operator wants to do with the gossip keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyringRequest {
+    #[serde(with = "SentAction")]
+    pub action: KeyAction,
+    pub key: Secret<Vec<u8>>,
+    pub relay_factor: u8,
+    /// True to leave out the pool of all datacenters.
+    pub is_local_only: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "KeyAction")]
+enum SentAction {
+    List,
+    Install,
+    Use,
+    Remove,
+}
+
+/// What the members of one pool have answered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PoolReport {
+    pub is_wan: bool,
+    /// The numbers of living members, of those that failed, and of those that did not answer.
+    pub nodes: usize,
+    pub failed: usize,
+    pub silent: usize,
+    /// The reasons of these, by node.
+    pub messages: BTreeMap<String, String>,
+    /// For each key in base64: how many members have it, and how many use it.
+    pub keys: Secret<BTreeMap<String, (usize, usize)>>,
 }

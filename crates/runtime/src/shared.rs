@@ -12,7 +12,6 @@ use tribune_state::codec::{encode_answer, encoded_bytes};
 use tribune_state::{Answer, Body};
 
 use crate::cluster::{ClusterError, Contact};
-use crate::rpc::agent_message::ANSWER_BYTES_MAX;
 
 /// An answer with the encodings made of it so far.
 #[derive(Debug)]
@@ -28,6 +27,9 @@ pub struct SharedAnswer {
 
 /// The bytes for client agents, with the memory that they need if they are many.
 type EncodedForAgents = (Bytes, Option<OwnedSemaphorePermit>);
+
+/// The maximum size of an answer to an agent.
+pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 const LONG_ROWS_BYTES: usize = 64 << 10;
 

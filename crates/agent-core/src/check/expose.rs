@@ -1,33 +1,26 @@
 //! HTTP and gRPC checks that use a listener of their service's proxy, as `proxy.expose.checks`
 //! requests. Only the proxy can reach such a service.
-//! Invariants: no two checks have the same port; the port of an exposed check does not change.
 //! Source: Consul 2.1 documentation, "Health checks", `expose` of a proxy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
-use tribune_api::health::HealthCheck;
-use tribune_state::OtherFields;
 use tribune_state::ids::{CheckId, ServiceId};
 
-use crate::check::plan::Run;
 use crate::check::probe::{GrpcProbe, HttpProbe, ProbeSpec};
-use crate::effect::{Effect, Note};
-use crate::register;
 use crate::service::{Service, host_port};
 use crate::settings::Settings;
-use crate::state::State;
 
 /// The proxies that expose checks, and the ports of these checks.
 #[derive(Debug, Default)]
 pub(crate) struct Exposes {
     /// The service and the host of each proxy.
-    proxies: BTreeMap<ServiceId, (ServiceId, String)>,
+    pub proxies: BTreeMap<ServiceId, (ServiceId, String)>,
     /// The port of each exposed check.
-    ports: BTreeMap<CheckId, u16>,
+    pub ports: BTreeMap<CheckId, u16>,
     /// True if a change may affect which checks are exposed, and where.
-    is_due: bool,
+    pub is_due: bool,
 }
 
 /// The proxy's listener for one check.
@@ -61,32 +54,6 @@ impl Exposes {
     }
 }
 
-/// Assigns a listener to each exposed check, and removes it from the others.
-pub(crate) fn assign_listeners(state: &mut State) {
-    if !std::mem::take(&mut state.checks.exposes.is_due) {
-        return;
-    }
-    let exposed = checks_to_expose(state);
-    let mut ports = std::mem::take(&mut state.checks.exposes.ports);
-    for (id, _) in ports.extract_if(.., |id, _| !exposed.contains_key(id)) {
-        set_listener(state, &id, None);
-    }
-    let mut used: BTreeSet<u16> = ports.values().copied().collect();
-    for (id, host) in exposed {
-        let current_port = ports.get(&id).copied();
-        let free = || state.settings.proxy_ports.expose.clone().find(|port| !used.contains(port));
-        let Some(port) = current_port.or_else(free) else {
-            state.effects.push(Effect::Note(Note::NotExposed { check: id.clone() }));
-            set_listener(state, &id, None);
-            continue;
-        };
-        used.insert(port);
-        ports.insert(id.clone(), port);
-        set_listener(state, &id, Some(Listener { host, port }));
-    }
-    state.checks.exposes.ports = ports;
-}
-
 /// The service whose checks a proxy exposes, and the host of the listeners.
 fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)> {
     let proxy = service.persisted.definition.proxy.as_ref().filter(|proxy| proxy.expose.checks)?;
@@ -95,39 +62,6 @@ fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)
         return None;
     }
     Some((of.into(), service.host(settings).to_owned()))
-}
-
-/// The checks to expose, each with the host of its listener.
-fn checks_to_expose(state: &State) -> BTreeMap<CheckId, String> {
-    let mut exposed = BTreeMap::new();
-    for (service, host) in state.checks.exposes.proxies.values() {
-        for id in state.checks.of_service(service) {
-            if state.checks.get(&id).is_some_and(|check| can_be_exposed(&check.plan.run)) {
-                exposed.entry(id).or_insert_with(|| host.clone());
-            }
-        }
-    }
-    exposed
-}
-
-fn can_be_exposed(run: &Run) -> bool {
-    let Run::Probe(probe) = run else { return false };
-    matches!(*probe.spec, ProbeSpec::Http(_) | ProbeSpec::Grpc(_))
-}
-
-fn set_listener(state: &mut State, id: &CheckId, listener: Option<Listener>) {
-    let Some(check) = state.checks.get_mut(id) else { return };
-    if check.listener == listener {
-        return;
-    }
-    let exposed = listener.as_ref().map(|listener| {
-        let exposed_port = listener.port.into();
-        OtherFields::of(&HealthCheck { exposed_port, ..HealthCheck::default() })
-    });
-    Arc::make_mut(&mut check.row).other = exposed.unwrap_or_default();
-    check.listener = listener;
-    state.check_changed(id);
-    register::restart_check(state, id);
 }
 
 /// The probe with the listener as its target.

@@ -6,6 +6,7 @@ pub(crate) mod expose;
 pub(crate) mod flap;
 pub(crate) mod follow;
 pub(crate) mod history;
+pub(crate) mod listeners;
 pub(crate) mod plan;
 pub(crate) mod probe;
 pub(crate) mod run;

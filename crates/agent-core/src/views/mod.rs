@@ -187,9 +187,7 @@ impl Views {
         let topic = FeedTopic::Service(service.folded());
         let views = self.views.range((topic.clone(), Scope::default())..);
         let views = views.take_while(|((other, _), _)| *other == topic);
-        views
-            .filter_map(|(_, view)| view.sealed.as_ref())
-            .max_by_key(|it| (it.seal.index, it.seal.at_ms))
+        views.filter_map(|(_, view)| view.sealed.as_ref()).max_by_key(|it| it.recency())
     }
 
     /// The query of a stream, and its token; none if the stream has ended.

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tribune_state::LogIndex;
+use tribune_state::acl::RowFilter;
 use tribune_state::feed::{Batch, Position, Seal, TopicIndex, TopicRows};
+use tribune_state::{Answer, Index, LogIndex, Query, Rights};
 
 /// The rows of a topic.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -21,6 +22,14 @@ pub struct Content {
     pub changed_at: LogIndex,
 }
 
+impl Content {
+    /// None if these rows cannot answer the query.
+    pub fn answer(&self, query: &Query) -> Option<Answer> {
+        let (TopicIndex { index, is_filtered }, body) = (self.index, self.rows.answer(query)?);
+        Some(Answer { index, index_without_wait: index, at: self.at, body, is_filtered })
+    }
+}
+
 /// The instances of a service as a keeper hands them out.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SealedRows {
@@ -28,6 +37,21 @@ pub struct SealedRows {
     /// That of a server, for the seal.
     pub signature: Bytes,
     pub rows: TopicRows,
+}
+
+impl SealedRows {
+    /// Of two lists of a service, the one with the higher value counts.
+    pub fn recency(&self) -> (Index, u64) {
+        (self.seal.index, self.seal.at_ms)
+    }
+
+    /// The answer from the rows that these permissions show.
+    pub fn answer(self, query: &Query, rights: &Rights) -> Option<Answer> {
+        let (filter, mut rows) = (RowFilter::new(rights), Vec::from(self.rows));
+        rows.retain(|row| row.is_shown(&filter));
+        let index = TopicIndex { index: self.seal.index, is_filtered: filter.is_filtered() };
+        Content { rows: rows.into(), index, ..Content::default() }.answer(query)
+    }
 }
 
 /// When a server last confirmed something.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::RequestKind;
@@ -12,10 +11,9 @@ use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
 use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
 
-use super::connection::ReceivedAnswer;
+use super::ClientAgent;
+use super::link::{ServerLink, lock};
 use super::memory::AgentMemory;
-use super::reads::read_rows;
-use super::{ClientAgent, REQUESTS_BYTES_MAX, Shared, rights};
 use crate::cluster::{
     Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, Pending, Read,
     Signal, SignalOutcome, Status, Write,
@@ -34,48 +32,14 @@ const WHY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The bytes of a request besides its command.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
-pub(super) fn admit(shared: &Shared, priority: Priority, bytes: usize) -> Result<(), ClusterError> {
-    let waiting = shared.state().requests.bytes();
-    let has_room = priority.has_room(waiting + bytes, REQUESTS_BYTES_MAX);
-    if has_room { Ok(()) } else { Err(ClusterError::Overloaded) }
-}
-
-/// Counts a request against the limit of the configuration, unless it has none.
-pub(super) fn check_rate(shared: &Shared, has_limit: bool) -> Result<(), ClusterError> {
-    let now = shared.clock.now();
-    if !has_limit || shared.state().rate.as_mut().is_none_or(|limit| limit.allows(now)) {
-        return Ok(());
-    }
-    shared.metrics.rpc_exceeded.incr();
-    Err(ClusterError::RateLimited)
-}
-
-/// A server of an earlier version cannot read a token, and needs none.
-pub(super) async fn with_token<T, F: Future<Output = Result<T, ClusterError>>>(
-    shared: &Arc<Shared>,
-    caller: &Caller,
-    request: impl Fn(Caller) -> F,
-) -> Result<T, ClusterError> {
-    match request(caller.clone()).await {
-        Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
-            let rules =
-                Box::pin(super::reads::request_rules(shared, caller, Consistency::Stale)).await;
-            let has_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
-            // The agent may have moved to an upgraded server meanwhile.
-            request(if has_tokens { caller.clone() } else { Caller::Anonymous }).await
-        }
-        result => result,
-    }
-}
-
 async fn write_command(
-    shared: &Arc<Shared>,
+    link: &Arc<ServerLink>,
     command: Command,
     write: Write,
 ) -> Result<Outcome, ClusterError> {
-    check_datacenter(write.datacenter.as_deref(), &shared.greeting.datacenter)?;
+    check_datacenter(write.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
     let priority = Priority::of_write(&command, write.source);
-    check_rate(shared, priority != Priority::Essential)?;
+    link.check_rate(priority != Priority::Essential)?;
     // Anti-entropy repeats its writes itself, and must not keep the clients of the agent waiting.
     let kind = match write.source {
         Source::Agent => RequestKind::Sync,
@@ -86,15 +50,15 @@ async fn write_command(
     if have > limit + REQUEST_FIXED_BYTES {
         return Err(ClusterError::TooLarge { have, limit });
     }
-    admit(shared, priority, have)?;
-    match request_reply(shared, kind, work.into()).await?.as_ref() {
+    link.admit(priority, have)?;
+    match link.request_reply(kind, work.into()).await?.as_ref() {
         Reply::Written(outcome) => Ok(outcome.clone()),
         _ => Err(ClusterError::UnknownRequest),
     }
 }
 
 async fn send_signal(
-    shared: &Arc<Shared>,
+    link: &Arc<ServerLink>,
     signal: Signal,
     caller: Caller,
 ) -> Result<SignalOutcome, ClusterError> {
@@ -103,16 +67,20 @@ async fn send_signal(
         Caller::Anonymous => AgentWork::Signal(signal),
         caller => AgentWork::SignalOf(caller, signal),
     });
-    admit(shared, priority, work.len())?;
-    match request_reply(shared, RequestKind::Read, work.into()).await?.as_ref() {
+    link.admit(priority, work.len())?;
+    match link.request_reply(RequestKind::Read, work.into()).await?.as_ref() {
         Reply::Signalled(outcome) => Ok(outcome.clone()),
         _ => Err(ClusterError::UnknownRequest),
     }
 }
 
-async fn export(shared: Arc<Shared>, read: &Read, caller: Caller) -> Result<Export, ClusterError> {
-    check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
-    check_rate(&shared, true)?;
+async fn export(
+    link: Arc<ServerLink>,
+    read: &Read,
+    caller: Caller,
+) -> Result<Export, ClusterError> {
+    check_datacenter(read.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
+    link.check_rate(true)?;
     let id = random_u64();
     let kind =
         if read.consistency == Consistency::Stale { RequestKind::Stale } else { RequestKind::Read };
@@ -121,8 +89,8 @@ async fn export(shared: Arc<Shared>, read: &Read, caller: Caller) -> Result<Expo
             Caller::Anonymous => AgentWork::Export(id, step),
             caller => AgentWork::ExportOf(caller, id, step),
         };
-        let (shared, work) = (shared.clone(), agent_message::encode(&work));
-        async move { request_reply(&shared, kind, work.into()).await }
+        let (link, work) = (link.clone(), agent_message::encode(&work));
+        async move { link.request_reply(kind, work.into()).await }
     };
     let Reply::ExportHead(head) = *request(ExportStep::Begin(read.consistency)).await? else {
         return Err(ClusterError::UnknownRequest);
@@ -137,33 +105,20 @@ async fn export(shared: Arc<Shared>, read: &Read, caller: Caller) -> Result<Expo
     Ok(Export { head, parts: Box::pin(parts) })
 }
 
-async fn request_reply(
-    shared: &Arc<Shared>,
-    kind: RequestKind,
-    work: Bytes,
-) -> Result<Arc<Reply>, ClusterError> {
-    let answer = shared.request(kind, work).await?;
-    shared.note_shown();
-    match answer {
-        ReceivedAnswer::Reply(reply) => Ok(reply),
-        _ => Err(ClusterError::UnknownRequest),
-    }
-}
-
 /// Why an agent without any server in its pool has no leader.
 const NO_SERVER_KNOWN: &str = "this agent knows no server: set retry_join to the address of one, \
     or run `tribune join ADDRESS`";
 
 /// Why this agent has no leader. It asks its server.
-async fn why_no_leader(shared: &Arc<Shared>) -> Option<String> {
-    let own_cluster = shared.own_cluster.borrow().clone();
+async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
+    let own_cluster = link.dialer.own_cluster.borrow().clone();
     if let Some(cause) = own_cluster.why_no_server() {
         return Some(cause);
     }
-    if let Some(refusal) = shared.known().refusal.clone() {
+    if let Some(refusal) = lock(&link.dialer.refusal).clone() {
         return Some(refusal);
     }
-    if !shared.state().requests.is_connected() {
+    if !link.state().requests.is_connected() {
         let addresses: Vec<String> = own_cluster.servers.iter().map(ToString::to_string).collect();
         return Some(match addresses.as_slice() {
             [] => NO_SERVER_KNOWN.to_owned(),
@@ -171,7 +126,7 @@ async fn why_no_leader(shared: &Arc<Shared>) -> Option<String> {
         });
     }
     let work = agent_message::encode(&AgentWork::WhyNoLeader).into();
-    let answer = timeout(WHY_WAIT_MAX, request_reply(shared, RequestKind::Stale, work)).await;
+    let answer = timeout(WHY_WAIT_MAX, link.request_reply(RequestKind::Stale, work)).await;
     match answer.ok()?.ok()?.as_ref() {
         Reply::NoLeader(cause) => cause.clone(),
         _ => None,
@@ -185,7 +140,7 @@ impl Cluster for ClientAgent {
         write: Write,
     ) -> Pending<'_, Result<Outcome, ClusterError>> {
         Box::pin(async move {
-            let send = |write| write_command(&self.shared, command.clone(), write);
+            let send = |write| write_command(&self.link, command.clone(), write);
             let mut outcome = Err(ClusterError::UnknownRequest);
             if write.note.is_some() {
                 outcome = send(write.clone()).await;
@@ -193,11 +148,11 @@ impl Cluster for ClientAgent {
             // A server of an earlier version cannot read a note.
             if outcome == Err(ClusterError::UnknownRequest) {
                 let without_note = |caller| send(Write { caller, note: None, ..write.clone() });
-                outcome = with_token(&self.shared, &write.caller, without_note).await;
+                outcome = self.link.with_token(&write.caller, without_note).await;
             }
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have logged out.
-                self.shared.rights.forget(&write.caller);
+                self.store.lock().copies.rights.forget(&write.caller);
             }
             outcome
         })
@@ -208,7 +163,7 @@ impl Cluster for ClientAgent {
         query: Query,
         read: Read,
     ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
-        Box::pin(read_rows(&self.shared, query, read))
+        Box::pin(self.reader.read(query, read))
     }
 
     fn signal(
@@ -217,10 +172,8 @@ impl Cluster for ClientAgent {
         caller: Caller,
     ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
         Box::pin(async move {
-            with_token(&self.shared, &caller, |caller| {
-                send_signal(&self.shared, signal.clone(), caller)
-            })
-            .await
+            let send = |caller| send_signal(&self.link, signal.clone(), caller);
+            self.link.with_token(&caller, send).await
         })
     }
 
@@ -229,15 +182,15 @@ impl Cluster for ClientAgent {
         caller: Caller,
         consistency: Consistency,
     ) -> Pending<'_, Result<Rights, ClusterError>> {
-        Box::pin(async move { rights::of(&self.shared, &caller, consistency).await })
+        Box::pin(async move { self.store.rights(&caller, consistency).await })
     }
 
     fn login(&self, login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
         Box::pin(async {
             let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
-            check_rate(&self.shared, true)?;
-            admit(&self.shared, Priority::Write, work.len())?;
-            match request_reply(&self.shared, RequestKind::Once, work.into()).await?.as_ref() {
+            self.link.check_rate(true)?;
+            self.link.admit(Priority::Write, work.len())?;
+            match self.link.request_reply(RequestKind::Once, work.into()).await?.as_ref() {
                 Reply::Login(outcome) => Ok(outcome.clone()),
                 _ => Err(ClusterError::UnknownRequest),
             }
@@ -251,9 +204,9 @@ impl Cluster for ClientAgent {
     ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
         Box::pin(async {
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            check_rate(&self.shared, true)?;
-            admit(&self.shared, Priority::Write, work.len())?;
-            match request_reply(&self.shared, RequestKind::Read, work.into()).await?.as_ref() {
+            self.link.check_rate(true)?;
+            self.link.admit(Priority::Write, work.len())?;
+            match self.link.request_reply(RequestKind::Read, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),
                 _ => Err(ClusterError::UnknownRequest),
             }
@@ -261,45 +214,43 @@ impl Cluster for ClientAgent {
     }
 
     fn position(&self) -> u64 {
-        self.shared.state().contact.seen_at
+        self.link.state().contact.seen_at
     }
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
-        Box::pin(why_no_leader(&self.shared))
+        Box::pin(why_no_leader(&self.link))
     }
 
     fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
         Box::pin(async move {
-            with_token(&self.shared, &read.caller, |caller| {
-                export(self.shared.clone(), &read, caller)
-            })
-            .await
+            let begin = |caller| export(self.link.clone(), &read, caller);
+            self.link.with_token(&read.caller, begin).await
         })
     }
 
     fn memory_use(&self) -> Vec<MemoryUse> {
-        let answers = self.shared.answers().bytes();
-        let requests = self.shared.state().requests.bytes();
-        let views = ("views", "caches", self.shared.copies.views.bytes());
+        let answers = self.store.lock().copies.answers.bytes();
+        let requests = self.link.state().requests.bytes();
+        let views = ("views", "caches", self.store.views_bytes());
         vec![views, ("answers", "caches", answers), ("requests to servers", "queues", requests)]
     }
 
     fn set_limits(&self, limits: &ClusterLimits) {
         let at_once = limits.agent_requests_at_once.into();
-        self.shared.state().rate = RateLimit::new(limits.agent_requests_per_s, at_once);
+        self.link.state().rate = RateLimit::new(limits.agent_requests_per_s, at_once);
     }
 
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
-        Arc::new(AgentMemory::new(self.shared.clone(), caller.clone()))
+        Arc::new(AgentMemory::new(self.reader.clone(), caller.clone()))
     }
 
     fn feeds(&self) -> Feeds {
-        self.shared.copies.feeds.clone()
+        self.feeds.clone()
     }
 
     fn status(&self) -> Status {
         let contact = self.contact();
-        let status = self.shared.known().status.clone();
+        let status = self.link.state().status.clone();
         Status {
             leader: status.leader.filter(|_| contact.known_leader),
             is_leader: false,
@@ -309,10 +260,10 @@ impl Cluster for ClientAgent {
     }
 
     fn current_server(&self) -> Option<std::net::SocketAddr> {
-        self.shared.state().requests.current_server()
+        self.link.state().requests.current_server()
     }
 
     fn contact(&self) -> Contact {
-        self.shared.contact()
+        self.link.contact()
     }
 }

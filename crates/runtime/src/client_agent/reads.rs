@@ -1,248 +1,203 @@
-//! The reads of a client agent. A stale one comes from a view, else from a server. Without a server
-//! it comes from a keeper or from the last answer, whichever is newer.
+//! Carries out the reads of a client agent. [`ClientRead`] decides each step.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tribune_agent_core::client_agent::RequestKind;
+use tribune_agent_core::copies::{
+    ClientRead, ReadInput, ReadMode, ReadStep, Refusal, RememberedAnswer, WaitStep,
+};
+use tribune_agent_core::views::Confirmation;
 use tribune_replica::requests::{Priority, check_datacenter, wait_time};
-use tribune_state::acl::TokenRules;
 use tribune_state::codec::encode_query;
-use tribune_state::feed::FeedTopic;
-use tribune_state::{Caller, Query, Source, query};
+use tribune_state::feed::FeedQuery;
+use tribune_state::{Caller, Query, Source};
 
-use super::answers::RememberedAnswer;
-use super::cluster::{admit, check_rate, with_token};
-use super::connection::{ReceivedAnswer, ReceivedRows};
-use super::views::{self, ViewRead};
-use super::{Shared, keepers, rights};
+use super::keepers::Keepers;
+use super::link::{ReadResult, ReceivedRows, ServerLink};
+use super::store::CopyStore;
 use crate::clock::whole_ms;
-use crate::cluster::{ClusterError, Consistency, Contact, Read, Wait};
+use crate::cluster::ClusterError::{self, LeadershipLost, NoLeader};
+use crate::cluster::{Consistency, Contact, Read, Wait};
 use crate::entropy::random_u64;
-use crate::rpc::agent_message::{self, AgentRead, AgentWork};
-use crate::shared::{Rows, SharedAnswer};
+use crate::feed::batch_of;
+use crate::rpc::agent_message::AgentRead;
+use crate::shared::SharedAnswer;
 
-/// A longer answer is decoded on a thread for blocking work.
-const LONG_ANSWER_BYTES: usize = 256 << 10;
+type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 
-/// How long a stale read waits for a server if the agent has an answer of its own.
-pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
-
-type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
-
-/// How long a stale read waits for a server. After its start, an agent soon knows those that run.
-pub(super) fn stale_wait(shared: &Shared) -> Duration {
-    let knows_none = shared.own_cluster.borrow().servers.is_empty();
-    let is_alone = knows_none && !shared.state().requests.is_connected();
-    if is_alone { STALE_WAIT_MAX.saturating_sub(shared.clock.now()) } else { STALE_WAIT_MAX }
+/// The sources of answers.
+pub(super) struct Reader {
+    pub link: Arc<ServerLink>,
+    pub store: Arc<CopyStore>,
+    pub keepers: Arc<Keepers>,
+    /// Cancelled when the agent is about to stop, to end all waiting queries.
+    pub ending: CancellationToken,
 }
 
-/// Reads, and waits for a change if `read` says so.
-pub(super) async fn read_rows(shared: &Arc<Shared>, query: Query, read: Read) -> ReadResult {
-    check_datacenter(read.datacenter.as_deref(), &shared.greeting.datacenter)?;
-    check_rate(shared, read.source != Source::Agent)?;
-    with_token(shared, &read.caller, |caller| read_as(shared, &query, &read, caller)).await
-}
-
-async fn read_as(shared: &Arc<Shared>, query: &Query, read: &Read, caller: Caller) -> ReadResult {
-    let reading = Reading { shared, query, encoded: encode_query(query, &caller), read };
-    admit(shared, Priority::of_read(query, read), reading.encoded.len())?;
-    let view = ViewRead::new(shared, query, &read.caller);
-    let changed = match read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
-        Some(wait) => reading.await_change(view.as_ref(), wait).await,
-        None => None,
-    };
-    let answer = match (changed, view.filter(|_| reading.accepts_copy())) {
-        (Some(Ok(rows)), _) => reading.remember(&rows).await,
-        (Some(Err(error)), _) => Err(error),
-        // If the time is over, the client gets the current answer.
-        (None, Some(view)) if let Some(answer) = view.answer().await => Ok(answer),
-        (None, _) => reading.now().await,
-    };
-    if let Err(ClusterError::Denied(why)) = &answer {
-        shared.answers().forget(&reading.encoded);
-        if why.is_unknown_token() {
-            shared.rights.forget(&caller);
-            views::step(shared, |views, _| views.revoke(None, &caller));
-        }
+impl Reader {
+    /// Reads, and waits for a change if `read` says so.
+    pub async fn read(&self, query: Query, read: Read) -> ReadResult {
+        check_datacenter(read.datacenter.as_deref(), &self.link.dialer.greeting.datacenter)?;
+        self.link.check_rate(read.source != Source::Agent)?;
+        self.link.with_token(&read.caller, |caller| self.read_as(&query, &read, caller)).await
     }
-    answer
+
+    async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
+        let key = &encode_query(query, &caller);
+        self.link.admit(Priority::of_read(query, read), key.len())?;
+        let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
+        let (is_blocking, is_internal) = (read.wait.is_some(), read.source == Source::Agent);
+        let mode = ReadMode { accepts_copy, is_blocking, is_internal };
+        let core = ClientRead::new(query, &read.caller, key, mode);
+        let mut reading = Reading { reader: self, core, query, key, read };
+        let changed = match read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+            Some(wait) => reading.await_change(wait).await,
+            None => None,
+        };
+        let kind = if accepts_copy { RequestKind::Stale } else { RequestKind::Read };
+        let answer = match changed {
+            Some(rows) => reading.remember(rows).await,
+            // If the time is over, the client gets the current answer. The box keeps waits small.
+            None => Box::pin(reading.answer(kind)).await,
+        };
+        if let Err(ClusterError::Denied(why)) = &answer {
+            self.store.step(|it, _| it.copies.deny(key, &caller, why));
+        }
+        answer
+    }
+
+    async fn request(&self, key: &Bytes, read: &Read, kind: RequestKind, after: u64) -> RowsResult {
+        let seen_at =
+            if kind == RequestKind::Stale { self.link.state().contact.seen_at } else { 0 };
+        let sent = AgentRead { query: key.clone(), consistency: read.consistency, after, seen_at };
+        self.link.request_rows(kind, read.source, sent).await
+    }
+
+    async fn confirm_view(&self, query: FeedQuery, caller: &Caller) -> Result<(), ClusterError> {
+        let request = Query::Feed(Box::new(query.clone()));
+        let answer = self.link.request_own(&request, caller, Consistency::Stale).await?;
+        let (at, batch) = (answer.answer().at, batch_of(answer)?);
+        self.store.step(|it, now| it.copies.views.confirm(now.heard, (&query, caller), &batch, at));
+        Ok(())
+    }
 }
 
-/// A read that goes to a server.
+/// A read in progress.
 struct Reading<'a> {
-    shared: &'a Arc<Shared>,
+    reader: &'a Reader,
+    core: ClientRead<'a>,
     query: &'a Query,
-    encoded: Bytes,
+    key: &'a Bytes,
     read: &'a Read,
 }
 
 impl Reading<'_> {
-    async fn request(
-        &self,
-        kind: RequestKind,
-        after: u64,
-    ) -> Result<Arc<ReceivedRows>, ClusterError> {
-        let seen_at =
-            if kind == RequestKind::Stale { self.shared.state().contact.seen_at } else { 0 };
-        let (query, consistency) = (self.encoded.clone(), self.read.consistency);
-        let read = AgentRead { query, consistency, after, seen_at };
-        request_rows(self.shared, kind, self.read.source, read).await
-    }
-
-    fn accepts_copy(&self) -> bool {
-        self.read.is_cached || self.read.consistency == Consistency::Stale
-    }
-
     /// The answer of a server with a higher index; none if it is time to read the current one.
-    async fn await_change(
-        &self,
-        view: Option<&ViewRead<'_>>,
-        Wait { index, max }: Wait,
-    ) -> Option<Result<Arc<ReceivedRows>, ClusterError>> {
+    async fn await_change(&mut self, Wait { index, max }: Wait) -> Option<RowsResult> {
+        let Reader { store, ending, .. } = self.reader;
         let until = Instant::now() + wait_time(max, random_u64());
-        if let Some(view) = view
-            && let Some(has_changed) = view.await_change(index, until).await
-            && (!has_changed || self.accepts_copy())
-        {
-            return None;
+        loop {
+            let moment = self.reader.link.moment();
+            let mut view = {
+                // One lock covers the decision and the subscription, so no change is missed.
+                let mut state = store.lock();
+                match self.core.wait(&mut state.copies, &moment, index) {
+                    WaitStep::OnView(topic) => state.waiting.entry(topic).or_default().subscribe(),
+                    WaitStep::OnServer => break,
+                    WaitStep::Done => return None,
+                }
+            };
+            let _ = ending.run_until_cancelled(timeout_at(until, view.changed())).await?.ok()?;
         }
-        // After a change of the view this ends at once, and equal reads share it.
-        let change = timeout_at(until, self.request(RequestKind::Wait, index.0));
-        self.shared.ending.run_until_cancelled(change).await?.ok()
+        let change = self.reader.request(self.key, self.read, RequestKind::Wait, index.0);
+        ending.run_until_cancelled(timeout_at(until, change)).await?.ok()
     }
 
-    async fn now(&self) -> ReadResult {
-        if !self.accepts_copy() {
-            return self.remember(&self.request(RequestKind::Read, 0).await?).await;
-        }
-        let mut request = pin!(self.request(RequestKind::Stale, 0));
-        // A server whose machine is gone says nothing for a while.
-        let answered = match timeout(stale_wait(self.shared), &mut request).await {
-            Ok(answered) => answered,
-            Err(_) => match Box::pin(self.without_server()).await {
-                Err(ClusterError::NoLeader) => request.await,
-                own => return own,
-            },
+    async fn answer(&mut self, kind: RequestKind) -> ReadResult {
+        let Reading { reader, query, key, read, .. } = *self;
+        let (Reader { store, keepers, .. }, caller) = (reader, &read.caller);
+        let contact = |age| Contact { known_leader: false, last_contact_ms: whole_ms(age) };
+        let aged = |answer, age| Arc::new(SharedAnswer::of_server(answer, contact(age)));
+        let no_server = |is_pending| ReadInput::NoServer { is_pending, keepers: keepers.access() };
+        // It is sent when it is first awaited, and stays pending while copies are tried.
+        let mut request = pin!(reader.request(key, read, kind, 0));
+        let (mut input, mut failure) = (ReadInput::Start, NoLeader);
+        let rows = loop {
+            input = match store.step(|it, moment| self.core.step(&mut it.copies, moment, input)) {
+                ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
+                    Some(answer) => return Ok(answer),
+                    None => ReadInput::ViewUnusable,
+                },
+                ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
+                    Some(answer) => return Ok(aged(answer, age)),
+                    None => ReadInput::ViewUnusable,
+                },
+                ReadStep::FromKeeper(list, rights, age) => match list.answer(query, &rights) {
+                    Some(answer) => return Ok(aged(answer, age)),
+                    None => ReadInput::KeeperList(None),
+                },
+                ReadStep::FromLastAnswer(rows, age) => {
+                    return Arc::new(ReceivedRows::new(rows, contact(age))).decode().await;
+                }
+                ReadStep::ConfirmView(feed, wait_max) => {
+                    match timeout(wait_max, Box::pin(reader.confirm_view(feed, caller))).await {
+                        Ok(Ok(())) => ReadInput::ViewConfirmed,
+                        Err(_) | Ok(Err(NoLeader | LeadershipLost)) => ReadInput::ViewUnconfirmed,
+                        Ok(Err(_)) => ReadInput::ViewUnusable,
+                    }
+                }
+                ReadStep::AskServer(wait_max) => {
+                    let answered = match wait_max {
+                        Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
+                        None => Some(request.as_mut().await),
+                    };
+                    let is_pending = answered.is_none();
+                    match answered.unwrap_or(Err(NoLeader)) {
+                        Err(error @ (NoLeader | LeadershipLost)) => failure = error,
+                        rows => break rows,
+                    }
+                    no_server(is_pending)
+                }
+                ReadStep::AskKeepers(service) => {
+                    let now = reader.link.moment().now;
+                    ReadInput::KeeperList(Box::pin(keepers.list(now, &service)).await)
+                }
+                ReadStep::ResolveRights => {
+                    match Box::pin(store.rights(caller, Consistency::Stale)).await {
+                        Err(NoLeader) => ReadInput::Rights(None),
+                        rights => ReadInput::Rights(Some(rights?)),
+                    }
+                }
+                ReadStep::Refuse(Refusal::NeedsServer) => return Err(failure),
+                ReadStep::Refuse(_) => return Err(NoLeader),
+            };
         };
-        match answered {
-            Ok(rows) => self.remember(&rows).await,
-            Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {
-                Box::pin(self.without_server()).await
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn without_server(&self) -> ReadResult {
-        let (shared, caller) = (self.shared, &self.read.caller);
-        let of_keeper = keepers::answer(shared, self.query, caller).await;
-        let remembered = shared.answers().find(&self.encoded);
-        let Some(remembered) = remembered else { return of_keeper.ok_or(ClusterError::NoLeader) };
-        let contact = aged_contact(shared, &remembered);
-        let is_newer = |answer: &Arc<SharedAnswer>| {
-            answer.contact().is_some_and(|it| it.last_contact_ms < contact.last_contact_ms)
-        };
-        if let Some(answer) = of_keeper.filter(is_newer) {
-            return Ok(answer);
-        }
-        if rights::of(shared, caller, Consistency::Stale).await? != remembered.rights
-            && !shared.rights.allows_when_down()
-        {
-            return Err(ClusterError::NoLeader);
-        }
-        decode(&Arc::new(ReceivedRows::new(remembered.rows, contact))).await
+        self.remember(rows).await
     }
 
     /// Decodes an answer, and keeps it for the time without a server.
-    async fn remember(&self, rows: &Arc<ReceivedRows>) -> ReadResult {
-        let Reading { shared, query, encoded, read } = self;
-        shared.note_shown();
-        let answer = decode(rows).await?;
-        if matches!(query, Query::Feed(_)) {
+    async fn remember(&self, rows: RowsResult) -> ReadResult {
+        let (Reader { link, store, .. }, rows) = (self.reader, rows?);
+        link.note_shown();
+        let answer = rows.decode().await?;
+        if matches!(self.query, Query::Feed(_)) {
             return Ok(answer);
         }
-        let is_repeated = shared.answers().find(encoded).is_some();
-        let topic = FeedTopic::of(query).filter(|topic| {
-            // One read may be the only one of its kind: of a key, or of a name that does not exist.
-            let is_usual = !topic.has_keys() && !views::is_empty(&answer.answer().body);
-            let is_lasting =
-                read.wait.is_some() || self.accepts_copy() && (is_repeated || is_usual);
-            is_lasting && read.source != Source::Agent
+        let confirmed = store.step(|it, moment| {
+            self.core.note_answer(&mut it.copies, moment, &answer.answer().body);
+            let age = Duration::from_millis(rows.contact.last_contact_ms);
+            Confirmation { at: moment.now, age }
         });
-        if let Some(topic) = topic {
-            views::step(shared, |views, now| views.want(now, topic, &read.caller));
-        }
-        let (contact, received_at) = (rows.contact(), shared.clock.now());
-        if let Ok(rights) = rights::of(shared, &read.caller, Consistency::Stale).await {
-            let rows = rows.bytes().clone();
-            let remembered = RememberedAnswer { rows, contact, received_at, rights, version: None };
-            shared.answers().put(encoded.clone(), remembered);
+        if let Ok(rights) = store.rights(&self.read.caller, Consistency::Stale).await {
+            let last =
+                RememberedAnswer { rows: rows.bytes.clone(), confirmed, rights, version: None };
+            store.lock().copies.answers.put(self.key.clone(), last);
         }
         Ok(answer)
     }
-}
-
-pub(super) async fn request_rules(
-    shared: &Arc<Shared>,
-    caller: &Caller,
-    consistency: Consistency,
-) -> Result<Option<TokenRules>, ClusterError> {
-    let typed = query::own_rules();
-    let answer = request_own(shared, &typed.query, caller, consistency).await?;
-    Ok(Rows::of(answer, typed.rows)?.clone())
-}
-
-/// A read for the agent itself, which ends at once without a server and is not remembered.
-pub(super) async fn request_own(
-    shared: &Arc<Shared>,
-    query: &Query,
-    caller: &Caller,
-    consistency: Consistency,
-) -> ReadResult {
-    let (query, seen_at) = (encode_query(query, caller), shared.state().contact.seen_at);
-    admit(shared, Priority::Write, query.len())?;
-    let read = AgentRead { query, consistency, after: 0, seen_at };
-    decode(&request_rows(shared, RequestKind::Stale, Source::Agent, read).await?).await
-}
-
-pub(super) async fn decode(rows: &Arc<ReceivedRows>) -> ReadResult {
-    if rows.bytes().len() <= LONG_ANSWER_BYTES {
-        return rows.answer();
-    }
-    let rows = rows.clone();
-    let decoded = spawn_blocking(move || rows.answer()).await;
-    decoded.unwrap_or(Err(ClusterError::Stopping))
-}
-
-async fn request_rows(
-    shared: &Arc<Shared>,
-    kind: RequestKind,
-    source: Source,
-    read: AgentRead,
-) -> Result<Arc<ReceivedRows>, ClusterError> {
-    let request =
-        async |work| match shared.request(kind, agent_message::encode(&work).into()).await? {
-            ReceivedAnswer::Rows(rows) => Ok(rows),
-            _ => Err(ClusterError::UnknownRequest),
-        };
-    if source == Source::Agent {
-        match request(AgentWork::OwnRead(read.clone())).await {
-            // The server has an earlier version.
-            Err(ClusterError::UnknownRequest) => {}
-            result => return result,
-        }
-    }
-    request(AgentWork::Read(read)).await
-}
-
-/// The contact of a remembered answer, which says how old that is.
-fn aged_contact(shared: &Shared, remembered: &RememberedAnswer) -> Contact {
-    let age = shared.clock.now().saturating_sub(remembered.received_at);
-    let last_contact_ms = whole_ms(age).saturating_add(remembered.contact.last_contact_ms);
-    Contact { known_leader: false, last_contact_ms }
 }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -22,43 +21,10 @@ use tribune_state::Secret;
 
 use super::driver::Request;
 use crate::disk::private_file;
+pub use crate::server_call::{KeyringRequest, PoolReport};
 
 /// The most nodes that a report names.
 const NAMED_MAX: usize = 100;
-
-/// What an operator wants.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyringRequest {
-    #[serde(with = "SentAction")]
-    pub action: KeyAction,
-    pub key: Secret<Vec<u8>>,
-    pub relay_factor: u8,
-    /// True to leave out the pool of all datacenters.
-    pub is_local_only: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "KeyAction")]
-enum SentAction {
-    List,
-    Install,
-    Use,
-    Remove,
-}
-
-/// What the members of one pool have answered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PoolReport {
-    pub is_wan: bool,
-    /// The numbers of living members, of those that failed, and of those that did not answer.
-    pub nodes: usize,
-    pub failed: usize,
-    pub silent: usize,
-    /// The reasons of these, by node.
-    pub messages: BTreeMap<String, String>,
-    /// For each key in base64: how many members have it, and how many use it.
-    pub keys: Secret<BTreeMap<String, (usize, usize)>>,
-}
 
 /// The keys of this agent in one pool, and its way to those of the others.
 #[derive(Clone, Debug)]

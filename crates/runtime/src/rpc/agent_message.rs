@@ -160,9 +160,6 @@ pub(crate) enum Reply {
 /// The maximum size of the content of one frame with a part of an answer. Others pass in between.
 pub(crate) const PART_BYTES: usize = 64 << 10;
 
-/// The maximum size of an answer to an agent.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
-
 /// The format that this program writes.
 const FORMAT: u8 = 1;
 

@@ -6,7 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::net::sockopt;
 use tokio::io::{AsyncRead, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -17,11 +16,12 @@ use tribune_replica::{MessageError, ServerMessage};
 use super::dial::HANDSHAKE_TIME_MAX;
 use super::frame::{self, read_content, read_length};
 use super::snapshot::{self, SNAPSHOTS};
+use super::stream::set_options;
 use super::{
     CERTIFICATES, CLIENT_AGENTS, Channel, ClientConnection, FirstMessage, MESSAGE_FIXED_BYTES,
-    OpenConnection, ReceivedMessage, Shared, Stream, agent_message,
+    OpenConnection, Shared, Stream, agent_message,
 };
-use crate::server::replica_thread::ReplicaJob;
+use crate::server::jobs::{ReceivedMessage, ReplicaJob};
 
 /// The most connections at a time: those of servers, and new ones. A further one is closed.
 const PORT_CONNECTIONS_MAX: usize = 4096;
@@ -35,12 +35,6 @@ const ADDRESS_HANDSHAKES_MAX: usize = 16;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The most bytes of the first message of a client agent: names, tokens and a public key.
 const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
-/// A connection is silent for this long before the system asks whether the other end still exists.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
-/// The time between these questions.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
-/// The connection ends after so many without an answer.
-const KEEPALIVE_PROBES: u32 = 3;
 
 /// Accepts connections.
 pub(super) async fn serve(shared: &Arc<Shared>, listener: &TcpListener) {
@@ -205,13 +199,4 @@ async fn read_message(
 
 fn invalid(text: String) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, text)
-}
-
-/// Sends small messages at once, and notices a peer that is gone.
-pub(super) fn set_options(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
-    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
-    Ok(sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?)
 }

@@ -3,7 +3,7 @@
 //!
 //! A server sends on the connections that it dialled and receives on those that it accepted. Each
 //! pair has one for consensus and one for everything else, so that a large request does not delay a
-//! heartbeat. A connection begins with TLS or without, [`PROTOCOL`], its [`Channel`], the proofs of
+//! heartbeat. A connection begins with TLS or without, `PROTOCOL`, its [`Channel`], the proofs of
 //! both ends ([`PortAccess`]) and an introduction, which the acceptor answers with its own.
 //! Invariant: no call of [`Connections`] waits for another server.
 
@@ -23,33 +23,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tribune_replica::{MessageBody, ServerMessage};
 use tribune_storage::Disk;
 
 pub use self::access::PortAccess;
+pub(crate) use self::access::{
+    CERTIFICATES, CLIENT_AGENTS, OpenConnection, ReportedAddresses, Session,
+};
 #[cfg(test)]
-pub(crate) use self::access::tests::access_with_old;
-pub(crate) use self::access::{OpenConnection, ReportedAddresses, Session};
+pub(crate) use self::access::{PROTOCOL, tests::access_with_old};
 use self::agent_message::Greeting;
 use self::dial::Peer;
-use self::listen::set_options;
 use self::outbox::Outbox;
 use self::snapshot::SharedDisk;
 pub(crate) use self::snapshot::{FetchError, FetchedSnapshot, RemoteSnapshot};
 pub(crate) use self::stream::Stream;
 use crate::gossip::Members;
 use crate::metrics::{Counter, Registry};
-use crate::server::jobs::JobSender;
-use crate::server::replica_thread::ReplicaJob;
+use crate::server::jobs::{JobSender, ReceivedMessage, ReplicaJob};
 use crate::tls::built_in::CertificateRequest;
-
-/// The first byte of a connection of this protocol. Consul's own protocols have 0 to 9, TLS has 22.
-pub(crate) const PROTOCOL: u8 = 0xA7;
 
 /// The most bytes of received messages of a channel that wait for the replica. At this limit the
 /// server reads no further message, and its peers have to wait.
@@ -71,12 +68,6 @@ const BACKLOG: i32 = 4096;
 
 /// How long the end of the connections waits for blocking work, such as a look-up of a name.
 const STOP_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// The purpose of a connection of a client agent, where servers have their channel.
-pub(crate) const CLIENT_AGENTS: u8 = 4;
-
-/// The purpose of a connection on which a client agent asks for its certificate.
-pub(crate) const CERTIFICATES: u8 = 6;
 
 /// A connection of a client agent, which waits for the answer to its first message.
 #[derive(Debug)]
@@ -129,21 +120,6 @@ impl Channel {
             MessageBody::Raft(_) | MessageBody::SnapshotOffer(_) => Channel::Consensus,
             _ => Channel::Requests,
         }
-    }
-}
-
-/// A message from another server. It counts against the limit of its channel until it is dropped.
-pub(crate) struct ReceivedMessage {
-    pub message: ServerMessage,
-    received_at: Instant,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl ReceivedMessage {
-    /// The message, for the replica to process now.
-    pub fn into_message(mut self) -> ServerMessage {
-        self.message.waited(self.received_at.elapsed());
-        self.message
     }
 }
 

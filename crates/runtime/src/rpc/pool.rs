@@ -14,7 +14,7 @@ use tribune_replica::Input;
 use super::dial::{RETRY_DELAY_MAX, Retry, introduce};
 use super::{Channel, Shared};
 use crate::gossip::{Members, agents};
-use crate::server::replica_thread::ReplicaJob;
+use crate::server::jobs::ReplicaJob;
 
 /// The shortest time between two updates. In a large pool, many members may change at a time.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);

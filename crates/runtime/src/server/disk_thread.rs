@@ -9,8 +9,7 @@ use tribune_storage::{
     AppendError, Disk, DiskError, LogEvent, LogJob, LogOutput, LogWriter, Obstacle, SegmentPlan,
 };
 
-use super::jobs::JobSender;
-use super::replica_thread::ReplicaJob;
+use super::jobs::{JobSender, ReplicaJob};
 use crate::clock::Clock;
 
 /// A job for the disk's thread.

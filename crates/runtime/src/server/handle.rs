@@ -19,8 +19,7 @@ use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
 
 use super::access;
-use super::jobs::JobSender;
-use super::replica_thread::{ReplicaJob, Responder};
+use super::jobs::{JobSender, ReplicaJob, Responder};
 use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{

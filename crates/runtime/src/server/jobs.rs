@@ -7,13 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tribune_replica::requests::Priority;
+use tribune_replica::{ConfirmedRead, Input, ServerMessage, Signal, SignalOutcome};
 use tribune_state::codec::encoded_bytes;
+use tribune_state::stamp::Origin;
+use tribune_state::{Command, Outcome};
 
-use super::replica_thread::ReplicaJob;
-use crate::cluster::ClusterError;
+use super::failure::ServerFailure;
+use crate::cluster::{ClusterError, Write};
 
 /// The maximum bytes of the jobs in the queue. Further requests are refused, those of a low
 /// priority earlier.
@@ -24,6 +29,42 @@ const JOB_FIXED_BYTES: usize = 1 << 10;
 
 /// A slow disk must not keep writes from the other servers.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(1);
+
+/// Sends the answer to a request.
+pub(crate) type Responder<T> = oneshot::Sender<Result<T, ClusterError>>;
+
+/// A job for the replica's thread.
+pub(crate) enum ReplicaJob {
+    /// A write, with the origin that a client agent gave it.
+    Write(Command, Write, Option<Origin>, Responder<Outcome>),
+    /// A read that a quorum must confirm, with its query for the leader.
+    Read(Bytes, Responder<ConfirmedRead>),
+    /// A change of the data that only the leader holds.
+    Signal(Signal, Responder<SignalOutcome>),
+    /// A message from another server.
+    Received(ReceivedMessage),
+    /// An input from another thread of this server.
+    Input(Input),
+    /// A fatal error of another thread.
+    Failed(ServerFailure),
+    /// End the thread.
+    Stop,
+}
+
+/// A message from another server. It counts against the limit of its channel until it is dropped.
+pub(crate) struct ReceivedMessage {
+    pub message: ServerMessage,
+    pub received_at: Instant,
+    pub _permit: OwnedSemaphorePermit,
+}
+
+impl ReceivedMessage {
+    /// The message, for the replica to process now.
+    pub fn into_message(mut self) -> ServerMessage {
+        self.message.waited(self.received_at.elapsed());
+        self.message
+    }
+}
 
 /// The sending end of the queue.
 #[derive(Clone)]

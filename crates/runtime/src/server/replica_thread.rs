@@ -4,49 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{Priority, ServerAccess as _};
 use tribune_replica::{
     ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
-    Replica, RequestId, Signal, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
+    Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
 };
-use tribune_state::stamp::Origin;
-use tribune_state::{Command, Event, Outcome, View};
+use tribune_state::{Event, Outcome, View};
 use tribune_storage::{Batch, Disk, LogEvent, LogJob};
 
 use super::disk_thread::DiskJob;
-use super::jobs::{JobQueue, JobSender};
+use super::failure::ServerFailure;
+use super::jobs::{JobQueue, JobSender, ReplicaJob, Responder};
 use super::meter::Meter;
 use super::shared::Shared;
-use super::start::ServerFailure;
 use crate::background;
 use crate::clock::{Clock, wall_ms};
-use crate::cluster::{ClusterError, Write};
-use crate::rpc::{Connections, FetchError, FetchedSnapshot, ReceivedMessage, RemoteSnapshot};
-
-/// Sends the answer to a request.
-pub(crate) type Responder<T> = oneshot::Sender<Result<T, ClusterError>>;
-
-/// A job for the replica's thread.
-pub(crate) enum ReplicaJob {
-    /// A write, with the origin that a client agent gave it.
-    Write(Command, Write, Option<Origin>, Responder<Outcome>),
-    /// A read that a quorum must confirm, with its query for the leader.
-    Read(Bytes, Responder<ConfirmedRead>),
-    /// A change of the data that only the leader holds.
-    Signal(Signal, Responder<SignalOutcome>),
-    /// A message from another server.
-    Received(ReceivedMessage),
-    /// An input from another thread of this server.
-    Input(Input),
-    /// A fatal error of another thread.
-    Failed(ServerFailure),
-    /// End the thread.
-    Stop,
-}
+use crate::cluster::ClusterError;
+use crate::rpc::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
 
 /// The replica's thread.
 pub(crate) struct ReplicaThread<D> {

@@ -10,23 +10,22 @@ use tokio::sync::{mpsc, oneshot};
 use tribune_replica::boot::{self, BootError};
 use tribune_replica::clusters::ClusterId;
 use tribune_replica::requests::ServerAccess as _;
-use tribune_replica::{Fatal, Hello, Replica, ReplicaConfig, requests};
+use tribune_replica::{Hello, Replica, ReplicaConfig, requests};
 use tribune_state::NodeName;
 use tribune_state::catalog::Register;
 use tribune_state::connect::CaRoot;
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::{AutopilotSettings, ServerRow};
-use tribune_storage::{
-    AppendError, Disk, LogWriter, OpenError, RecoveredLog, SnapshotError, Wal, WalOptions,
-};
+use tribune_storage::{Disk, LogWriter, OpenError, RecoveredLog, Wal, WalOptions};
 
 use super::accepted_agents::ClientConnections;
 use super::disk_thread::DiskThread;
+use super::failure::ServerFailure;
 use super::handle::{Profile, Server};
 use super::identity::{Identity, IdentityError};
-use super::jobs::{JobSender, queue};
+use super::jobs::{JobSender, ReplicaJob, queue};
 use super::meter::Meter;
-use super::replica_thread::{ReplicaJob, ReplicaThread, Requests};
+use super::replica_thread::{ReplicaThread, Requests};
 use super::shared::Shared;
 use crate::clock::{Clock, wall_ms};
 use crate::cluster::Cluster;
@@ -125,36 +124,6 @@ fn boot_advice(error: &BootError) -> &'static str {
         BootError::Snapshot(_) | BootError::Restore(_) => RESTORE,
         // They say what to do.
         BootError::Members | BootError::OtherServer(_) | BootError::Replica(_) => "",
-    }
-}
-
-/// A fatal error of a running server: to continue could lose or corrupt data.
-#[derive(Debug, thiserror::Error)]
-pub enum ServerFailure {
-    /// An entry cannot be applied, or consensus failed.
-    #[error(transparent)]
-    Replica(#[from] Fatal),
-    /// The log cannot continue.
-    #[error(transparent)]
-    Log(#[from] AppendError),
-    /// The disk failed while a snapshot was written, and earlier writes may be lost.
-    #[error(transparent)]
-    Snapshot(#[from] SnapshotError),
-    /// The leader's snapshot cannot be loaded.
-    #[error("the leader's snapshot cannot be loaded: {0}")]
-    LeaderSnapshot(#[from] BootError),
-    /// A thread panicked.
-    #[error("the {0} thread of the server ended because of a bug")]
-    Thread(&'static str),
-}
-
-impl ServerFailure {
-    /// The cluster for which that of this server ends; none after a real failure.
-    pub fn successor(&self) -> Option<ClusterId> {
-        match self {
-            ServerFailure::Replica(Fatal::GivesWay { cluster, .. }) => Some(*cluster),
-            _ => None,
-        }
     }
 }
 

@@ -3,18 +3,42 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+use tribune_agent_core::copies::{Copies, DownPolicy, Moment, RightsCache, RightsStep};
 use tribune_agent_core::views::keepers::holders;
-use tribune_agent_core::views::{Found, StreamId, Views};
+use tribune_agent_core::views::{Confirmation, Found, StreamId, Views};
 use tribune_state::feed::{FeedTopic, Scope};
 use tribune_state::{Caller, Index, Rights, ServiceName};
 
-use super::history::{History, bytes};
+use super::history::{History, bytes, resolver};
+use super::server::Server;
 use crate::violation::{RuleResult, Violation, hold};
+
+/// The setting `acl.token_ttl`.
+pub const TOKEN_TTL: Duration = Duration::from_secs(3);
+
+/// What servers have told an agent about permissions, recorded apart from the code under test.
+#[derive(Default)]
+pub struct ToldRights {
+    /// The last ones that it fetched for each token.
+    pub fetched: BTreeMap<Caller, Rights>,
+    /// The same at the time of each remembered answer.
+    pub of_answers: BTreeMap<Bytes, Option<Rights>>,
+    /// The highest index on each stream.
+    pub streamed: BTreeMap<StreamId, Index>,
+}
 
 #[derive(Default)]
 pub struct Agent {
     pub name: String,
-    pub views: Views,
+    pub copies: Copies,
+    pub down_policy: DownPolicy,
+    pub started_at: Duration,
+    /// When a server last sent anything, or the connection ended.
+    pub heard_at: Duration,
+    /// It reaches no server before this time.
+    pub cut_until: Duration,
+    pub told: ToldRights,
     /// The number and the token of each stream that a server has.
     pub streams: BTreeMap<StreamId, Option<(u64, Caller)>>,
     /// None while it has no connection.
@@ -28,6 +52,62 @@ pub struct Agent {
 }
 
 impl Agent {
+    pub fn new(name: String, down_policy: DownPolicy, age_max: Duration) -> Agent {
+        let rights = RightsCache::new(resolver().into(), TOKEN_TTL, down_policy);
+        let copies = Copies { rights, age_max, ..Copies::default() };
+        Agent { name, copies, down_policy, ..Agent::default() }
+    }
+
+    pub fn restart(&mut self, now: Duration) {
+        let (moment, age_max) = (self.moment(now), self.copies.age_max);
+        let saved = self.copies.views.save(moment.now, moment.wall_ms, Duration::ZERO);
+        let fresh = Agent::new(self.name.clone(), self.down_policy, age_max);
+        *self =
+            Agent { started_at: now, heard_at: self.heard_at, cut_until: self.cut_until, ..fresh };
+        self.copies.views = Views::restore(saved, moment.wall_ms, age_max);
+    }
+
+    /// The wall clock is the time of the world, and the agent's own clock starts with its process.
+    pub fn moment(&self, now: Duration) -> Moment {
+        let at = self.heard_at.saturating_sub(self.started_at);
+        Moment {
+            now: now - self.started_at,
+            wall_ms: now.as_millis().try_into().unwrap_or(u64::MAX),
+            heard: Confirmation { at, age: Duration::ZERO },
+            shown_at: 0,
+            is_connected: self.server.is_some(),
+            knows_server: true,
+        }
+    }
+
+    /// Resolves the permissions of a caller as the shipped cache directs.
+    pub fn rights(
+        &mut self,
+        now: Duration,
+        history: &History,
+        server: Option<&Server>,
+        caller: &Caller,
+    ) -> Option<Rights> {
+        let (moment, cache) = (self.moment(now), &mut self.copies.rights);
+        let mut renew = |cache: &mut RightsCache| {
+            let rights = history.rights(server?.index(), caller);
+            cache.confirm(moment.now, caller, &rights);
+            self.told.fetched.insert(caller.clone(), rights.clone());
+            Some(rights)
+        };
+        match cache.resolve(&moment, caller) {
+            RightsStep::Use(rights) => Some(rights),
+            RightsStep::UseAndRenew(rights) => {
+                renew(cache);
+                Some(rights)
+            }
+            RightsStep::AskServer { outdated, .. } => {
+                renew(cache).or_else(|| cache.without_server(moment.now, caller, outdated))
+            }
+            RightsStep::Refuse(_) => None,
+        }
+    }
+
     pub fn check_view(
         &mut self,
         history: &History,
@@ -40,8 +120,11 @@ impl Agent {
         hold("views never go back", before <= Some(position.index), || {
             format!("{topic:?} was at {before:?}")
         })?;
-        // The agent may not know yet that the token has other rights, but it had these.
-        let all_rights = (1..=history.newest().0).rev().map(|it| history.rights(Index(it), caller));
+        // The agent may not know yet that the token has other rights, but it had these, and
+        // not only before the last batch of its stream.
+        let since = self.told.streamed.get(&StreamId::Token(caller.digest())).map_or(1, |it| it.0);
+        let all_rights =
+            (since..=history.newest().0).rev().map(|it| history.rights(Index(it), caller));
         let mut all_rights =
             all_rights.filter(|it| Some(it.fingerprint()) == position.scope.map(|it| it.rights));
         let Some(rights) = all_rights.next() else {
@@ -62,7 +145,7 @@ impl Agent {
         service: &ServiceName,
     ) -> Result<bool, Violation> {
         let keepers = || self.keepers.iter().map(String::as_str);
-        let Some(sealed) = self.views.hand_out(service, &self.name, keepers()) else {
+        let Some(sealed) = self.copies.views.hand_out(service, &self.name, keepers()) else {
             return Ok(false);
         };
         let has_place = holders(service, keepers()).contains(&self.name.as_str());

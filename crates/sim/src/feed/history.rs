@@ -108,7 +108,7 @@ impl History {
             (key, _) => set(rng, key, 1),
         };
         let command = match rng.below(100) {
-            0..2 => {
+            0..2 | 94.. => {
                 let row = policy(1 + rng.place(2), rng.chance(500));
                 Command::Acl(AclCommand::Update(Box::new(row)))
             }

@@ -8,4 +8,5 @@ mod agent;
 mod history;
 mod reader;
 mod server;
+mod stale_read;
 pub mod world;

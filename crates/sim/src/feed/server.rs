@@ -9,7 +9,7 @@ use tribune_replica::requests::local::LocalServer;
 use tribune_replica::requests::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
 use tribune_replica::{Role, StateUpdate};
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Seal};
-use tribune_state::{Body, Caller, Entry, LogIndex, Query, Store};
+use tribune_state::{Body, Caller, Entry, Index, LogIndex, Query, Store};
 
 use super::history::resolver;
 
@@ -49,6 +49,10 @@ impl Server {
 
     pub fn applied(&self) -> usize {
         usize::try_from(self.store.at().0).unwrap_or_default()
+    }
+
+    pub fn index(&self) -> Index {
+        Index(self.store.at().0)
     }
 
     pub fn apply(&mut self, entries: &[Entry]) {

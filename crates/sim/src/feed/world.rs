@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_agent_core::copies::DownPolicy::{Allow, AsyncCache, Deny, ExtendCache};
 use tribune_agent_core::views::keepers::holders;
-use tribune_agent_core::views::{Confirmation, StreamId, ViewEffect, Views};
+use tribune_agent_core::views::{Confirmation, StreamId, ViewEffect};
 use tribune_state::feed::{FeedQuery, FeedTopic};
 use tribune_state::{Caller, ServiceName};
 
@@ -14,6 +15,7 @@ use super::agent::Agent;
 use super::history::{History, SERVICES, TOKENS, any_of, any_topic, bytes};
 use super::reader::Reader;
 use super::server::{Message, Server};
+use super::stale_read::StaleRead;
 use crate::queue::Queue;
 use crate::rng::{Rng, Stream};
 use crate::run::Simulated;
@@ -66,9 +68,7 @@ impl World {
             .for_each(|it| queue.after(Duration::ZERO, it));
         World {
             servers: (0..SERVERS).map(|_| Some(Server::start(&history.entries))).collect(),
-            agents: (0..AGENTS)
-                .map(|it| Agent { name: format!("k{it}"), ..Agent::default() })
-                .collect(),
+            agents: (0..AGENTS).map(|number| any_agent(number, &mut rng)).collect(),
             readers: (0..READERS).map(|_| Reader::new(&mut rng)).collect(),
             streams: BTreeMap::new(),
             last_stream: 0,
@@ -83,6 +83,10 @@ impl World {
 
     fn is_calm(&self) -> bool {
         self.queue.now() > self.scale.duration
+    }
+
+    fn uptime(&self, agent: usize) -> Duration {
+        self.queue.now() - self.agents[agent].started_at
     }
 
     fn again(&mut self, mean: Duration, event: Event) {
@@ -142,16 +146,17 @@ impl World {
                     self.stats.done("answer of a keeper");
                 }
             }
-            _ => return self.read_view(agent),
+            5..8 => return self.read_view(agent),
+            _ => return self.read_stale(agent),
         }
         Ok(())
     }
 
     fn read_view(&mut self, number: usize) -> RuleResult {
-        let (topic, now) = (any_topic(&mut self.rng), self.queue.now());
+        let (topic, now) = (any_topic(&mut self.rng), self.uptime(number));
         let (caller, agent) =
             (Caller::from(any_of(&mut self.rng, &TOKENS)), &mut self.agents[number]);
-        let found = agent.views.find(now, 0, &topic, &caller.digest());
+        let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
         if let Some(found) = &found {
             agent.check_view(&self.history, &topic, &caller, found)?;
             self.stats.done(if found.age.is_none() {
@@ -169,9 +174,28 @@ impl World {
         if found.is_none_or(|it| !it.is_followed || self.rng.chance(200))
             && let Some((batch, at)) = server.read(&query, &caller)
         {
-            agent.views.confirm(confirmation(now), (&query, &caller), &batch, at);
-            agent.views.want(now, topic, &caller);
+            agent.copies.views.confirm(confirmation(now), (&query, &caller), &batch, at);
+            agent.copies.views.want(now, topic, &caller);
         }
+        self.carry_out(number);
+        Ok(())
+    }
+
+    fn read_stale(&mut self, number: usize) -> RuleResult {
+        // Most decisions are made without a server.
+        let cut_off = self.agents.iter().position(|agent| agent.server.is_none());
+        let number = cut_off.filter(|_| self.rng.chance(700)).unwrap_or(number);
+        let (topic, keeper) = (any_topic(&mut self.rng), &self.agents[self.rng.place(AGENTS)]);
+        let (views, keepers) = (&keeper.copies.views, keeper.keepers.iter().map(String::as_str));
+        let list = match &topic {
+            FeedTopic::Service(service) => views.hand_out(service, &keeper.name, keepers).cloned(),
+            _ => None,
+        };
+        let (agent, caller) = (&mut self.agents[number], any_of(&mut self.rng, &TOKENS).into());
+        let server = agent.server.and_then(|it| self.servers[it].as_ref());
+        let (history, now) = (&self.history, self.queue.now());
+        let read = StaleRead { agent, server, history, now, topic, caller };
+        self.stats.done(read.run(list, self.rng.chance(200))?);
         self.carry_out(number);
         Ok(())
     }
@@ -190,9 +214,7 @@ impl World {
             }
             3..5 => {
                 self.disconnect(agent);
-                let Agent { name, views, .. } = std::mem::take(&mut self.agents[agent]);
-                let views = Views::restore(views.save(now, 0, Duration::ZERO), 0, Duration::MAX);
-                self.agents[agent] = Agent { name, views, ..Agent::default() };
+                self.agents[agent].restart(now);
                 "agent restarted"
             }
             5..7 => {
@@ -203,6 +225,7 @@ impl World {
             }
             _ => {
                 self.disconnect(agent);
+                self.agents[agent].cut_until = now + self.rng.around(Duration::from_secs(4));
                 "link cut"
             }
         };
@@ -221,12 +244,14 @@ impl World {
         for id in Vec::from_iter(self.agents[number].streams.keys().cloned()) {
             self.end_stream(number, &id);
         }
-        self.agents[number].server = None;
+        if self.agents[number].server.take().is_some() {
+            self.agents[number].heard_at = self.queue.now();
+        }
     }
 
     fn end_stream(&mut self, number: usize, id: &StreamId) {
         let agent = &mut self.agents[number];
-        agent.views.lose(id, confirmation(self.queue.now()));
+        agent.copies.views.lose(id, confirmation(self.queue.now() - agent.started_at));
         if let Some((stream, _)) = agent.streams.get_mut(id).and_then(Option::take) {
             self.streams.remove(&stream);
             self.servers.iter_mut().flatten().for_each(|server| server.cancel(stream));
@@ -234,21 +259,23 @@ impl World {
     }
 
     fn maintain(&mut self, number: usize) {
-        let (now, other, is_calm) = (self.queue.now(), self.rng.place(SERVERS), self.is_calm());
+        let (now, other, is_calm) = (self.uptime(number), self.rng.place(SERVERS), self.is_calm());
         let all = Vec::from_iter(self.agents.iter().map(|agent| agent.name.clone()));
         let agent = &mut self.agents[number];
         if is_calm {
             agent.keepers = all;
+        } else if self.queue.now() < agent.cut_until {
+            return;
         }
         agent.server = agent.server.or(self.servers[other].as_ref().map(|_| other));
         let Some(server) = agent.server.and_then(|it| self.servers[it].as_mut()) else { return };
         for service in SERVICES.map(ServiceName::from) {
             if holders(&service, agent.keepers.iter().map(String::as_str)).contains(&&*agent.name) {
-                agent.views.want(now, FeedTopic::Service(service), &TOKENS[0].into());
+                agent.copies.views.want(now, FeedTopic::Service(service), &TOKENS[0].into());
             }
         }
         for (id, stream) in agent.streams.iter_mut().filter(|(_, stream)| stream.is_none()) {
-            if let Some((query, caller)) = agent.views.subscription(id) {
+            if let Some((query, caller)) = agent.copies.views.subscription(id) {
                 self.last_stream += 1;
                 self.streams.insert(self.last_stream, (number, id.clone()));
                 *stream = Some((self.last_stream, caller.clone()));
@@ -261,17 +288,29 @@ impl World {
     fn arrive(&mut self, stream: u64, message: Message) {
         let Some((number, id)) = self.streams.get(&stream).cloned() else { return };
         let agent = &mut self.agents[number];
-        let Some(Some((_, caller))) = agent.streams.get(&id) else { return };
+        let Some(Some((_, caller))) = &agent.streams.get(&id).cloned() else { return };
+        let now = self.queue.now();
+        agent.heard_at = now;
         let goes_on = match (message, &id) {
             (Message::Batch(batch, at), _) => {
-                agent.views.receive(self.queue.now(), &id, caller, &batch, at)
+                // A server that lags only repeats the position of the agent.
+                if batch.end.index.0 <= at.0 {
+                    let streamed = agent.told.streamed.entry(id.clone()).or_default();
+                    *streamed = batch.end.index.max(*streamed);
+                }
+                if agent.copies.forget_changed_rights(caller, &batch) {
+                    let server = agent.server.and_then(|it| self.servers[it].as_ref());
+                    agent.rights(now, &self.history, server, caller);
+                }
+                agent.copies.views.receive(now - agent.started_at, &id, caller, &batch, at)
             }
-            (Message::Seal(seal), _) => {
-                agent.views.seal(&id, seal, Bytes::new());
+            (Message::Seal(mut seal), _) => {
+                seal.at_ms = agent.moment(now).wall_ms;
+                agent.copies.views.seal(&id, seal, Bytes::new());
                 true
             }
             (Message::Denied, StreamId::View(topic, _)) => {
-                agent.views.revoke(Some(topic), caller);
+                agent.copies.revoke(Some(topic), caller);
                 false
             }
             (Message::Denied, StreamId::Token(_)) => false,
@@ -283,12 +322,13 @@ impl World {
     }
 
     fn carry_out(&mut self, number: usize) {
-        for effect in self.agents[number].views.take_effects() {
+        for effect in self.agents[number].copies.views.take_effects() {
             match effect {
                 ViewEffect::Start(id) => drop(self.agents[number].streams.insert(id, None)),
                 ViewEffect::Stop(id) => {
                     self.end_stream(number, &id);
                     self.agents[number].streams.remove(&id);
+                    self.agents[number].told.streamed.remove(&id);
                     if let StreamId::View(topic, scope) = id {
                         self.agents[number].positions.remove(&(topic, Some(scope)));
                     }
@@ -317,7 +357,7 @@ impl World {
             let (topic, agent) =
                 (any_topic(&mut self.rng), &mut self.agents[self.rng.place(AGENTS)]);
             let (caller, query) = (Caller::from(any_of(&mut self.rng, &TOKENS)), topic.query());
-            let found = agent.views.find(now, 0, &topic, &caller.digest());
+            let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
             let Some(found) = found.filter(|found| found.is_followed) else { continue };
             let truth =
                 self.history.state(newest).body(&query, &self.history.rights(newest, &caller));
@@ -331,7 +371,7 @@ impl World {
             let query = FeedTopic::Service(service.clone()).query();
             let truth = bytes(&self.history.state(newest).body(&query, &Default::default()));
             let is_current = |agent: &&Agent| {
-                let sealed = agent.views.hand_out(
+                let sealed = agent.copies.views.hand_out(
                     &service,
                     &agent.name,
                     agent.keepers.iter().map(String::as_str),
@@ -343,6 +383,12 @@ impl World {
         }
         Ok(())
     }
+}
+
+fn any_agent(number: usize, rng: &mut Rng) -> Agent {
+    let down_policy = [ExtendCache, ExtendCache, AsyncCache, Deny, Allow][rng.place(5)];
+    let age_max = Duration::from_secs([1, 4, u64::MAX][rng.place(3)]);
+    Agent::new(format!("k{number}"), down_policy, age_max)
 }
 
 fn confirmation(at: Duration) -> Confirmation {

@@ -9,25 +9,24 @@ mod hold;
 mod own_rights;
 mod pass;
 
-use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_replica::agents;
 use tribune_state::acl::AgentTokens;
 
-pub(super) use self::ask::answer;
-pub(super) use self::hold::held_count;
+pub(super) use self::ask::Keepers;
+pub(super) use self::hold::Keeper;
 use self::pass::Pass;
-use super::{ClientAgent, Shared};
+use super::link::Dialer;
+use super::store::CopyStore;
 use crate::clock::wall_ms;
-use crate::cluster::ClusterError;
+use crate::cluster::{Cluster, ClusterError};
 use crate::disk::private_file;
 use crate::gossip::Members;
 
@@ -51,54 +50,51 @@ pub struct KeeperConfig {
     pub listener: Option<TcpListener>,
 }
 
-#[derive(Default)]
-pub(super) struct Keepers {
-    /// By their names.
-    living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The last ones while there was a server. An agent that has left the pool knows no others.
-    remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    pass: ArcSwapOption<Pass>,
-    lists: Mutex<ask::Lists>,
-}
-
-pub(super) async fn run(agent: ClientAgent, config: KeeperConfig) {
+pub(super) async fn run(
+    agent: &dyn Cluster,
+    store: &Arc<CopyStore>,
+    keepers: &Arc<Keepers>,
+    config: KeeperConfig,
+) {
     let KeeperConfig { members, tokens, data_dir, listener } = config;
-    let shared = &agent.shared;
     if let Some(data_dir) = &data_dir
         && let Some(pass) = Pass::load(data_dir)
     {
         if wall_ms() < pass.note.until_ms {
-            own_rights::load(shared, &tokens.borrow(), data_dir);
+            own_rights::load(store, &tokens.borrow(), data_dir);
         }
-        shared.copies.keepers.pass.store(Some(Arc::new(pass)));
+        keepers.pass.store(Some(Arc::new(pass)));
     }
     let has_keepers = watch::Sender::new(listener.is_some());
     let keep = async {
         if let Some(listener) = listener {
-            tokio::join!(hold::hold(&agent, &tokens), hold::serve(shared, listener));
+            let keeper = Keeper { store: store.clone(), keepers: keepers.clone() };
+            tokio::join!(keeper.hold(agent, &tokens), keeper.serve(listener));
         }
     };
-    let renew = renew(&agent, has_keepers.subscribe(), tokens.clone(), data_dir.clone());
-    tokio::join!(follow_pool(shared, members, &has_keepers, data_dir), renew, keep);
+    let renew =
+        renew(agent, store, keepers, has_keepers.subscribe(), tokens.clone(), data_dir.clone());
+    let follow = follow_pool(keepers, &store.link.dialer, members, &has_keepers, data_dir);
+    tokio::join!(follow, renew, keep);
 }
 
 async fn follow_pool(
-    shared: &Shared,
+    keepers: &Keepers,
+    Dialer { own_cluster, greeting, .. }: &Dialer,
     mut members: watch::Receiver<Members>,
     has_keepers: &watch::Sender<bool>,
     data_dir: Option<PathBuf>,
 ) {
-    let (keepers, file) = (&shared.copies.keepers, data_dir.map(|dir| dir.join(FILE)));
+    let file = data_dir.map(|dir| dir.join(FILE));
     let saved = file.as_ref().and_then(|file| private_file::read_cached(file, FILE_BYTES_MAX));
     keepers.remembered.store(Arc::new(saved.unwrap_or_default()));
     loop {
-        let cluster = shared.own_cluster.borrow().id().map(|cluster| cluster.id);
-        let living =
-            agents::keepers(&members.borrow_and_update(), &shared.greeting.datacenter, cluster);
+        let cluster = own_cluster.borrow().id().map(|cluster| cluster.id);
+        let living = agents::keepers(&members.borrow_and_update(), &greeting.datacenter, cluster);
         has_keepers.send_if_modified(|has| !living.is_empty() && !std::mem::replace(has, true));
         let living = Arc::new(living);
         keepers.living.store(living.clone());
-        let has_server = !shared.own_cluster.borrow().servers.is_empty();
+        let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server
             && !living.is_empty()
             && keepers.remembered.swap(living.clone()) != living
@@ -115,26 +111,28 @@ async fn follow_pool(
 
 /// Keeps the note of this agent valid, once the pool has a keeper.
 async fn renew(
-    agent: &ClientAgent,
+    agent: &dyn Cluster,
+    store: &Arc<CopyStore>,
+    keepers: &Keepers,
     mut has_keepers: watch::Receiver<bool>,
     mut tokens: watch::Receiver<AgentTokens>,
     data_dir: Option<PathBuf>,
 ) {
-    let (shared, mut is_reported) = (&agent.shared, false);
+    let mut is_reported = false;
     // The sender outlives this.
     let _ = has_keepers.wait_for(|has| *has).await.map(drop);
     loop {
         let (own, began) = (tokens.borrow_and_update().clone(), Instant::now());
         let pause = match Pass::request(agent, own.agent.or(&own.default), data_dir.clone()).await {
             Ok(pass) => {
-                shared.copies.keepers.pass.store(Some(Arc::new(pass)));
-                own_rights::renew(shared, &own, data_dir.as_deref()).await;
+                keepers.pass.store(Some(Arc::new(pass)));
+                own_rights::renew(store, &own, data_dir.as_deref()).await;
                 is_reported = false;
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
                 if matches!(error, ClusterError::Denied(_)) {
-                    shared.copies.keepers.pass.store(None);
+                    keepers.pass.store(None);
                     data_dir.as_deref().into_iter().for_each(Pass::remove);
                 }
                 if !std::mem::replace(&mut is_reported, true) {

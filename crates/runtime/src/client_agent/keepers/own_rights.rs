@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, TokenRules};
 
-use super::super::{Shared, rights};
+use super::super::store::CopyStore;
 use super::FILE_BYTES_MAX;
 use crate::cluster::Consistency;
 use crate::disk::private_file;
@@ -20,25 +20,26 @@ const FILE: &str = "keeper-rights.bin";
 /// By the hash of the token.
 type SavedRules = BTreeMap<Vec<u8>, TokenRules>;
 
-pub(super) async fn renew(shared: &Arc<Shared>, tokens: &AgentTokens, data_dir: Option<&Path>) {
+pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut all = SavedRules::new();
     for (hash, caller) in callers(tokens) {
-        let _ = rights::of(shared, &caller, Consistency::Stale).await;
-        let confirmed = shared.rights.last(&caller, shared.clock.now());
+        let _ = store.rights(&caller, Consistency::Stale).await;
+        let confirmed = store.step(|it, moment| it.copies.rights.last(moment, &caller));
         all.extend(confirmed.and_then(|it| Some((hash, it.rules()?.clone()))));
     }
-    if let Some(file) = data_dir.filter(|_| shared.rights.ttl().is_some()).map(|dir| dir.join(FILE))
+    if let Some(file) =
+        data_dir.filter(|_| store.resolver.settings.is_enabled).map(|dir| dir.join(FILE))
     {
         let _ = spawn_blocking(move || private_file::write_cached(&file, &all)).await;
     }
 }
 
-pub(super) fn load(shared: &Shared, tokens: &AgentTokens, data_dir: &Path) {
+pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
     let mut all: SavedRules =
         private_file::read_cached(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
     for (hash, caller) in callers(tokens) {
         if let Some(rules) = all.remove(&hash) {
-            shared.rights.recall(&caller, rules);
+            store.lock().copies.rights.recall(&caller, rules);
         }
     }
 }

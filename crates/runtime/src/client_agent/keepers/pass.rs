@@ -20,9 +20,8 @@ use tokio::task::spawn_blocking;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tribune_state::Caller;
 
-use super::super::ClientAgent;
 use crate::clock::wall_ms;
-use crate::cluster::{Cluster as _, ClusterError};
+use crate::cluster::{Cluster, ClusterError};
 use crate::disk::private_file;
 use crate::rpc::{agent_message, frame};
 use crate::server_call::{CallOutcome, ServerCall};
@@ -57,7 +56,7 @@ impl Pass {
 
     /// Makes a certificate, and asks a server for its note.
     pub async fn request(
-        agent: &ClientAgent,
+        agent: &dyn Cluster,
         caller: Caller,
         data_dir: Option<PathBuf>,
     ) -> Result<Pass, ClusterError> {

@@ -8,14 +8,18 @@ use std::time::Instant;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery};
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{Body, Command, Index, Outcome, Query, Source};
 use uuid::Uuid;
 
 use super::*;
-use crate::cluster::{Cluster, ClusterLimits, Consistency, LimitMode, Read, Wait, Write};
+use crate::cluster::{
+    Cluster, ClusterError, ClusterLimits, Consistency, LimitMode, Read, Wait, Write,
+};
 use crate::disk::FileDisk;
+use crate::rpc::agent_message;
 use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old, frame};
 use crate::server::tests::{config, get, put, value};
 use crate::server::{self, Server, ServerConfig, ServerControl};
@@ -129,7 +133,7 @@ async fn a_client_agent_reads_its_own_writes_and_shares_waiting_queries() {
         let agent = agent.clone();
         watches.spawn(async move { agent.ask(get("a"), Read { wait, ..Read::default() }).await });
     }
-    while agent.shared.state().requests.bytes() == 0 || server.server.waiting() == 0 {
+    while agent.link.state().requests.bytes() == 0 || server.server.waiting() == 0 {
         tokio::task::yield_now().await;
     }
     agent.propose(put("a", "new"), Write::default()).await.expect("written");
@@ -247,7 +251,7 @@ async fn stale_reads_work_at_a_server_that_is_behind_and_has_no_leader() {
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start_without_leader(listener, SERVER_WAIT / 5);
     let test = start("dc1", &[address]);
-    test.agent.shared.state().contact.seen_at = 1000;
+    test.agent.link.state().contact.seen_at = 1000;
     assert_eq!(read(&test.agent, "a", Consistency::Stale).await, Ok(None));
     server.stop().await;
 }
@@ -261,12 +265,12 @@ async fn a_write_goes_on_at_another_server_when_its_own_stops() {
     let stopping = TestServer::start_without_leader(one, leader_wait);
     let server = TestServer::start(other).await;
     let test = start_with("dc1", &[first], leader_wait);
-    while test.agent.shared.state().contact.at.is_none() {
+    while test.agent.link.state().contact.at.is_none() {
         tokio::task::yield_now().await;
     }
     let agent = test.agent.clone();
     let write = tokio::spawn(async move { agent.propose(put("a", "1"), Write::default()).await });
-    while test.agent.shared.state().requests.bytes() == 0 {
+    while test.agent.link.state().requests.bytes() == 0 {
         tokio::task::yield_now().await;
     }
     let TestServer { control, tasks, .. } = stopping;
@@ -356,7 +360,7 @@ async fn a_server_refuses_an_agent_of_another_datacenter() {
     let test = start("dc2", &[address]);
     let agent = &test.agent;
     assert_eq!(read(agent, "a", Consistency::Default).await, Err(ClusterError::NoLeader));
-    assert!(!agent.shared.state().requests.is_connected());
+    assert!(!agent.link.state().requests.is_connected());
     let why = agent.why_no_leader().await.expect("a cause");
     assert!(why.contains("its datacenter is \"dc2\""), "{why}");
     server.stop().await;

@@ -26,8 +26,8 @@ use tribune_state::View;
 
 use self::proof::{Claim, NUMBER_BYTES};
 pub(crate) use self::session::Session;
-use super::stream::Stream;
-use super::{CERTIFICATES, CLIENT_AGENTS, PROTOCOL, frame, set_options};
+use super::frame;
+use super::stream::{Stream, set_options};
 use crate::entropy::random_bytes;
 use crate::gossip::Members;
 use crate::gossip::agents::OldAgents;
@@ -37,6 +37,12 @@ use crate::tls::{PortTls, Purpose, TlsFault};
 const TLS: u8 = 3;
 /// The first byte of TLS itself, with which tools such as `openssl s_client` begin.
 const TLS_HANDSHAKE: u8 = 22;
+/// The first byte of a connection of this protocol. Consul's own protocols have 0 to 9, TLS has 22.
+pub(crate) const PROTOCOL: u8 = 0xA7;
+/// The purpose of a connection of a client agent, where servers have their channel.
+pub(crate) const CLIENT_AGENTS: u8 = 4;
+/// The purpose of a connection on which a client agent asks for its certificate.
+pub(crate) const CERTIFICATES: u8 = 6;
 /// The second byte of a connection that begins with proofs. The purpose follows it.
 const PROOFS: u8 = 5;
 /// Stands in place of the acceptor's random number, with that of a fault as the last byte.

@@ -1,11 +1,9 @@
 //! The last answers to reads, for stale reads while no server is reachable.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use tribune_state::cache::Cache;
 
-use crate::cluster::Contact;
+use crate::views::Confirmation;
 
 /// The maximum size of the answers with their queries, in bytes.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
@@ -15,19 +13,17 @@ const ANSWER_FIXED_BYTES: usize = 1 << 10;
 
 /// The answers by their encoded queries, which have the token.
 #[derive(Debug, Default)]
-pub(super) struct Answers(Cache<Bytes, RememberedAnswer, ANSWERS_BYTES_MAX>);
+pub struct Answers(Cache<Bytes, RememberedAnswer, ANSWERS_BYTES_MAX>);
 
 /// An answer, and when it came.
 #[derive(Clone, Debug)]
-pub(super) struct RememberedAnswer {
+pub struct RememberedAnswer {
     /// The answer as it was sent.
     pub rows: Bytes,
-    /// The contact of its server with the leader.
-    pub contact: Contact,
-    pub received_at: Duration,
-    /// Those of its caller at that time.
+    pub confirmed: Confirmation,
+    /// The permissions of its caller at that time.
     pub rights: tribune_state::Rights,
-    /// That of the view that gave it.
+    /// The version of the view that gave it.
     pub version: Option<u64>,
 }
 
@@ -59,15 +55,11 @@ mod tests {
     #[test]
     fn the_answers_in_use_stay_and_their_size_with_the_queries_is_bounded() {
         let query = |number: usize| Bytes::from(format!("{number:16384}"));
-        let answer = |bytes| {
-            let (contact, received_at) = (Contact::default(), Duration::ZERO);
-            RememberedAnswer {
-                rows: vec![0; bytes].into(),
-                contact,
-                received_at,
-                rights: Default::default(),
-                version: None,
-            }
+        let answer = |bytes| RememberedAnswer {
+            rows: vec![0; bytes].into(),
+            confirmed: Confirmation::default(),
+            rights: Default::default(),
+            version: None,
         };
         let mut answers = Answers::default();
         for number in 0..3000 {

@@ -8,12 +8,11 @@ use tokio::time::sleep;
 use tribune_agent_core::views::StreamId;
 use tribune_replica::requests::wait_time;
 use tribune_state::codec::encode_query;
-use tribune_state::feed::{FeedQuery, ResetCause};
+use tribune_state::feed::FeedQuery;
 use tribune_state::{Caller, Query};
 
-use super::super::connection::ReceivedAnswer;
-use super::super::{Shared, reads, rights};
-use super::{last_confirmation, step};
+use super::link::ReceivedAnswer;
+use super::store::{CopyStore, StoreState};
 use crate::cluster::{ClusterError, Consistency};
 use crate::entropy::random_u64;
 use crate::feed::batch_of;
@@ -23,27 +22,23 @@ use crate::rpc::agent_message::{AgentWork, Reply};
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(shared: Arc<Shared>, id: StreamId) {
-    while let Some((query, caller)) = step(&shared, |views, _| views.subscription(&id)) {
+pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
+    while let Some((query, caller)) = store.step(|it, _| it.copies.views.subscription(&id)) {
         let topic = query.topics.first().cloned();
-        let ended = follow(&shared, &id, query, &caller).await;
-        if matches!(ended, Err(ClusterError::Denied(_))) {
-            shared.rights.forget(&caller);
-        }
+        let ended = follow(&store, &id, query, &caller).await;
         let is_overloaded =
             matches!(ended, Err(ClusterError::Overloaded | ClusterError::TooManyWait));
-        let confirmed = last_confirmation(&shared);
-        step(&shared, |views, now| {
-            views.lose(&id, confirmed);
+        store.step(|StoreState { copies, .. }, moment| {
+            copies.views.lose(&id, moment.heard);
             match ended {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
-                Err(_) if is_overloaded => views.delay(&id),
+                Err(_) if is_overloaded => copies.views.delay(&id),
                 Err(ClusterError::Denied(why)) => {
-                    views.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
+                    copies.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
                 }
                 Err(error) => {
                     tracing::debug!(?topic, %error, "no view for now: servers answer its reads");
-                    views.refuse(now, &id);
+                    copies.views.refuse(moment.now, &id);
                 }
             }
         });
@@ -53,36 +48,32 @@ pub(super) async fn run(shared: Arc<Shared>, id: StreamId) {
 }
 
 async fn follow(
-    shared: &Arc<Shared>,
+    store: &Arc<CopyStore>,
     id: &StreamId,
     query: FeedQuery,
     caller: &Caller,
 ) -> Result<(), ClusterError> {
     let query = encode_query(&Query::Feed(Box::new(query)), caller);
-    let wants_seals = shared.copies.views.config.is_keeper;
-    let (mut answers, _active) = shared.stream(&AgentWork::Follow { query, wants_seals });
+    let wants_seals = store.config.is_keeper;
+    let (mut answers, _active) = store.link.stream(&AgentWork::Follow { query, wants_seals });
     while let Some(answer) = answers.recv().await {
         match answer.into_result(false)? {
             ReceivedAnswer::Rows(rows) => {
-                let batch = batch_of(reads::decode(&rows).await?)?;
+                let batch = batch_of(rows.decode().await?)?;
                 let at = batch.shared().answer().at;
-                let has_other_rights = matches!(batch.snapshot, Some((ResetCause::Rights, _)));
-                if has_other_rights {
-                    // The list from a keeper is filtered by these.
-                    shared.rights.forget(caller);
-                }
+                let has_other_rights = store.lock().copies.forget_changed_rights(caller, &batch);
                 // On a busy machine, this task runs long after the batch has come.
-                let came_at = last_confirmation(shared).at;
-                if !step(shared, |views, _| views.receive(came_at, id, caller, &batch, at)) {
+                let came_at = store.link.moment().heard.at;
+                if !store.step(|it, _| it.copies.views.receive(came_at, id, caller, &batch, at)) {
                     break;
                 }
                 if has_other_rights {
-                    let _ = Box::pin(rights::of(shared, caller, Consistency::Stale)).await;
+                    let _ = Box::pin(store.rights(caller, Consistency::Stale)).await;
                 }
             }
             ReceivedAnswer::Reply(reply) => {
                 if let Reply::Seal(seal, signature) = &*reply {
-                    step(shared, |views, _| views.seal(id, seal.clone(), signature.clone()));
+                    store.step(|it, _| it.copies.views.seal(id, seal.clone(), signature.clone()));
                 }
             }
         }

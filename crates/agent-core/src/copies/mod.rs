@@ -1,0 +1,121 @@
+//! What a client agent knows without asking a server, and who may read it at what age.
+//!
+//! [`ClientRead`] chooses between a view, a server, a keeper and the last answer. [`DnsMemory`]
+//! does so for DNS, which cannot wait. The driver carries out their steps, and builds the answers.
+//! Invariant: no view, and no list from a keeper, answers once it is older than `max_stale`.
+
+mod answers;
+mod memory;
+mod moment;
+mod read;
+mod rights;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tribune_state::acl::{Denial, RowFilter};
+use tribune_state::feed::{Batch, FeedTopic, ResetCause};
+use tribune_state::listing::{KnownService, known_service};
+use tribune_state::{Caller, Rights};
+
+pub use self::answers::{Answers, RememberedAnswer};
+pub use self::memory::{DnsMemory, MemoryCopy, RETRY_TIME};
+pub use self::moment::Moment;
+pub use self::read::{ClientRead, KeeperAccess, ReadInput, ReadMode, ReadStep, Refusal, WaitStep};
+pub use self::rights::{DownPolicy, RightsCache, RightsStep};
+use crate::views::{Confirmation, Found, TokenId, Views};
+
+#[derive(Debug, Default)]
+pub struct Copies {
+    pub views: Views,
+    pub answers: Answers,
+    pub rights: RightsCache,
+    /// The setting `dns_config.max_stale`.
+    pub age_max: Duration,
+}
+
+impl Copies {
+    /// A server has refused a read, whose encoded query is `key`.
+    pub fn deny(&mut self, key: &Bytes, caller: &Caller, why: &Denial) {
+        self.answers.forget(key);
+        if why.is_unknown_token() {
+            self.revoke(None, caller);
+        }
+    }
+
+    /// A server has refused a topic to a caller; without a topic, all of them.
+    pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
+        self.rights.forget(caller);
+        self.views.revoke(topic, caller);
+    }
+
+    /// True if a batch says that permissions have changed. The driver must then fetch them again,
+    /// because they filter the lists from keepers.
+    pub fn forget_changed_rights(&mut self, caller: &Caller, batch: &Batch) -> bool {
+        let have_changed = matches!(batch.snapshot, Some((ResetCause::Rights, _)));
+        if have_changed {
+            self.rights.forget(caller);
+        }
+        have_changed
+    }
+
+    /// True if the answer of a view must replace the remembered one, which outlasts the view.
+    pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
+        self.answers.find(key).is_some_and(|it| it.version != Some(found.version))
+    }
+
+    /// Replaces a remembered answer with the encoded answer of a view.
+    pub fn replace_answer(
+        &mut self,
+        moment: &Moment,
+        key: Bytes,
+        caller: &Caller,
+        found: &Found,
+        rows: Option<Bytes>,
+    ) {
+        let Some((rows, rights)) = rows.zip(self.rights.last(moment, caller)) else {
+            return self.answers.forget(&key);
+        };
+        let confirmed = Confirmation { at: moment.now, age: found.age.unwrap_or_default() };
+        let version = Some(found.version);
+        self.answers.put(key, RememberedAnswer { rows, confirmed, rights, version });
+    }
+
+    /// Selects the views of services that a caller may see during an outage. The returned function
+    /// does the slow part: it lists them by name, each with the view that shows the most.
+    pub fn known_services(
+        &mut self,
+        moment: &Moment,
+        caller: &Caller,
+    ) -> impl FnOnce() -> Vec<KnownService> + use<> {
+        // An agent that allows by default cannot tell what the servers would hide. Its callers get
+        // only their own views, which a server has filtered.
+        let rights = self.rights.last(moment, caller).filter(|_| self.rights.denies_by_default());
+        let reader = rights.is_none().then(|| caller.digest());
+        let mut views = self.views.services(moment.now, moment.wall_ms, reader.as_ref());
+        let (rights, silence) = (rights.unwrap_or(Rights::All), moment.heard.age(moment.now));
+        views.retain(|(_, age)| self.may_answer(age.unwrap_or(silence)));
+        move || {
+            let mut found = Vec::from_iter(views.into_iter().filter_map(|(rows, age)| {
+                let age_ms = age.unwrap_or(silence).as_millis().try_into().unwrap_or(u64::MAX);
+                known_service(rows, &RowFilter::new(&rights), age_ms)
+            }));
+            found.sort_by_cached_key(|KnownService { name, instances: it, age_ms, .. }| {
+                (name.clone(), Reverse(it.passing + it.warning + it.critical), *age_ms)
+            });
+            found.dedup_by(|later, first| later.name == first.name);
+            found
+        }
+    }
+
+    /// The view of a topic, if a token may read it at its age.
+    fn view(&mut self, moment: &Moment, topic: &FeedTopic, token: &TokenId) -> Option<Found> {
+        let found = self.views.find(moment.now, moment.wall_ms, topic, token)?;
+        found.age.is_none_or(|age| self.may_answer(age)).then_some(found)
+    }
+
+    fn may_answer(&self, age: Duration) -> bool {
+        age <= self.age_max && self.rights.outlast(age)
+    }
+}

@@ -1,0 +1,29 @@
+//! What a decision about a copy depends on besides the copies: the time, and the servers.
+
+use std::time::Duration;
+
+use crate::views::Confirmation;
+
+/// How long a stale read waits for a server if the agent has an answer of its own.
+pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// The time since the agent started.
+    pub now: Duration,
+    pub wall_ms: u64,
+    /// The last message from a server.
+    pub heard: Confirmation,
+    /// The newest log entry that a program may have seen. A view must include it to be current.
+    pub shown_at: u64,
+    pub is_connected: bool,
+    /// True if the agent is connected, or has the address of a server.
+    pub knows_server: bool,
+}
+
+impl Moment {
+    /// How long a stale read waits. An agent finds the running servers soon after it starts.
+    pub(super) fn stale_wait(&self) -> Duration {
+        if self.knows_server { STALE_WAIT_MAX } else { STALE_WAIT_MAX.saturating_sub(self.now) }
+    }
+}

@@ -1,0 +1,77 @@
+//! The answer of a server, which all callers of a request share.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use tokio::task::spawn_blocking;
+use tribune_state::codec::decode_answer;
+
+use crate::cluster::{ClusterError, Contact};
+use crate::rpc::agent_message::Reply;
+use crate::shared::SharedAnswer;
+
+/// A longer answer is decoded on a thread for blocking work.
+const LONG_ANSWER_BYTES: usize = 256 << 10;
+
+pub type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
+
+/// The answer to a request, for all its callers.
+#[derive(Clone, Debug)]
+pub enum ReceivedAnswer {
+    /// The answer to a read.
+    Rows(Arc<ReceivedRows>),
+    /// Another answer.
+    Reply(Arc<Reply>),
+}
+
+impl ReceivedAnswer {
+    /// True if the server has not carried out the request.
+    pub fn is_failure(&self) -> bool {
+        matches!(self, ReceivedAnswer::Reply(reply) if matches!(**reply, Reply::Failed(_)))
+    }
+
+    /// The same, or the error of the request. If another server may have carried out the request
+    /// too, an error does not say whether it was applied.
+    pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
+        match &self {
+            ReceivedAnswer::Reply(reply) => match &**reply {
+                Reply::Failed(_) if is_uncertain => Err(ClusterError::LeadershipLost),
+                Reply::Failed(error) => Err(error.clone()),
+                _ => Ok(self),
+            },
+            _ => Ok(self),
+        }
+    }
+}
+
+/// The answer to a read. The first caller that needs it decodes it.
+#[derive(Debug)]
+pub struct ReceivedRows {
+    pub bytes: Bytes,
+    /// The contact of the server with the leader.
+    pub contact: Contact,
+    answer: OnceLock<Option<Arc<SharedAnswer>>>,
+}
+
+impl ReceivedRows {
+    pub fn new(bytes: Bytes, contact: Contact) -> ReceivedRows {
+        ReceivedRows { bytes, contact, answer: OnceLock::new() }
+    }
+
+    /// Fails if the server runs another version.
+    pub async fn decode(self: &Arc<Self>) -> ReadResult {
+        if self.bytes.len() <= LONG_ANSWER_BYTES {
+            return self.answer();
+        }
+        let rows = self.clone();
+        spawn_blocking(move || rows.answer()).await.unwrap_or(Err(ClusterError::Stopping))
+    }
+
+    fn answer(&self) -> ReadResult {
+        let decode = || {
+            let answer = decode_answer(&self.bytes).ok()?;
+            Some(Arc::new(SharedAnswer::of_server(answer, self.contact)))
+        };
+        self.answer.get_or_init(decode).clone().ok_or(ClusterError::UnknownRequest)
+    }
+}

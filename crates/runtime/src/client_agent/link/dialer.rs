@@ -1,0 +1,122 @@
+//! Opens the connections of a client agent to its servers.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tribune_replica::clusters::OwnCluster;
+use tribune_state::codec::{decode_answer, encode_query};
+use tribune_state::{Caller, query};
+use uuid::Uuid;
+
+use super::lock;
+use crate::clock::whole_ms;
+use crate::cluster::Consistency;
+use crate::rpc::agent_message::{
+    self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, Greeting, Welcome,
+};
+use crate::rpc::{CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, frame};
+use crate::tls::built_in::CertificateRequest;
+
+/// The time in which a server must accept a connection and answer the introduction. Usually, the
+/// core gives up earlier.
+pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+
+pub struct Dialer {
+    pub access: Arc<PortAccess>,
+    pub greeting: Greeting,
+    /// The cluster of this agent, and its servers.
+    pub own_cluster: watch::Receiver<OwnCluster>,
+    /// Why a server does not accept this agent.
+    pub refusal: Mutex<Option<String>>,
+    /// The last server that had the data of another cluster.
+    pub foreign_server: watch::Sender<Option<SocketAddr>>,
+}
+
+impl Dialer {
+    pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
+        let mut open = self.access.dial(address, CLIENT_AGENTS).await.inspect_err(|why| {
+            if why.kind() == ErrorKind::PermissionDenied {
+                *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
+            }
+        })?;
+        frame::write_frame(&mut open.stream, &agent_message::encode(&self.greeting)).await?;
+        let welcome = frame::read_frame(&mut open.stream).await?;
+        let welcome: Welcome = agent_message::decode(&welcome).map_err(io::Error::other)?;
+        if let Some(why) = welcome.refusal {
+            tracing::error!(%address, "the server refuses this agent: {why}");
+            *lock(&self.refusal) = Some(format!("the server {address} refuses this agent: {why}"));
+            return Err(io::Error::other(why));
+        }
+        // A server that lost its data keeps its address and name, so the pool may not know yet.
+        let knows_cluster = self.own_cluster.borrow().id().is_some();
+        if knows_cluster
+            && let Some(cluster) = cluster_of(&mut open.stream).await?
+            && !self.own_cluster.borrow().may_use(cluster)
+        {
+            let why =
+                format!("the server {address} does not have the data of this agent's cluster");
+            *lock(&self.refusal) = Some(why.clone());
+            self.foreign_server.send_replace(Some(address));
+            return Err(io::Error::other(why));
+        }
+        Ok(open)
+    }
+
+    pub async fn request_certificate(
+        &self,
+        request: &CertificateRequest,
+    ) -> Result<String, String> {
+        let mut cluster = self.own_cluster.clone();
+        let known = cluster.wait_for(|cluster| !cluster.servers.is_empty()).await;
+        let mut servers = Vec::from_iter(known.map_err(|why| why.to_string())?.servers.clone());
+        servers.sort_by_cached_key(|_| crate::entropy::random_u64());
+        let (mut refusal, mut failure) = (None, String::new());
+        for address in servers {
+            match self.ask_for_certificate(address, request).await {
+                Ok(Ok(certificate)) => return Ok(certificate),
+                Ok(Err(why)) => refusal = Some(format!("the server {address} refuses: {why}")),
+                Err(error) => failure = format!("cannot use the server {address}: {error}"),
+            }
+        }
+        let why = refusal.unwrap_or(failure);
+        *lock(&self.refusal) = Some(format!("this agent gets no certificate: {why}"));
+        Err(why)
+    }
+
+    /// The inner error is the server's reason.
+    async fn ask_for_certificate(
+        &self,
+        address: SocketAddr,
+        request: &CertificateRequest,
+    ) -> io::Result<Result<String, String>> {
+        let exchange = async {
+            let mut stream = self.access.dial(address, CERTIFICATES).await?.stream;
+            frame::write_frame(&mut stream, &agent_message::encode(request)).await?;
+            agent_message::decode(&frame::read_frame(&mut stream).await?).map_err(io::Error::other)
+        };
+        timeout(CONNECT_TIME_MAX, exchange).await?
+    }
+}
+
+/// Asks a server to which cluster its data belongs. None if it does not say it.
+async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
+    let system = query::system();
+    let query = encode_query(&system.query, &Caller::Anonymous);
+    let read = AgentRead { query, consistency: Consistency::Stale, after: 0, seen_at: 0 };
+    let work = agent_message::encode(&AgentWork::Read(read)).into();
+    let remaining_ms = whole_ms(CONNECT_TIME_MAX);
+    let request = AgentRequest { number: 0, answered: 0, remaining_ms, work };
+    frame::write_frame(stream, &agent_message::encode(&request)).await?;
+    let content = frame::read_frame(stream).await?;
+    let (head, rows) =
+        agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
+    if head.content != Content::Rows {
+        return Ok(None);
+    }
+    let answer = decode_answer(rows).map_err(io::Error::other)?;
+    Ok((system.rows)(&answer.body).map(|system| system.cluster_id))
+}

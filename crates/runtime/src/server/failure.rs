@@ -1,0 +1,36 @@
+//! The errors that stop a running server.
+
+use tribune_replica::Fatal;
+use tribune_replica::boot::BootError;
+use tribune_replica::clusters::ClusterId;
+use tribune_storage::{AppendError, SnapshotError};
+
+/// A fatal error of a running server: to continue could lose or corrupt data.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerFailure {
+    /// An entry cannot be applied, or consensus failed.
+    #[error(transparent)]
+    Replica(#[from] Fatal),
+    /// The log cannot continue.
+    #[error(transparent)]
+    Log(#[from] AppendError),
+    /// The disk failed while a snapshot was written, and earlier writes may be lost.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The leader's snapshot cannot be loaded.
+    #[error("the leader's snapshot cannot be loaded: {0}")]
+    LeaderSnapshot(#[from] BootError),
+    /// A thread panicked.
+    #[error("the {0} thread of the server ended because of a bug")]
+    Thread(&'static str),
+}
+
+impl ServerFailure {
+    /// The cluster for which that of this server ends; none after a real failure.
+    pub fn successor(&self) -> Option<ClusterId> {
+        match self {
+            ServerFailure::Replica(Fatal::GivesWay { cluster, .. }) => Some(*cluster),
+            _ => None,
+        }
+    }
+}
