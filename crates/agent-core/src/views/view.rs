@@ -139,7 +139,9 @@ impl View {
 
     /// Keeps a seal if it is for the present rows. Otherwise the next one will be.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        if let Some(content) = self.content.as_ref().filter(|it| it.index.index == seal.index) {
+        // A server that lags may not know yet that some rows are hidden from the token.
+        let complete = TopicIndex { index: seal.index, is_filtered: false };
+        if let Some(content) = self.content.as_ref().filter(|it| it.index == complete) {
             self.sealed = Some(SealedRows { seal, signature, rows: content.rows.clone() });
         }
     }
