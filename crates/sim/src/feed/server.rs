@@ -34,6 +34,17 @@ struct Stream {
     caller: Caller,
     request: ReadRequest,
     is_first: bool,
+    /// True if the agent had a newer state than this server at the last seal.
+    is_ahead: bool,
+}
+
+impl Stream {
+    fn seal(&self, access: &LocalServer<u64>) -> Option<Message> {
+        let [FeedTopic::Service(service)] = self.query.topics.as_slice() else { return None };
+        let view = access.view();
+        access.acl.rights(&view, &self.caller, || 0).ok().filter(|it| it.reads_catalog())?;
+        Seal::of(&view, service, 0).map(Message::Seal)
+    }
 }
 
 impl Server {
@@ -79,8 +90,16 @@ impl Server {
     pub fn follow(&mut self, number: u64, query: FeedQuery, caller: Caller) {
         let mut request = request(&query, &caller, None);
         let step = request.begin(&self.access);
-        self.streams.insert(number, Stream { query, caller, request, is_first: true });
+        self.streams
+            .insert(number, Stream { query, caller, request, is_first: true, is_ahead: false });
         self.go_on(number, step);
+    }
+
+    /// A real server renews all seals every 30 seconds. Only these streams depend on that.
+    pub fn renew_seals(&mut self) {
+        for (number, stream) in self.streams.iter().filter(|(_, stream)| stream.is_ahead) {
+            self.outbox.extend(stream.seal(&self.access).map(|it| (*number, it)));
+        }
     }
 
     pub fn cancel(&mut self, number: u64) {
@@ -107,15 +126,9 @@ impl Server {
             stream.query.after = Some(batch.end);
             let wait = Wait { index: batch.end.whole_index(), max: Duration::from_secs(600) };
             if std::mem::take(&mut stream.is_first) || !batch.is_empty() {
+                stream.is_ahead = at.0 < batch.end.index.0;
                 self.outbox.push((number, Message::Batch(Box::new(batch), at)));
-                let view = self.access.view();
-                let rights = self.access.acl.rights(&view, &stream.caller, || 0);
-                if let [FeedTopic::Service(service)] = stream.query.topics.as_slice()
-                    && rights.is_ok_and(|rights| rights.reads_catalog())
-                {
-                    self.outbox
-                        .extend(Seal::of(&view, service, 0).map(|it| (number, Message::Seal(it))));
-                }
+                self.outbox.extend(stream.seal(&self.access).map(|it| (number, it)));
             }
             stream.request = request(&stream.query, &stream.caller, Some(wait));
             step = stream.request.begin(&self.access);

@@ -38,6 +38,7 @@ enum Event {
     Fault,
     Apply(usize),
     StartServer(usize),
+    RenewSeals,
     /// An agent connects, starts its streams, and takes its share of the services.
     Maintain(usize),
     Arrive(u64, Message),
@@ -66,6 +67,7 @@ impl World {
         maintenance
             .chain([Event::Operation, Event::Fault])
             .for_each(|it| queue.after(Duration::ZERO, it));
+        queue.after(scale.duration + CALM_TIME - Duration::from_secs(2), Event::RenewSeals);
         World {
             servers: (0..SERVERS).map(|_| Some(Server::start(&history.entries))).collect(),
             agents: (0..AGENTS).map(|number| any_agent(number, &mut rng)).collect(),
@@ -118,6 +120,7 @@ impl World {
                     self.history.entries.len().saturating_sub(lost).max(2 * TOKENS.len() + 1);
                 self.servers[number] = Some(Server::start(&self.history.entries[..entries]));
             }
+            Event::RenewSeals => self.servers.iter_mut().flatten().for_each(Server::renew_seals),
             Event::Maintain(number) => {
                 self.again(Duration::from_millis(300), event);
                 self.maintain(number);
