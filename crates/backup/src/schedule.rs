@@ -11,7 +11,7 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BackupConfig;
 use tribune_runtime::Cluster as _;
 use tribune_runtime::clock::{wall_ms, whole_ms};
-use tribune_runtime::cluster::Write;
+use tribune_runtime::cluster::{ClusterStatus as _, Write};
 use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_runtime::server::Server;
 use tribune_state::backup::{BackupCommand, Schedule};

@@ -34,8 +34,8 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The name of a table, cache or queue, the name of its group, and its bytes.
 pub type MemoryUse = (&'static str, &'static str, usize);
 
-/// The operations of the cluster.
-pub trait Cluster: Send + Sync + 'static {
+/// The requests to the cluster.
+pub trait Cluster: ClusterStatus + Upkeep {
     /// Writes. The answer comes once the write is durable, and every later read of this agent shows
     /// it, also a stale one.
     ///
@@ -75,11 +75,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// A client agent keeps them for `acl.token_ttl`, if the consistency is stale.
     fn rights(
         &self,
-        _caller: Caller,
-        _consistency: Consistency,
-    ) -> Pending<'_, Result<Rights, ClusterError>> {
-        Box::pin(async { Ok(Rights::All) })
-    }
+        caller: Caller,
+        consistency: Consistency,
+    ) -> Pending<'_, Result<Rights, ClusterError>>;
 
     /// Lets a server check a credential.
     fn login(&self, _login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
@@ -95,33 +93,18 @@ pub trait Cluster: Send + Sync + 'static {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
 
-    /// The index in the log of the newest state that this agent has seen. That has its writes.
-    fn position(&self) -> u64 {
-        self.status().applied
-    }
-
-    /// Leaves the cluster, so that the others do not count on this agent any more. To be called
-    /// before it stops. Returns when that is done or impossible.
-    ///
-    /// A server leaves the Raft configuration, of which a client agent is no part.
-    fn leave(&self) -> Pending<'_, ()> {
-        Box::pin(async {})
-    }
-
     /// The rows of the state that a read with these options would see.
     fn export(&self, _read: Read) -> Pending<'_, Result<Export, ClusterError>> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
+}
 
-    /// The counted bytes of its tables, caches and queues. This visits every row.
-    fn memory_use(&self) -> Vec<MemoryUse> {
-        Vec::new()
+/// What an agent knows about the leader and the servers. None of it needs a token.
+pub trait ClusterStatus: Send + Sync + 'static {
+    /// The index in the log of the newest state that this agent has seen. That has its writes.
+    fn position(&self) -> u64 {
+        self.status().applied
     }
-
-    /// Limits the requests from now on.
-    ///
-    /// A server uses the limits for servers, and a client agent the one for its own requests.
-    fn set_limits(&self, _limits: &ClusterLimits) {}
 
     /// The status of the cluster, as this agent knows it.
     ///
@@ -146,6 +129,27 @@ pub trait Cluster: Send + Sync + 'static {
         let status = self.status();
         Contact { known_leader: status.leader.is_some(), last_contact_ms: status.last_contact_ms }
     }
+}
+
+/// What an agent does with its own part of the cluster.
+pub trait Upkeep {
+    /// Leaves the cluster, so that the others do not count on this agent any more. To be called
+    /// before it stops. Returns when that is done or impossible.
+    ///
+    /// A server leaves the Raft configuration, of which a client agent is no part.
+    fn leave(&self) -> Pending<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// The counted bytes of its tables, caches and queues. This visits every row.
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        Vec::new()
+    }
+
+    /// Limits the requests from now on.
+    ///
+    /// A server uses the limits for servers, and a client agent the one for its own requests.
+    fn set_limits(&self, _limits: &ClusterLimits) {}
 }
 
 impl dyn Cluster {

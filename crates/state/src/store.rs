@@ -12,7 +12,7 @@ use crate::codec::{self, CodecError, DataFormat, Record};
 use crate::command::Command;
 use crate::entry::Entry;
 use crate::event::Event;
-use crate::feed::{Journal, KeyChanges};
+use crate::feed::{FeedJournal, KeyChanges};
 use crate::history::Authorship;
 use crate::ids::{Index, LogIndex};
 use crate::level::{self, UnknownLevel};
@@ -115,7 +115,7 @@ pub struct Store {
     tables: Tables,
     at: LogIndex,
     chain: u64,
-    journal: Journal,
+    journal: FeedJournal,
 }
 
 /// A state that is being loaded from the records of a snapshot, in the order in which
@@ -246,7 +246,7 @@ impl Store {
     /// those of [`Store::apply`]; the reads of a transaction are counted and not collected.
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
         let is_remembered = entry.stamp.origin.is_some();
-        self.journal = Journal::default();
+        self.journal = FeedJournal::default();
         self.run(entry, if is_remembered { Answers::Kept } else { Answers::Counted }).0.events
     }
 
@@ -298,7 +298,7 @@ impl Store {
         let at = self.at.0.checked_add(RECOVERY_GAP)?;
         let index = Index(at.checked_add(system.index_base)?);
         system.recoveries.push(Recovery { id, index });
-        (self.at, self.journal) = (LogIndex(at), Journal::default());
+        (self.at, self.journal) = (LogIndex(at), FeedJournal::default());
         (index.0 < INDEX_END).then_some(())
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::acl::{self, Resource, Rights, RowFilter};
 use crate::codec::{self, Header, Record};
-use crate::feed::{self, Journal};
+use crate::feed::{self, FeedJournal};
 use crate::ids::{Index, LogIndex};
 use crate::outcome::Outcome;
 use crate::query::{Answer, Body, Query, ReadIndexes};
@@ -21,7 +21,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct View {
     tables: Arc<Tables>,
-    journal: Arc<Journal>,
+    journal: Arc<FeedJournal>,
     at: LogIndex,
     chain: u64,
 }
@@ -29,7 +29,7 @@ pub struct View {
 impl View {
     pub(crate) fn new(
         tables: Arc<Tables>,
-        journal: Arc<Journal>,
+        journal: Arc<FeedJournal>,
         at: LogIndex,
         chain: u64,
     ) -> View {
@@ -212,7 +212,7 @@ impl View {
         self.history().has_old_values(&history::Target::prefix(prefix))
     }
 
-    pub(crate) fn journal(&self) -> &Journal {
+    pub(crate) fn journal(&self) -> &FeedJournal {
         &self.journal
     }
 

@@ -43,7 +43,7 @@ pub enum Topic {
     /// Tokens, policies and the like.
     Acl,
     /// The turns of the feed's journal.
-    Journal,
+    FeedJournal,
     /// The pushes in steps.
     Rollouts,
 }
@@ -80,7 +80,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::MeshTouched { service } => wake(Topic::ServiceMesh(service.folded())),
         Event::ConnectRoots => wake(Topic::ConnectRoots),
         Event::Acl { .. } => wake(Topic::Acl),
-        Event::JournalTurned => wake(Topic::Journal),
+        Event::JournalTurned => wake(Topic::FeedJournal),
         Event::Rollout => wake(Topic::Rollouts),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribune_config::runtime::CaConfig;
 use tribune_runtime::Cluster;
-use tribune_runtime::cluster::{ClusterError, Write};
+use tribune_runtime::cluster::{ClusterError, ClusterStatus as _, Write};
 use tribune_runtime::server::Server;
 use tribune_runtime::server_call::{CallOutcome, ServerCall};
 use tribune_runtime::tls::built_in::{made_at_s, renew_at_s};

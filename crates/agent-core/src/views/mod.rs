@@ -24,7 +24,7 @@ use tribune_state::{Caller, LogIndex, ServiceName};
 pub use self::saved::SavedViews;
 use self::token::Token;
 pub use self::view::{Confirmation, Content, SealedRows};
-use self::view::{Stream, View};
+use self::view::{Stream, TopicView};
 
 /// The memory for all views.
 pub const VIEWS_BYTES_MAX: usize = 64 << 20;
@@ -73,7 +73,7 @@ pub struct Found {
 #[derive(Debug, Default)]
 pub struct Views {
     tokens: BTreeMap<TokenId, Token>,
-    views: BTreeMap<(FeedTopic, Scope), View>,
+    views: BTreeMap<(FeedTopic, Scope), TopicView>,
     /// The topics that get no view, and until when.
     paused: BTreeMap<FeedTopic, Duration>,
     bytes: usize,
@@ -158,7 +158,7 @@ impl Views {
         wall_ms: u64,
         reader: Option<&TokenId>,
     ) -> Vec<(TopicRows, Option<Duration>)> {
-        let shown = |((topic, scope), view): (&(FeedTopic, Scope), &View)| {
+        let shown = |((topic, scope), view): (&(FeedTopic, Scope), &TopicView)| {
             let FeedTopic::Service(_) = topic else { return None };
             let mut age = view.stream.age(now);
             if let Some(id) = reader {
@@ -247,7 +247,7 @@ impl Views {
             .for_each(|it| it.confirmed = confirmed);
         let view = batch.end.scope.and_then(|scope| self.views.get(&(topic.clone(), scope)));
         // The view may be a new one.
-        if view.and_then(View::position).is_some_and(|position| position.index >= from.index) {
+        if view.and_then(TopicView::position).is_some_and(|position| position.index >= from.index) {
             self.apply(confirmed.at, topic, batch, at)
                 .into_iter()
                 .for_each(|it| it.confirmed = confirmed);
@@ -341,7 +341,7 @@ impl Views {
 
     fn start(&mut self, now: Duration, topic: FeedTopic, scope: Scope) {
         let view = self.views.entry((topic.clone(), scope)).or_insert_with(|| {
-            let view = View::default();
+            let view = TopicView::default();
             self.bytes += view.bytes();
             view
         });
@@ -394,7 +394,7 @@ impl Views {
 
     /// Removes the views that were not read for the longest time. False if all are in use.
     fn make_room(&mut self, now: Duration) -> bool {
-        while self.bytes > VIEWS_BYTES_MAX - View::default().bytes() {
+        while self.bytes > VIEWS_BYTES_MAX - TopicView::default().bytes() {
             let oldest = self.views.iter().min_by_key(|(_, view)| view.used_at);
             let oldest = oldest.filter(|(_, view)| view.used_at + BUSY_TIME < now);
             let Some(((topic, scope), _)) = oldest else { return false };

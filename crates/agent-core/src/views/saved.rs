@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tribune_state::feed::{FeedTopic, Position};
 
-use super::view::{Stream, View};
+use super::view::{Stream, TopicView};
 use super::{Confirmation, Content, SealedRows, Token, TokenId, Views};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
         if is_read && stream.confirmed.age <= age_max {
             all.last_version += 1;
             let (content, version) = (Some(content), all.last_version);
-            let view = View { content, sealed, stream, version, ..View::default() };
+            let view = TopicView { content, sealed, stream, version, ..TopicView::default() };
             all.bytes += view.bytes();
             all.views.insert((topic, scope), view);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribune_state::Caller;
 use tribune_state::feed::{FeedTopic, Position, Scope};
 
-use super::view::{Stream, View};
+use super::view::{Stream, TopicView};
 
 /// The streams of one connection end within this time of each other.
 const LOSS_TIME_MAX: Duration = Duration::from_secs(1);
@@ -32,12 +32,12 @@ impl Token {
         self.scope() == Some(scope) && self.topics.contains_key(topic)
     }
 
-    pub fn is_valid_for(&self, view: &View, wall_ms: u64) -> bool {
+    pub fn is_valid_for(&self, view: &TopicView, wall_ms: u64) -> bool {
         self.is_confirmed_for(view) && self.expires_ms.is_none_or(|at_ms| wall_ms < at_ms)
     }
 
     /// False if the view has rows from a time in which the token may have lost its rights.
-    pub fn is_confirmed_for(&self, view: &View) -> bool {
+    pub fn is_confirmed_for(&self, view: &TopicView) -> bool {
         let Stream { is_live, confirmed, .. } = self.stream;
         // A token of an earlier process has no caller.
         let is_before = |at| self.caller.is_some() && at <= confirmed.at + LOSS_TIME_MAX;

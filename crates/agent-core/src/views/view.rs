@@ -88,7 +88,7 @@ impl Stream {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct View {
+pub(super) struct TopicView {
     /// None before the first snapshot.
     pub content: Option<Content>,
     pub sealed: Option<SealedRows>,
@@ -103,7 +103,7 @@ pub(super) struct View {
 /// The memory of a view and its stream besides its rows.
 const VIEW_FIXED_BYTES: usize = 4 << 10;
 
-impl View {
+impl TopicView {
     pub fn bytes(&self) -> usize {
         VIEW_FIXED_BYTES + self.content.as_ref().map_or(0, |content| content.rows.bytes())
     }

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 use tribune_runtime::Cluster as _;
 use tribune_runtime::client_agent::ClientAgent;
-use tribune_runtime::cluster::{Read, Wait};
+use tribune_runtime::cluster::{ClusterStatus as _, Read, Wait};
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
 use tribune_state::{Caller, Query, Source};
 use tribune_testkit::{Agent, AgentCommand};

@@ -15,8 +15,8 @@ use super::ClientAgent;
 use super::link::{ServerLink, lock};
 use super::memory::AgentMemory;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, Pending, Read,
-    Signal, SignalOutcome, Status, Write,
+    Cluster, ClusterError, ClusterLimits, ClusterStatus, Consistency, Contact, Memory, MemoryUse,
+    Pending, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
@@ -106,8 +106,8 @@ async fn export(
 }
 
 /// Why an agent without any server in its pool has no leader.
-const NO_SERVER_KNOWN: &str = "this agent knows no server: set retry_join to the address of one, \
-    or run `tribune join ADDRESS`";
+const NO_SERVER_KNOWN: &str = "this agent knows no server: either all of them are \
+    down, or it needs the address of one in retry_join or `tribune join ADDRESS`";
 
 /// Why this agent has no leader. It asks its server.
 async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
@@ -213,31 +213,11 @@ impl Cluster for ClientAgent {
         })
     }
 
-    fn position(&self) -> u64 {
-        self.link.state().contact.seen_at
-    }
-
-    fn why_no_leader(&self) -> Pending<'_, Option<String>> {
-        Box::pin(why_no_leader(&self.link))
-    }
-
     fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
         Box::pin(async move {
             let begin = |caller| export(self.link.clone(), &read, caller);
             self.link.with_token(&read.caller, begin).await
         })
-    }
-
-    fn memory_use(&self) -> Vec<MemoryUse> {
-        let answers = self.store.lock().copies.answers.bytes();
-        let requests = self.link.state().requests.bytes();
-        let views = ("views", "caches", self.store.views_bytes());
-        vec![views, ("answers", "caches", answers), ("requests to servers", "queues", requests)]
-    }
-
-    fn set_limits(&self, limits: &ClusterLimits) {
-        let at_once = limits.agent_requests_at_once.into();
-        self.link.state().rate = RateLimit::new(limits.agent_requests_per_s, at_once);
     }
 
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
@@ -246,6 +226,16 @@ impl Cluster for ClientAgent {
 
     fn feeds(&self) -> Feeds {
         self.feeds.clone()
+    }
+}
+
+impl ClusterStatus for ClientAgent {
+    fn position(&self) -> u64 {
+        self.link.state().contact.seen_at
+    }
+
+    fn why_no_leader(&self) -> Pending<'_, Option<String>> {
+        Box::pin(why_no_leader(&self.link))
     }
 
     fn status(&self) -> Status {
@@ -265,5 +255,19 @@ impl Cluster for ClientAgent {
 
     fn contact(&self) -> Contact {
         self.link.contact()
+    }
+}
+
+impl Upkeep for ClientAgent {
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        let answers = self.store.lock().copies.answers.bytes();
+        let requests = self.link.state().requests.bytes();
+        let views = ("views", "caches", self.store.views_bytes());
+        vec![views, ("answers", "caches", answers), ("requests to servers", "queues", requests)]
+    }
+
+    fn set_limits(&self, limits: &ClusterLimits) {
+        let at_once = limits.agent_requests_at_once.into();
+        self.link.state().rate = RateLimit::new(limits.agent_requests_per_s, at_once);
     }
 }

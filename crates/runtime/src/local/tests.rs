@@ -11,7 +11,10 @@ use tribune_state::{Caller, Command, Entry, Outcome, Query, Rights, Stamp, Store
 
 use super::follow::NodeWatches;
 use super::*;
-use crate::cluster::{ClusterError, Memory, Pending, Read, Signal, SignalOutcome, Status, Write};
+use crate::cluster::{
+    ClusterError, ClusterStatus, Consistency, Memory, Pending, Read, Signal, SignalOutcome, Status,
+    Upkeep, Write,
+};
 use crate::shared::{CountedAnswer, SharedAnswer};
 use crate::test_log::TestLog;
 
@@ -45,10 +48,18 @@ impl Cluster for OneServer {
         Arc::new((Arc::new(self.view()), Rights::All))
     }
 
+    fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
+        Box::pin(async { Ok(Rights::All) })
+    }
+}
+
+impl ClusterStatus for OneServer {
     fn status(&self) -> Status {
         Status::default()
     }
 }
+
+impl Upkeep for OneServer {}
 
 /// Every probe passes, or never ends.
 struct Fixed {

@@ -19,7 +19,7 @@ use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
 use super::{Server, access};
 use crate::clock::wall_ms;
-use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write};
+use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
 use crate::gossip::keys::{self, PoolKeys};
 use crate::server_call::{CallOutcome, ServerCall};
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};

@@ -23,8 +23,8 @@ use super::jobs::{JobSender, ReplicaJob, Responder};
 use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, Consistency, Contact, Memory, MemoryUse, NoMemory,
-    Pending, Read, Signal, SignalOutcome, Status, Write,
+    Cluster, ClusterError, ClusterLimits, ClusterStatus, Consistency, Contact, Memory, MemoryUse,
+    NoMemory, Pending, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
@@ -401,42 +401,8 @@ impl Cluster for Server {
         self.shared.feeds.clone()
     }
 
-    fn position(&self) -> u64 {
-        self.shared.view().at().0
-    }
-
-    fn leave(&self) -> Pending<'_, ()> {
-        Box::pin(self.leave_inner())
-    }
-
-    fn why_no_leader(&self) -> Pending<'_, Option<String>> {
-        Box::pin(async { self.shared.no_leader() })
-    }
-
     fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
         Box::pin(super::exports::begin(self, read))
-    }
-
-    fn memory_use(&self) -> Vec<MemoryUse> {
-        let mut tables = BTreeMap::new();
-        for row in self.view().backup_rows() {
-            *tables.entry(row.table()).or_default() += row.bytes();
-        }
-        let others = [
-            ("answers", "caches", self.shared.with_answers(|cache| cache.bytes())),
-            ("journal of the feed", "caches", self.view().journal_bytes()),
-            ("blocking queries", "queues", self.shared.with_waiters(|all| all.query_bytes())),
-            ("writes", "queues", self.jobs.bytes()),
-        ];
-        tables.into_iter().map(|(name, bytes)| (name, "tables", bytes)).chain(others).collect()
-    }
-
-    fn set_limits(&self, limits: &ClusterLimits) {
-        let requests = RequestLimits::new(limits.mode, limits.reads_per_s, limits.writes_per_s);
-        let requests = requests.is_enabled().then(|| Arc::new(Mutex::new(requests)));
-        self.shared.limits.store(requests);
-        let agents = limits.agents_per_address_max;
-        self.shared.agents_per_address_max.store(agents, Ordering::Relaxed);
     }
 
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
@@ -448,6 +414,16 @@ impl Cluster for Server {
             Some(memory) => Arc::new(memory),
             None => Arc::new(NoMemory),
         }
+    }
+}
+
+impl ClusterStatus for Server {
+    fn position(&self) -> u64 {
+        self.shared.view().at().0
+    }
+
+    fn why_no_leader(&self) -> Pending<'_, Option<String>> {
+        Box::pin(async { self.shared.no_leader() })
     }
 
     fn contact(&self) -> Contact {
@@ -473,5 +449,33 @@ impl Cluster for Server {
             last_contact_ms: self.contact().last_contact_ms,
             newest_snapshot: (role.snapshot_index, role.snapshot_term),
         }
+    }
+}
+
+impl Upkeep for Server {
+    fn leave(&self) -> Pending<'_, ()> {
+        Box::pin(self.leave_inner())
+    }
+
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        let mut tables = BTreeMap::new();
+        for row in self.view().backup_rows() {
+            *tables.entry(row.table()).or_default() += row.bytes();
+        }
+        let others = [
+            ("answers", "caches", self.shared.with_answers(|cache| cache.bytes())),
+            ("journal of the feed", "caches", self.view().journal_bytes()),
+            ("blocking queries", "queues", self.shared.with_waiters(|all| all.query_bytes())),
+            ("writes", "queues", self.jobs.bytes()),
+        ];
+        tables.into_iter().map(|(name, bytes)| (name, "tables", bytes)).chain(others).collect()
+    }
+
+    fn set_limits(&self, limits: &ClusterLimits) {
+        let requests = RequestLimits::new(limits.mode, limits.reads_per_s, limits.writes_per_s);
+        let requests = requests.is_enabled().then(|| Arc::new(Mutex::new(requests)));
+        self.shared.limits.store(requests);
+        let agents = limits.agents_per_address_max;
+        self.shared.agents_per_address_max.store(agents, Ordering::Relaxed);
     }
 }

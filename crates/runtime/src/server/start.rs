@@ -28,7 +28,7 @@ use super::meter::Meter;
 use super::replica_thread::{ReplicaThread, Requests};
 use super::shared::Shared;
 use crate::clock::{Clock, wall_ms};
-use crate::cluster::Cluster;
+use crate::cluster::ClusterStatus as _;
 use crate::entropy::random_u64;
 use crate::metrics::{ComputedGauge, Registry, ServerMetrics, count_as_f64};
 use crate::rpc::{AGENTS_WAITING_MAX, Connections, RpcConfig};

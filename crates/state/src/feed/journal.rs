@@ -28,7 +28,7 @@ const PAGE_BYTES: usize = 256 << 10;
 pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Journal {
+pub(crate) struct FeedJournal {
     full_pages: Queue<Page>,
     last_page: Page,
     bytes: usize,
@@ -116,7 +116,7 @@ impl Sort {
     }
 }
 
-impl Journal {
+impl FeedJournal {
     /// To be called before each entry, with the index of the one before.
     pub fn begin(&mut self, index: Index) {
         self.floor.get_or_insert(index);
@@ -159,7 +159,7 @@ impl Journal {
 
     /// Forgets all changes up to an index, and turns.
     pub fn clear(&mut self, index: Index) {
-        *self = Journal { floor: Some(index), turned: index, ..Journal::default() };
+        *self = FeedJournal { floor: Some(index), turned: index, ..FeedJournal::default() };
     }
 
     fn push(&mut self, change: Change, bytes: usize) {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::journal::JOURNAL_BYTES_MAX;
-pub(crate) use self::journal::{Journal, KeyChanges};
+pub(crate) use self::journal::{FeedJournal, KeyChanges};
 pub(crate) use self::read::{answer, topics};
 pub use self::rows::TopicRows;
 pub use self::seal::Seal;

@@ -46,7 +46,7 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
 /// What wakes a reader.
 pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     let mut all: Vec<_> = query.topics.iter().flat_map(|it| view.topics(&it.query())).collect();
-    all.extend((!query.topics.is_empty()).then_some(Topic::Journal));
+    all.extend((!query.topics.is_empty()).then_some(Topic::FeedJournal));
     all.sort();
     all.dedup();
     all

@@ -9,7 +9,7 @@ use super::rows::{Rule, Target};
 use super::trial::{Trial, dry_run};
 use super::versions::{Search, VERSIONS_MAX, Version};
 use crate::acl::{Resource, RowFilter};
-use crate::feed::Journal;
+use crate::feed::FeedJournal;
 use crate::ids::{Index, Key};
 use crate::kv::{KvCommand, KvRow};
 use crate::outcome::Refusal;
@@ -58,7 +58,7 @@ pub struct KeyDiff {
 /// `now` is the index of the state.
 pub(crate) fn answer(
     tables: &Tables,
-    journal: &Journal,
+    journal: &FeedJournal,
     now: Index,
     query: &HistoryQuery,
     filter: &RowFilter<'_>,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::past::Visible;
 use super::rows::{Authorship, Before, Change, Target};
 use super::tables::KeyHistory;
-use crate::feed::{FeedTopic, Journal, Position, Row};
+use crate::feed::{FeedJournal, FeedTopic, Position, Row};
 use crate::ids::{Index, Key};
 use crate::store::Tables;
 
@@ -41,7 +41,7 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// `now` is the index of the state.
-    pub fn versions(&self, journal: &Journal, now: Index, has_values: bool) -> Vec<Version> {
+    pub fn versions(&self, journal: &FeedJournal, now: Index, has_values: bool) -> Vec<Version> {
         let Search { tables, target, after, before, limit, .. } = *self;
         let keys = self.recent_keys(journal, now).unwrap_or_else(|| self.newest_keys());
         let mut versions: Vec<_> = keys.iter().flat_map(|it| versions_of(tables, it)).collect();
@@ -68,7 +68,7 @@ impl<'a> Search<'a> {
     }
 
     /// Finds the keys in the feed's journal, without a scan; none if that has too few.
-    fn recent_keys(&self, journal: &Journal, now: Index) -> Option<Vec<&'a KeyHistory>> {
+    fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<&'a KeyHistory>> {
         let is_worthwhile = self.target.key.is_empty() || self.after.0 > 0;
         if !is_worthwhile || !self.target.is_prefix || self.before <= now {
             return None;

@@ -11,14 +11,12 @@ use super::source::Source;
 const CIRCLE_FILES_MAX: usize = 5;
 /// Crates with larger circles, and the size of the largest. These numbers may only fall.
 const LARGER_CIRCLES: &[(&str, usize)] = &[
-    ("agent-core", 11),
     ("archive", 8),
     ("balancer", 13),
     ("client", 20),
     ("config", 9),
     ("gossip", 10),
     ("replica", 15),
-    ("runtime", 18),
     ("sim", 67),
     ("state", 66),
     ("xtask", 15),

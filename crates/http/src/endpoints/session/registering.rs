@@ -82,9 +82,12 @@ mod tests {
     use tribune_fixtures::{MemoryCluster, config};
     use tribune_pool::LanPool;
     use tribune_runtime::Cluster;
-    use tribune_runtime::cluster::{Memory, Pending, Signal, SignalOutcome, Status};
+    use tribune_runtime::cluster::{
+        ClusterStatus, Consistency, Memory, Pending, Signal, SignalOutcome, Status, Upkeep,
+    };
     use tribune_runtime::server::Identity;
     use tribune_runtime::shared::SharedAnswer;
+    use tribune_state::Rights;
     use tribune_state::catalog::{CatalogCommand, NodeRow, Register, serf_health};
 
     use super::*;
@@ -129,10 +132,18 @@ mod tests {
             self.0.signal(signal, caller)
         }
 
+        fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
+            Box::pin(async { Ok(Rights::All) })
+        }
+    }
+
+    impl ClusterStatus for LearningCluster {
         fn status(&self) -> Status {
             self.0.status()
         }
     }
+
+    impl Upkeep for LearningCluster {}
 
     #[tokio::test]
     async fn a_session_waits_until_its_agent_is_registered() {

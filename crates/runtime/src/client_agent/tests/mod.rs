@@ -16,11 +16,11 @@ use uuid::Uuid;
 
 use super::*;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, Consistency, LimitMode, Read, Wait, Write,
+    Cluster, ClusterError, ClusterLimits, ClusterStatus as _, Consistency, LimitMode, Read,
+    Upkeep as _, Wait, Write,
 };
 use crate::disk::FileDisk;
-use crate::rpc::agent_message;
-use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old, frame};
+use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old, agent_message, frame};
 use crate::server::tests::{config, get, put, value};
 use crate::server::{self, Server, ServerConfig, ServerControl};
 use crate::tls::built_in;

@@ -33,7 +33,7 @@ pub(super) use self::memory::AgentsMemory;
 use super::Server;
 use super::access::known_rights;
 use super::exports::AgentExports;
-use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait, Write};
+use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
 use crate::rpc::agent_message::{
     self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply,
 };

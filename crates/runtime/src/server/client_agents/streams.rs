@@ -14,7 +14,7 @@ use tribune_state::{Caller, Query, ServiceName, Source};
 
 use super::super::access::known_rights;
 use super::Answering;
-use crate::cluster::{Cluster as _, ClusterError, Read};
+use crate::cluster::{ClusterError, ClusterStatus as _, Read};
 use crate::feed::{self, FeedReader};
 use crate::rpc::agent_message::Reply;
 use crate::tls::signatures;
