@@ -36,8 +36,8 @@ export default {
   'Copy': '复制',
   'Choose another name.': '请换一个名称。',
   '{name} exists already. Nothing was changed.': '{name} 已存在。未做任何修改。',
-  '{name} is no export of keys: {why}': '{name} 不是键的导出文件：{why}',
-  'it is no list': '内容不是列表',
+  '{name} is not an export of keys: {why}': '{name} 不是键的导出文件：{why}',
+  'it is not a list': '内容不是列表',
   'entry {n} needs a key, a value in base64, and flags as a number':
     '第 {n} 项需要键、base64 编码的值和数字形式的 flags',
   'Import {name}?': '导入 {name}？',
@@ -105,7 +105,7 @@ export default {
   'Create': '新建',
   'You have changes that are not saved. “Edit” shows them.': '你有未保存的修改。点击“编辑”查看。',
   'There is no such key.': '此键不存在。',
-  'The value is no text.': '该值不是文本。',
+  'The value is not text.': '该值不是文本。',
   'Download the value': '下载值',
   'Who may write this key?': '谁可以写此键？',
   '{name} has changed meanwhile, or exists already.': '{name} 已被修改或已存在。',
@@ -389,7 +389,8 @@ export default {
   'Settings': '设置',
   'Auth methods': '认证方式',
   'auth method': '认证方式',
-  'DNS and load balancers use these copies until a server is back.': '在服务器恢复之前，DNS 和负载均衡器使用这些副本。',
-'last confirmed': '上次确认',
+  'DNS and load balancers use these copies until a server is back.':
+    '在服务器恢复之前，DNS 和负载均衡器使用这些副本。',
+  'last confirmed': '上次确认',
   'Services that this agent knows': '此代理已知的服务',
 };

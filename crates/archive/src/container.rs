@@ -127,7 +127,7 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
     for entry in archive.entries()?.raw(true) {
         // The library's own errors quote the bytes that it has found.
         let entry = entry.map_err(|error| match error.kind() {
-            io::ErrorKind::Other => invalid("the unpacked snapshot is no complete tar file"),
+            io::ErrorKind::Other => invalid("the unpacked snapshot is not a complete tar file"),
             _ => error,
         })?;
         let (name, size) = (checked_name(&entry)?, entry.size());
@@ -192,7 +192,7 @@ fn check_files(meta: &Meta, listed: &str, files: &BTreeMap<&str, Checksum>) -> i
         }
     }
     if listed.lines().count() != 2 {
-        return Err(invalid(format!("{SUMS} has a line that is no checksum of its two files")));
+        return Err(invalid(format!("{SUMS} has a line that is not a checksum of its two files")));
     }
     let size = file(STATE)?.bytes;
     if size != meta.size {

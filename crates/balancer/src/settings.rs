@@ -248,7 +248,7 @@ impl LoadBalancer {
 fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
     let read = |text: String| {
         let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        let text = format!("trusted_proxies: {text:?} is no network, such as 10.0.0.0/8");
+        let text = format!("trusted_proxies: {text:?} is not a network, such as 10.0.0.0/8");
         network.map_err(|_| D::Error::custom(text))
     };
     Vec::<String>::deserialize(input)?.into_iter().map(read).collect()

@@ -97,7 +97,7 @@ impl Server {
 
     /// The address of an agent's DNS.
     pub fn dns(&self) -> Result<SocketAddr> {
-        Ok(self.agent.as_ref().context("it is no agent")?.0.dns())
+        Ok(self.agent.as_ref().context("it is not an agent")?.0.dns())
     }
 
     /// A persistent connection to the server.

@@ -312,7 +312,7 @@ pub(crate) fn split_authority(authority: &str) -> (&str, Option<&str>) {
 }
 
 fn bad_address(address: &str) -> Error {
-    Error::Invalid(format!("{address:?} is no address of an agent"))
+    Error::Invalid(format!("{address:?} is not the address of an agent"))
 }
 
 /// A token that another program may replace.

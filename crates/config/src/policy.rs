@@ -85,7 +85,7 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
                     }
                 }
             }
-            _ => policy.warnings.push(format!("{key:?} is no kind of rule, and has no effect")),
+            _ => policy.warnings.push(format!("{key:?} is not a kind of rule, and has no effect")),
         }
     }
     Ok(policy)
@@ -124,7 +124,7 @@ fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
         let why = match known.contains(&key.as_str()) {
             true if seen.insert(key.clone()) => return None,
             true => TWICE,
-            false => "is no field of a rule, and has no effect",
+            false => "is not a field of a rule, and has no effect",
         };
         Some(format!("at {}: {key:?} in the rule for {rule:?} {why}", field.value.position))
     };
@@ -201,9 +201,9 @@ mod tests {
             assert_eq!(parse(text).unwrap(), expected, "{text}");
         }
         for (text, why) in [
-            ("keys \"a\" {}", "\"keys\" is no kind of rule"),
-            (r#"key "" { policy = "write" key "a" { policy = "deny" } }"#, "is no field"),
-            (r#"service "a" { policy = "write" intention = "deny" }"#, "is no field"),
+            ("keys \"a\" {}", "\"keys\" is not a kind of rule"),
+            (r#"key "" { policy = "write" key "a" { policy = "deny" } }"#, "is not a field"),
+            (r#"service "a" { policy = "write" intention = "deny" }"#, "is not a field"),
             (r#"key "a" { policy = "deny" Policy = "write" }"#, "is set twice"),
         ] {
             let warnings = parse(text).unwrap().warnings;

@@ -65,7 +65,7 @@ pub(super) async fn verify(
 fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), String> {
     let failed = |why| Err(format!("go-jose/go-jose/jwt: validation failed, {why}"));
     let time = |name| {
-        claims.get(name).map(|at| at.as_f64().ok_or(format!("{name} is no number"))).transpose()
+        claims.get(name).map(|at| at.as_f64().ok_or(format!("{name} is not a number"))).transpose()
     };
     let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
     let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);

@@ -121,7 +121,7 @@ impl Method {
         if let Some(name) =
             config.algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str()))
         {
-            return Err(format!("the algorithm {name:?} is none of {}", ALGORITHMS.join(", ")));
+            return Err(format!("the algorithm {name:?} is not one of {}", ALGORITHMS.join(", ")));
         }
         Claims::example(self).fill_in(self, &self.details.token_name_format, str::to_owned)?;
         self.static_keys().map(drop)

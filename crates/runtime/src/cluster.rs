@@ -136,7 +136,7 @@ pub trait Upkeep {
     /// Leaves the cluster, so that the others do not count on this agent any more. To be called
     /// before it stops. Returns when that is done or impossible.
     ///
-    /// A server leaves the Raft configuration, of which a client agent is no part.
+    /// A server leaves the Raft configuration, of which a client agent is not part.
     fn leave(&self) -> Pending<'_, ()> {
         Box::pin(async {})
     }

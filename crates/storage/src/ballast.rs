@@ -46,7 +46,7 @@ impl Ballast {
     /// it, since the process may have ended while space was low.
     ///
     /// # Errors
-    /// If the disk fails. A full disk is no error: the ballast is then released.
+    /// If the disk fails. A full disk is not an error: the ballast is then released.
     pub fn reopen(disk: &mut dyn Disk, bytes: u64) -> Result<Ballast, DiskError> {
         let mut ballast = Ballast::new(bytes);
         match disk.len(NAME) {
@@ -88,7 +88,7 @@ impl Ballast {
     /// and periodically while space is low.
     ///
     /// # Errors
-    /// If the disk fails. A full disk is no error: the ballast is then released.
+    /// If the disk fails. A full disk is not an error: the ballast is then released.
     pub fn restore(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         if self.bytes == 0 || self.state == BallastState::Held {
             return Ok(());

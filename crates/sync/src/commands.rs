@@ -29,7 +29,9 @@ pub fn signal_named(name: &str) -> Result<Signal, String> {
     let upper = name.to_ascii_uppercase();
     let found = SIGNALS.iter().find(|(known, _)| *known == upper.trim_start_matches("SIG"));
     let all = || SIGNALS.map(|(known, _)| known).join(", ");
-    found.map(|(_, signal)| *signal).ok_or_else(|| format!("signal {name:?} is none of {}", all()))
+    found
+        .map(|(_, signal)| *signal)
+        .ok_or_else(|| format!("signal {name:?} is not one of {}", all()))
 }
 
 pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), UpdateError> {

@@ -27,7 +27,7 @@ const SERVICES_MAX: usize = 128;
 pub(crate) struct Job {
     pub path: PathBuf,
     pub prefix: Option<String>,
-    /// None for a value that is no text.
+    /// None for a value that is not text.
     pub keys: BTreeMap<String, Option<String>>,
     pub services: BTreeMap<String, Json>,
 }
@@ -68,7 +68,7 @@ fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = std::fs::metadata(path).and_then(|found| match found.is_file() {
         true => std::fs::File::open(path)?.take(SOURCE_BYTES_MAX + 1).read_to_end(&mut bytes),
-        false => Err(io::Error::other("it is no regular file")),
+        false => Err(io::Error::other("it is not a regular file")),
     });
     if read.map_err(|error| failed(&io_text(&error)))? as u64 > SOURCE_BYTES_MAX {
         return Err(failed("it has more than 1 MiB"));

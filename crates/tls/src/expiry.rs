@@ -116,7 +116,7 @@ fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
     ending.min()
 }
 
-/// For a program that is no agent. Never returns.
+/// For a program that is not an agent. Never returns.
 pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     let mut warned = Warned::new();
     loop {

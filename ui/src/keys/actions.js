@@ -178,7 +178,7 @@ export async function exportFolder(prefix) {
 /** @param {File} file @returns {Promise<Omit<KeyRow, 'ModifyIndex'>[]>} */
 async function readExport(file) {
   const refuse = (/** @type {string} */ why) =>
-    new Error(t('{name} is no export of keys: {why}', { name: visible(file.name), why }));
+    new Error(t('{name} is not an export of keys: {why}', { name: visible(file.name), why }));
   if (file.size > FILE_BYTES_MAX) throw refuse('> 256 MiB');
   const content = new Uint8Array(await file.arrayBuffer());
   // PowerShell writes UTF-16.
@@ -189,7 +189,7 @@ async function readExport(file) {
   } catch (error) {
     throw refuse(String(error));
   }
-  if (!Array.isArray(entries)) throw refuse(t('it is no list'));
+  if (!Array.isArray(entries)) throw refuse(t('it is not a list'));
   const rows = entries.map((entry, at) => {
     const {
       key: Key = entry?.Key,

@@ -154,7 +154,7 @@ export function Edit({ name, row, isNew }) {
               merged === null &&
               html`
                 <p>
-                  ${toText(current.Value) === null ? t('The value is no text.') : t('You both changed the same lines, so the changes cannot be combined.')}
+                  ${toText(current.Value) === null ? t('The value is not text.') : t('You both changed the same lines, so the changes cannot be combined.')}
                 </p>
               `
             }

@@ -151,7 +151,7 @@ const differences = (diffs, isSplit) => [
       ${
         before === null || after === null
           ? html`
-              <p class="notice">${t('The value is no text.')}</p>
+              <p class="notice">${t('The value is not text.')}</p>
             `
           : html`
               <${Difference} before=${before} after=${after} isSplit=${isSplit} />

@@ -294,7 +294,7 @@ function Key({ name, isEditing }) {
       row &&
       (text === null
         ? html`
-            <p class="notice">${t('The value is no text.')}</p>
+            <p class="notice">${t('The value is not text.')}</p>
           `
         : html`
             <${Code} text=${text} />

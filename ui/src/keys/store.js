@@ -16,7 +16,7 @@ export const toBytes = (base64) =>
 export const toBase64 = (text) =>
   btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
 
-/** Null if the value is no text. @param {string | null | undefined} base64 */
+/** Null if the value is not text. @param {string | null | undefined} base64 */
 export function toText(base64) {
   try {
     const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(toBytes(base64));

@@ -68,7 +68,7 @@ export function KnownServices() {
     html`
       <section class="known">
         <h2>${t('Services that this agent knows')}</h2>
-<p>${t('DNS and load balancers use these copies until a server is back.')}</p>
+        <p>${t('DNS and load balancers use these copies until a server is back.')}</p>
         ${paged(
           data.filter((row) => row.Name.toLowerCase().includes(search)),
           columns,

@@ -134,7 +134,7 @@ export const facts = (pairs) => html`
 /** @param {{CheckID: string}} check */
 const isMaintenance = (check) => /^_(node|service)_maintenance/.test(check.CheckID);
 
-/** Maintenance makes a check critical, but is no outage.
+/** Maintenance makes a check critical, but is not an outage.
  * @param {{Status: Health, Problem: Check | null}} row A node or an instance. */
 export const stateOf = ({ Status, Problem }) =>
   Problem && isMaintenance(Problem) ? state('warning', t('in maintenance')) : state(Status);

@@ -86,7 +86,7 @@ impl de::Error for DecodeError {
 /// The first JSON value of `body` as a `T`; `null` is the default.
 ///
 /// # Errors
-/// When the body is no JSON, has a field unknown to `T`, or a value of another type.
+/// When the body is not JSON, has a field unknown to `T`, or a value of another type.
 pub fn decode<T: DeserializeOwned + Default>(
     body: &[u8],
     unknown: Unknown,

@@ -118,7 +118,7 @@ pub async fn serve(worker: Rc<Worker>, stream: ClientStream, address: SocketAddr
         until_end(connection, end, &stop, &client).await
     };
     worker.clients.remove(number);
-    // The error is the client's: the connection is broken, or what it sends is no HTTP.
+    // The error is the client's: the connection is broken, or what it sends is not HTTP.
     if let Err(error) = ended {
         tracing::debug!(client = %address, error, "a connection of a client ended early");
     }

@@ -140,7 +140,7 @@ fn write(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>
         *text += ";proto=";
         *text += scheme;
     }
-    // What has a quote is no host, but could end the text and add another client.
+    // What has a quote is not a host, but could end the text and add another client.
     if let Some(host) = host.filter(|host| !host.contains(['"', '\\'])) {
         *text += ";host=\"";
         *text += host;
@@ -215,7 +215,7 @@ fn describes_client(name: &str) -> bool {
 }
 
 /// The address that [`HashKey::Client`](crate::settings::HashKey::Client) stands for: the last one
-/// that is no trusted proxy. The headers have been prepared for an instance.
+/// that is not a trusted proxy. The headers have been prepared for an instance.
 pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
     if !is_trusted(address) {
         return address;

@@ -30,7 +30,7 @@ impl Rules {
     /// that the balancer needs: the caller follows its instances, until the receiver ends.
     ///
     /// # Errors
-    /// If `instance_server_name` is no name.
+    /// If `instance_server_name` is not a name.
     pub fn new(
         settings: LoadBalancer,
         tls: &TlsConfigs,

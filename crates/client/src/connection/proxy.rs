@@ -73,7 +73,7 @@ impl Proxies {
     /// The proxy for an agent, if it has one.
     ///
     /// # Errors
-    /// The variable is no address of a proxy.
+    /// The variable is not the address of a proxy.
     pub(crate) fn find(&self, tls: bool, host: &str, port: u16) -> Result<Option<Proxy>, Error> {
         let (name, url) =
             if tls { ("HTTPS_PROXY", &self.https) } else { ("HTTP_PROXY", &self.http) };
@@ -81,7 +81,7 @@ impl Proxies {
             return Ok(None);
         }
         // The text may have a password.
-        let refused = || Error::Invalid(format!("{name} is no address of a proxy"));
+        let refused = || Error::Invalid(format!("{name} is not the address of a proxy"));
         Proxy::parse(url).map(Some).ok_or_else(refused)
     }
 }

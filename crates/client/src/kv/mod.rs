@@ -156,7 +156,7 @@ impl Kv<'_> {
         Write::new(self.0, set(key, value.into()).with("release", session), json)
     }
 
-    /// Deletes a key. An absent key is no error.
+    /// Deletes a key. An absent key is not an error.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -267,7 +267,7 @@ impl Keys {
             Some(Value::Bool(truth)) => Ok(truth),
             Some(Value::String(text)) if text.is_empty() => Ok(false),
             Some(Value::String(text)) => parse_bool(&text).ok_or_else(|| {
-                PlanError(format!("Failed to parse {key} flag: {text:?} is no boolean"))
+                PlanError(format!("Failed to parse {key} flag: {text:?} is not a boolean"))
             }),
             Some(_) => Err(expected(key, "a boolean")),
         }

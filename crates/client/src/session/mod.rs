@@ -56,7 +56,7 @@ impl Sessions<'_> {
         Write::new(self.0, Call::new("PUT", "/v1/session/renew/", id), first)
     }
 
-    /// Ends a session. An unknown id is no error.
+    /// Ends a session. An unknown id is not an error.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {

@@ -279,7 +279,7 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
         ),
         _ => TlsError::new(
             key_file,
-            "it is no P-256, P-384, P-521, Ed25519 or RSA key of 2048 to 4096 bits",
+            "it is not a P-256, P-384, P-521, Ed25519 or RSA key of 2048 to 4096 bits",
         ),
     };
     let identity = (chain, key);

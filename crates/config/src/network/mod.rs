@@ -133,7 +133,7 @@ struct Reader<'a> {
     findings: &'a mut Findings,
     /// True if the agent starts now, and needs all its addresses.
     is_start: bool,
-    /// True if a template found no address, and that is no error.
+    /// True if a template found no address, and that is not an error.
     lacks_address: bool,
 }
 

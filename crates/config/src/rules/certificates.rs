@@ -96,7 +96,7 @@ pub(super) fn between_agents(
     }
     for text in security.certificate_addresses.iter().filter(|_| security.gets_certificate) {
         if text.parse::<IpAddr>().is_err() {
-            findings.rule(format!("auto_encrypt.ip_san: {text:?} is no IP address"));
+            findings.rule(format!("auto_encrypt.ip_san: {text:?} is not an IP address"));
         }
     }
 }

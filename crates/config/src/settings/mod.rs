@@ -152,7 +152,7 @@ impl fmt::Debug for Settings {
 /// The value of a flag or a default; None for an empty text, list or map.
 ///
 /// # Errors
-/// The text is no value of that kind. The error is that of Go's flags.
+/// The text is not a value of that kind. The error is that of Go's flags.
 pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, String> {
     Ok(Some(match kind {
         KeyType::Bool => parse_bool(text).ok_or(PARSE_ERROR)?.into(),

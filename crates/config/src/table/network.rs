@@ -56,7 +56,7 @@ pub const NETWORK: &[Row] = keys! {
     "ports.serf_wan" Int "8302" flag("serf-wan-port") used
         : "port of gossip between datacenters, -1 for none";
     "ports.load_balancer" Int "8580" used
-        : "port for balanced services on agents that are no servers, and with -dev; -1 for none";
+        : "port for balanced services on client agents, and with -dev; -1 for none";
     "ports.sidecar_min_port" Int "21000" used : "first port given to sidecars";
     "ports.sidecar_max_port" Int "21255" used : "last port given to sidecars";
     "ports.expose_min_port" Int "21500" used : "first port given to exposed checks";

@@ -157,7 +157,7 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
 /// The parameters `offset` and `limit`.
 ///
 /// # Errors
-/// 400 if one is no number, or too large.
+/// 400 if one is not a number, or too large.
 pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> {
     let number = |name: &str, max: usize| match params.get(name) {
         "" => Ok(None),

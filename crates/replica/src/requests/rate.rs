@@ -44,7 +44,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// `burst` requests may come at once, at least one. A negative rate is no limit.
+    /// `burst` requests may come at once, at least one. A negative rate is not a limit.
     pub fn new(per_s: f64, burst: f64) -> Option<RateLimit> {
         let burst = burst.max(1.0);
         (per_s >= 0.0).then_some(RateLimit { per_s, burst, free: burst, at: Duration::ZERO })

@@ -356,7 +356,7 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
 /// Refuses names with a path.
 fn flat(name: &str) -> Result<(), DiskError> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
-        let text = "this is no plain file name".to_owned();
+        let text = "this is not a plain file name".to_owned();
         return Err(DiskError::Io { call: "open", name: name.to_owned(), text });
     }
     Ok(())

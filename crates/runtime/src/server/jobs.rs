@@ -141,7 +141,7 @@ impl JobSender {
 }
 
 impl JobQueue {
-    /// Waits for a moment, or for a job that is no write. While the disk is busy, writes have to
+    /// Waits for a moment, or for a job that is not a write. While the disk is busy, writes have to
     /// wait anyway, and to wake this thread for each one takes time from the others.
     pub fn gather_writes(&self) {
         self.thread.get_or_init(thread::current);

@@ -40,7 +40,7 @@ pub struct CertificateRequest {
     pub datacenter: String,
     /// The token that must have `node:write`.
     pub caller: Caller,
-    /// For a new node: a token that may add one, and the id of the node. If `caller` is no token
+    /// For a new node: a token that may add one, and the id of the node. If `caller` is not a token
     /// yet, it becomes that of the node.
     pub new_node: Option<(Caller, String)>,
     /// PKCS #10, which proves that the agent has the key.

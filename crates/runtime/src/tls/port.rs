@@ -65,12 +65,13 @@ pub(crate) enum PeerRole {
 
 impl PortTls {
     /// # Errors
-    /// If the versions and suites do not fit together, or the name of servers is no DNS name.
+    /// If the versions and suites do not fit together, or the name of servers is not a DNS name.
     pub fn new(settings: PortTlsSettings) -> Result<PortTls, Error> {
         let PortTlsSettings { provider, versions, roots, own, server_name, .. } = &settings;
         let algorithms = provider.signature_verification_algorithms;
         let name = ServerName::try_from(server_name.clone());
-        let name = name.map_err(|_| Error::General(format!("{server_name:?} is no DNS name")))?;
+        let name =
+            name.map_err(|_| Error::General(format!("{server_name:?} is not a DNS name")))?;
         let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(Arc::new(LaterVerifier { algorithms }))

@@ -106,7 +106,7 @@ pub fn run_program(options: &Options) -> Result<bool> {
 }
 
 fn seconds(seconds: f64) -> Result<Duration> {
-    Duration::try_from_secs_f64(seconds).with_context(|| format!("{seconds} is no time"))
+    Duration::try_from_secs_f64(seconds).with_context(|| format!("{seconds} is not a time"))
 }
 
 /// Prints the broken rule, the command to replay the world, and its last events.

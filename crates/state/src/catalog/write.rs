@@ -46,7 +46,7 @@ pub struct Deregister {
 pub enum CatalogCommand {
     /// Registers.
     Register(Box<Register>),
-    /// Deregisters; an absent row is no error.
+    /// Deregisters; an absent row is not an error.
     Deregister(Deregister),
     /// Several, in order, each on its own: an agent's changes in one entry. None is a batch.
     Batch(#[serde(deserialize_with = "decode_batch")] Vec<CatalogCommand>),

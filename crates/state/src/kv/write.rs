@@ -85,7 +85,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
             Some(id) => lock(writer, set, id),
             None => return unknown_session(session),
         },
-        // An unknown session holds no lock, which is no error; a missing session is one.
+        // An unknown session holds no lock, which is not an error; a missing session is one.
         // Source: transcripts/cli/kv.txt, transcripts/txn/more.txt.
         KvCommand::Unlock(_, session) if session.is_empty() => return unknown_session(session),
         KvCommand::Unlock(set, session) => {

@@ -211,7 +211,7 @@ pub fn check_edits<'a>(
     for key in edits.iter().map(|edit| edit.row.key()) {
         let why = match key {
             _ if !key.starts_with(&prefix.0) => "does not begin with the prefix",
-            [] => "is no key",
+            [] => "is not a key",
             _ if std::mem::replace(&mut previous, key) == key => "is in the push twice",
             _ => continue,
         };

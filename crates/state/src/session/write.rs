@@ -28,7 +28,7 @@ pub type SessionCreate = SessionRow;
 pub enum SessionCommand {
     /// Begins a session.
     Create(SessionCreate),
-    /// Ends a session; one that does not exist is no error.
+    /// Ends a session; one that does not exist is not an error.
     Destroy(SessionId),
 }
 

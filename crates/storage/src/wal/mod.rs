@@ -168,7 +168,7 @@ impl<D: Disk> Wal<D> {
     /// Creates the ballast if it is missing and the disk has room. Call it when the log is idle.
     ///
     /// # Errors
-    /// If the disk fails. A full disk is no error.
+    /// If the disk fails. A full disk is not an error.
     pub fn restore_ballast(&mut self) -> Result<(), DiskError> {
         self.ballast.restore(&mut self.disk)
     }

@@ -44,7 +44,7 @@ impl Client {
         cli.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut cli = cli.spawn().context("start the command line")?;
         if let Some(mut sink) = cli.stdin.take() {
-            // A command that does not read its input closes the pipe, which is no error.
+            // A command that does not read its input closes the pipe, which is not an error.
             let _ = sink.write_all(stdin.as_bytes());
         }
         let done = cli.wait_with_output()?;

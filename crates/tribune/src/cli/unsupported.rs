@@ -43,7 +43,7 @@ pub(crate) fn refusal(program: &str, name: &str) -> String {
     }
 }
 
-/// The error for a word that is no command below `parent`, which is empty for the program.
+/// The error for a word that is not a command below `parent`, which is empty for the program.
 pub(crate) fn unknown(word: &str, parent: &str) -> String {
     let what = if parent.is_empty() { "command" } else { "subcommand" };
     let below = if parent.is_empty() { String::new() } else { format!("{parent} ") };

@@ -112,7 +112,7 @@ fn answered_at_once(address: SocketAddr) {
     let many: String = (0..300).map(|n| format!("H{n}: x\r\n")).collect();
     for (name, target, headers, body, expected) in [
         ("a key longer than a head", format!("PUT /v1/kv/{long}"), "", "", &[431, 414][..]),
-        ("a key that is no text", "PUT /v1/kv/%ff%fe".into(), "", "1", &[200]),
+        ("a key that is not text", "PUT /v1/kv/%ff%fe".into(), "", "1", &[200]),
         ("the same, read", "GET /v1/kv/%ff%fe".into(), "", "", &[200]),
         ("flags past 64 bits", format!("PUT /v1/kv/a?flags={}", "9".repeat(30)), "", "1", &[500]),
         ("an index past 64 bits", format!("GET /v1/kv/a?index={}", "9".repeat(30)), "", "", &[400]),

@@ -46,7 +46,7 @@ pub(super) fn target(call: &Call) -> Target {
 
 pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     let parse = |text| {
-        parse_u64(text).ok_or_else(|| HttpError::bad(format!("{name} is no number: {text:?}")))
+        parse_u64(text).ok_or_else(|| HttpError::bad(format!("{name} is not a number: {text:?}")))
     };
     call.params.find(name).map(parse).transpose()
 }
@@ -55,7 +55,8 @@ pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> 
 pub(super) fn duration(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     let parse = |text: &str| {
         let time = text.parse::<GoDuration>().ok().filter(|time| time.0 >= 0);
-        let invalid = || HttpError::bad(format!("{name} is no time such as 30s or 48h: {text:?}"));
+        let invalid =
+            || HttpError::bad(format!("{name} is not a time such as 30s or 48h: {text:?}"));
         time.map(|time| whole_ms(time.to_std())).ok_or_else(invalid)
     };
     call.params.find(name).map(parse).transpose()

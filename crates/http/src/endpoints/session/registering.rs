@@ -87,8 +87,8 @@ mod tests {
     };
     use tribune_runtime::server::Identity;
     use tribune_runtime::shared::SharedAnswer;
-    use tribune_state::Rights;
     use tribune_state::catalog::{CatalogCommand, NodeRow, Register, serf_health};
+    use tribune_state::{Caller, Rights};
 
     use super::*;
     use crate::tests::memory::{ask, operation};
@@ -127,7 +127,7 @@ mod tests {
         fn signal(
             &self,
             signal: Signal,
-            caller: tribune_state::Caller,
+            caller: Caller,
         ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
             self.0.signal(signal, caller)
         }

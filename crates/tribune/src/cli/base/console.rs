@@ -1,5 +1,5 @@
 //! The process as commands see it: its streams, its environment and its name. Tests replace them. A
-//! closed stream is no error, since `| head` closes one.
+//! closed stream is not an error, since `| head` closes one.
 //! Invariant: data from outside cannot control the terminal, for example clear the screen. Only
 //! [`Console::write`] passes bytes on as they are, and [`Console::data`] to a file or a pipe.
 

@@ -63,7 +63,7 @@ pub(crate) fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Fa
         let is_ignored = has_token && variable.starts_with("CONSUL_HTTP_TOKEN");
         let value = flag.and_then(|(_, flag)| given(flag));
         let is_switch = SWITCHES.contains(&variable);
-        // `login` may be about to fill the file. As in Consul, an empty one is no token.
+        // `login` may be about to fill the file. As in Consul, an empty one is not a token.
         let is_empty_file = |path: &str| variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank(path);
         let has_no_effect =
             |text: &str| is_ignored || is_empty_file(text) || is_switch && is_unclear(text);

@@ -102,7 +102,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The error is a word that is no target.
+/// The error is a word that is not a target.
 fn targets(flags: &Parsed) -> Result<Vec<&str>, &str> {
     let words = flags.list("capture").iter().flat_map(|list| list.split(','));
     // Older versions of Consul have this name.

@@ -9,7 +9,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Deletes a key or a tree of keys",
     arguments: "[options] KEY_OR_PREFIX",
     help: "
-Deletes a key. It is no error if the key does not exist.
+Deletes a key. It is not an error if the key does not exist.
 
     $ {program} kv delete web/port
     $ {program} kv delete -recurse web/

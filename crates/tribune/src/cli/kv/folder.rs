@@ -40,7 +40,7 @@ pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), String> {
                 }
                 kind if kind.is_dir() => folders.push(name + "/"),
                 kind if kind.is_symlink() => return Err(failed(&name, "links are refused")),
-                kind if !kind.is_file() => return Err(failed(&name, "it is no regular file")),
+                kind if !kind.is_file() => return Err(failed(&name, "it is not a regular file")),
                 _ if bytes > BYTES_MAX || files.len() >= FILES_MAX => {
                     return Err(failed("", "it has more than 64 MiB or 100,000 files"));
                 }

@@ -229,7 +229,7 @@ fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
             Err(_) if is_name => word.to_lowercase(),
             _ => {
                 return Err(Failure::text(format!(
-                    "-{flag}: {word:?} is no address or host name of one machine, without a port"
+                    "-{flag}: {word:?} is not the address or name of one machine, without a port"
                 )));
             }
         };

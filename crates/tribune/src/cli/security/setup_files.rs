@@ -16,7 +16,7 @@ pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
-/// What later runs need to know of the first one. The management token is no part of it.
+/// What later runs need to know of the first one. The management token is not part of it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClusterPlan {
     pub datacenter: String,

@@ -162,7 +162,7 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
     spec.dns_names.extend(names.filter(|name| !name.is_empty()));
     for text in flags.list("additional-ipaddress").iter().filter(|text| !text.is_empty()) {
         let invalid =
-            |_| Failure::text(format!("-additional-ipaddress: {text:?} is no IP address"));
+            |_| Failure::text(format!("-additional-ipaddress: {text:?} is not an IP address"));
         spec.addresses.push(text.trim().parse().map_err(invalid)?);
     }
     let [ca, key] = [("ca", ""), ("key", "-key")].map(|(flag, end)| {
@@ -213,7 +213,7 @@ pub(super) fn plain_name<'a>(
     if is_dns_name(name) || name == default {
         return Ok(name);
     }
-    Err(Failure::text(format!("-{flag}: {name:?} is no valid part of a DNS name")))
+    Err(Failure::text(format!("-{flag}: {name:?} is not a valid part of a DNS name")))
 }
 
 pub(super) fn is_dns_name(name: &str) -> bool {

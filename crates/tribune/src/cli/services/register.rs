@@ -95,7 +95,7 @@ fn tagged_address(text: &str) -> Result<Value, String> {
     };
     let port = port.ok_or_else(|| format!("address {text}: missing port in address"))?;
     let number = port.parse::<u16>();
-    let number = number.map_err(|_| format!("port {port:?} is no number up to 65535"))?;
+    let number = number.map_err(|_| format!("port {port:?} is not a number up to 65535"))?;
     Ok(json!({ "Address": host, "Port": number }))
 }
 
@@ -121,7 +121,7 @@ mod tests {
         let refused = |text: &str| tagged_address(text).unwrap_err();
         assert_eq!(refused("1.2.3.4"), "address 1.2.3.4: missing port in address");
         assert_eq!(refused("::1"), "address ::1: too many colons in address");
-        assert_eq!(refused("a:99999"), "port \"99999\" is no number up to 65535");
+        assert_eq!(refused("a:99999"), "port \"99999\" is not a number up to 65535");
         assert_eq!(refused("[::1]80"), "address [::1]80: missing port in address");
     }
 }

@@ -46,7 +46,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // The new file would take the place of a device such as /dev/stdout.
     let is_stream = path.as_os_str() == "-" || path.parent() == Some("/dev".as_ref());
     if is_stream || path.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err(Failure::text(format!("{UNWRITABLE}: {} is no regular file", path.display())));
+        return Err(Failure::text(format!(
+            "{UNWRITABLE}: {} is not a regular file",
+            path.display()
+        )));
     }
     let mut archive = LiveArchive::open(console, flags)?;
     let mut file = temporary(&path, "unverified")?;
