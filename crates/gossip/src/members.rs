@@ -347,13 +347,17 @@ pub(crate) fn schedule_reconnect(state: &mut State) {
     state.start_timer(Timer::Reconnect, after);
 }
 
+/// How often the whole pool tries each failed member, on average. With one attempt, a server that
+/// lost its disk and knows no address would stay alone through every third interval.
+const RECONNECTS_PER_INTERVAL: usize = 4;
+
 /// Tries one failed member again. The larger the pool, the less often each node does it.
 pub(crate) fn on_reconnect_due(state: &mut State) {
     schedule_reconnect(state);
     let Members { listed, ended, .. } = &state.members;
     let ended = ended.keys().filter_map(|name| Some(&listed.get(name)?.member));
     let failed: Vec<_> = ended.filter(|member| member.status == MemberStatus::Failed).collect();
-    if below(&mut state.rng, state.nodes.present() + 1) < failed.len()
+    if below(&mut state.rng, state.nodes.present() + 1) < RECONNECTS_PER_INTERVAL * failed.len()
         && let Some(member) = failed.get(below(&mut state.rng, failed.len()))
     {
         let address = member.address;
