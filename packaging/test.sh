@@ -45,7 +45,8 @@ block() { # name
 }
 
 eventually() { # expected output, command...
-    for _ in $(seq 300); do
+    local end=$((SECONDS + 90))
+    while [ $SECONDS -lt $end ]; do
         [ "$("${@:2}" 2>/dev/null || true)" = "$1" ] && return
         sleep 0.1
     done
@@ -109,7 +110,8 @@ try_setup() { # kind, the command for an upgrade, the command of the unit...
     inside 'cp -r cluster/server-127-0-0-2/. /etc/tribune.d; chown -R tribune: /etc/tribune.d'
     chroot "$root" tribune agent -config-dir=/download/cluster/server-127-0-0-3 >>"$work/log" 2>&1 &
     second=$!
-    for change in : "$2" "rm /etc/tribune.d/tribune.hcl; $2; test ! -e /etc/tribune.d/tribune.hcl"; do
+    local sample=/etc/tribune.d/tribune.hcl
+    for change in : "$2" "grep ^data_dir $sample >/etc/tribune.d/data.hcl; rm $sample; $2; test ! -e $sample"; do
         inside "$change" >>"$work/log" 2>&1
         http=127.0.0.2 start tribune:tribune "${@:3}"
         eventually 2 sh -c 'curl -s http://127.0.0.2:8500/v1/status/peers | jq length'
