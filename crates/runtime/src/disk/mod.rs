@@ -62,6 +62,14 @@ impl OpenFile {
 }
 
 impl FileDisk {
+    /// A stop does not wait for a snapshot, which ends with the process. A test has to.
+    #[cfg(test)]
+    pub(crate) async fn await_other_users(&self) {
+        while Arc::strong_count(&self.shared) > 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Opens the directory. Creates it and its parents if they are missing, only for the owner.
     ///
     /// # Errors

@@ -187,17 +187,19 @@ async fn a_start_warns_of_a_damaged_snapshot() {
         server.propose(put(&format!("k{n}"), "v"), Write::default()).await.expect("written");
     }
     stopped.stop().await.expect("stops");
+    disk.await_other_users().await;
     let newest = snapshot_file::list(&disk).expect("readable").swap_remove(0).file;
     std::fs::write(path.join(&newest), b"damaged").expect("written");
 
     let (log, _guard) = TestLog::start();
     let again = ServerConfig { identity, ..config() };
-    let (server, stopped) = start(again, Some(disk)).expect("starts again");
+    let (server, stopped) = start(again, Some(disk.clone())).expect("starts again");
     let warnings = log.with("WARN");
     assert!(warnings.len() == 1 && warnings[0].contains(&newest), "{warnings:?}");
     server.await_writable().await.expect("leads");
     assert_eq!(server.view().kv().len(), 250);
     stopped.stop().await.expect("stops");
+    disk.await_other_users().await;
     std::fs::remove_dir_all(&path).expect("removed");
 }
 
@@ -213,11 +215,13 @@ async fn a_restart_on_the_same_disk_finds_snapshot_and_log() {
     }
     let at = server.view().at();
     stopped.stop().await.expect("stops");
+    disk.await_other_users().await;
     let config_two = ServerConfig { identity, ..config() };
-    let (server, stopped) = start(config_two, Some(disk)).expect("starts again");
+    let (server, stopped) = start(config_two, Some(disk.clone())).expect("starts again");
     server.await_writable().await.expect("leads");
     assert_eq!(server.view().kv().len(), 250);
     assert!(server.view().at() > at);
     stopped.stop().await.expect("stops");
+    disk.await_other_users().await;
     std::fs::remove_dir_all(&path).expect("removed");
 }

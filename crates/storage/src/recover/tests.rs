@@ -1,5 +1,7 @@
 //! Recovery distinguishes damage from a torn end, reports file and offset, and never panics.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -315,6 +317,28 @@ fn the_end_of_what_is_not_zero_is_found_to_the_byte() {
     assert_eq!(non_zero_end(&bytes, 1 << 40), 1 << 40);
 }
 
+/// The frame headers of all files, each with its file and offset.
+fn headers(disk: &CrashDisk) -> BTreeSet<(String, usize, Vec<u8>)> {
+    let mut found = BTreeSet::new();
+    for name in disk.list().unwrap() {
+        let bytes = crate::disk::read_file(disk, &name).unwrap().unwrap();
+        let aligned = bytes.windows(crate::frame::FRAME_HEADER_BYTES).enumerate().step_by(8);
+        let headers = aligned.filter(|(_, it)| it.starts_with(b"TFrm"));
+        found.extend(headers.map(|(at, it)| (name.clone(), at, it.to_vec())));
+    }
+    found
+}
+
+#[test]
+fn damage_across_the_last_batch_and_the_closing_frame_looks_like_a_torn_end() {
+    let mut wal = with_snapshots();
+    wal.close_frame().unwrap();
+    let mut disk = wal.disk.after_kill();
+    let (name, closing, _) = headers(&disk).pop_last().unwrap();
+    disk.write(&name, closing as u64 - 38, &[0; 39]).unwrap();
+    assert_eq!(open(&disk).unwrap().0.last_index(), 39);
+}
+
 /// Overwrites any place of an intact directory with any bytes.
 #[derive(Debug, Clone)]
 struct Scribble {
@@ -340,7 +364,7 @@ proptest! {
         let mut wal = with_snapshots();
         wal.close_frame().unwrap();
         let mut disk = wal.disk.after_kill();
-        let names = disk.list().unwrap();
+        let (names, before) = (disk.list().unwrap(), headers(&disk));
         for scribble in &scribbles {
             let name = scribble.file.get(&names);
             let len = usize::try_from(disk.len(name).unwrap()).unwrap();
@@ -354,9 +378,10 @@ proptest! {
                 disk.write(name, offset, &scribble.bytes).unwrap();
             }
         }
+        let hit = before.difference(&headers(&disk)).count();
         if let Ok((wal, recovered)) = open(&disk) {
             // Damage looks like a torn end only if it hits a batch and every header after it.
-            prop_assert!(wal.last_index() + scribbles.len() as u64 > 40);
+            prop_assert!(wal.last_index() + hit.min(scribbles.len()) as u64 >= 40);
             let first = recovered.snapshot.map_or(1, |(meta, _)| meta.index + 1);
             let left = first..=wal.last_index();
             let expected: Vec<LogEntry> = left.map(|index| entry(index, 900)).collect();
