@@ -481,7 +481,7 @@ mod tests {
         drop(free);
         let config = tribune_fixtures::config(&format!(
             "node_name = \"node{host}\" bind_addr = \"127.0.7.{host}\" retry_join = [{joins:?}] \
-             retry_interval = \"20ms\" retry_max = 3 ports {{ serf_lan = {} }}",
+             retry_interval = \"20ms\" ports {{ serf_lan = {} }}",
             address.port()
         ));
         let pool = LanPool::open(&config, &Identity::fresh(None)).await.unwrap();
@@ -560,7 +560,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_agent_that_finds_no_other_gives_up() {
-        let (one, join, _) = start(3, "127.0.7.9:1").await;
+        let (one, mut join, _) = start(3, "127.0.7.9:1").await;
+        join.retry_max = 3;
         let why = one.keep_joining(&join, "dc1").await.to_string();
         assert_eq!(why, "no address of retry_join answered in retry_max = 3 intervals");
     }

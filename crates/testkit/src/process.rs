@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::wait_until;
 
@@ -107,6 +107,18 @@ impl Process {
     pub fn signal(&self, signal: Signal) -> Result<()> {
         kill_process(Pid::from_child(&self.child), signal)
             .with_context(|| format!("signal {}", self.name))
+    }
+
+    /// Sends SIGSTOP, and waits until all threads have stopped.
+    ///
+    /// # Errors
+    /// It has exited.
+    pub fn pause(&self) -> Result<()> {
+        self.signal(Signal::STOP)?;
+        let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), events)?;
+        ensure!(status.is_some_and(|it| it.stopped()), "{} has exited", self.name);
+        Ok(())
     }
 
     /// Waits until it ends by itself.

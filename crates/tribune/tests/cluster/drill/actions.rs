@@ -30,10 +30,10 @@ pub fn assert_applied(site: &Site) {
 pub fn bad_push(site: &mut Site) {
     site.avoid(CANARY);
     site.new_version(BAD);
-    site.running[&CANARY].signal(Signal::STOP).expect("it runs");
+    site.running[&CANARY].pause().expect("it runs");
     let push = site.spawn(&format!("{PUSH} -wait"));
     site.await_output("kv applied app/", BAD);
-    push.signal(Signal::STOP).expect("it runs");
+    push.pause().expect("it runs");
     site.run(0, "kv undo -yes app/");
     site.running[&CANARY].signal(Signal::CONT).expect("it runs");
     promises::check(site);

@@ -58,7 +58,7 @@ pub fn kill_server(site: &mut Site) {
 pub fn pause(site: &mut Site) {
     let host = site.any_server();
     site.avoid(host);
-    site.running[&host].signal(Signal::STOP).expect("it runs");
+    site.running[&host].pause().expect("it runs");
     push(site);
     site.running[&host].signal(Signal::CONT).expect("it runs");
 }

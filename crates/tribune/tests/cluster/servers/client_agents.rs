@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tribune_testkit::http::Connection;
-use tribune_testkit::{Agent, AgentCommand, Signal, wait_until, wait_until_equal};
+use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
 
 use super::Cluster;
 use crate::history::StopOnDrop;
@@ -194,7 +194,7 @@ fn a_stale_read_does_not_wait_for_silent_servers() {
     agent.put("/v1/kv/known", "1").expect("written");
     assert_eq!(agent.get("/v1/kv/known?raw&stale").expect("an answer"), "1");
     for server in &clients.cluster.agents {
-        server.process.signal(Signal::STOP).expect("it runs");
+        server.process.pause().expect("it runs");
     }
     let began = Instant::now();
     assert_eq!(agent.get("/v1/kv/known?raw&stale").expect("an answer"), "1");

@@ -25,7 +25,10 @@ fn a_copy_of_a_running_server_s_data_stops_and_the_server_goes_on() {
     let leader = cluster.leader(&[0, 1, 2]);
     for copied in [leader, (leader + 1) % 3] {
         let copy = cluster.data.path().join(format!("copy{copied}"));
+        // As a snapshot of a disk: no file changes during the copy.
+        cluster.agents[copied].process.pause().expect("it runs");
         copy_tree(&cluster.data_of(copied), &copy);
+        cluster.agents[copied].process.signal(Signal::CONT).expect("it runs");
         let copy = format!("-data-dir={}", copy.display());
         let started = elsewhere(&cluster.commands[copied]).arg(copy).spawn();
         let said = failure(started.expect("the agent starts"));
@@ -85,7 +88,7 @@ fn a_server_that_vanishes_without_a_word_is_reported_once_and_also_its_return() 
     let mut cluster = Cluster::start("");
     let leader = cluster.leader(&[0, 1, 2]);
     let silent = (leader + 1) % 3;
-    cluster.agents[silent].process.signal(Signal::STOP).expect("it runs");
+    cluster.agents[silent].process.pause().expect("it runs");
     cluster.agents[leader].process.wait_for_log("a server has failed").expect("reported");
     let address = format!("-http-addr={}", cluster.agents[leader].http);
     let shown = wait_until("it is shown as failed", || {

@@ -73,7 +73,7 @@ fn a_paused_leader_answers_no_stale_reads_when_it_continues() {
     cluster.agents[0].put("/v1/kv/key", "old").expect("written");
     let leader = cluster.leader(&[0, 1, 2]);
     let (paused, other) = (&cluster.agents[leader], &cluster.agents[(leader + 1) % 3]);
-    paused.process.signal(Signal::STOP).expect("it runs");
+    paused.process.pause().expect("it runs");
     let written = wait_until("the others go on", || other.put("/v1/kv/key", "new").map(drop));
     written.expect("in time");
     // The kernel accepts connections for a paused process, which reads the requests as soon as it

@@ -189,7 +189,7 @@ fn a_view_has_all_changes_after_its_agent_stood_still() {
     let keys = || Ok(agent.get("/v1/kv/a/?keys&stale")?.matches("a/").count());
     write(0).expect("written");
     wait_until_equal("the view", &1, keys).expect("in time");
-    agent.process.signal(Signal::STOP).expect("stopped");
+    agent.process.pause().expect("stopped");
     // More than the buffers of the connection take.
     (1..200).for_each(|number| drop(write(number).expect("written")));
     agent.process.signal(Signal::CONT).expect("continued");

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use tribune_testkit::{Signal, wait_until, wait_until_equal};
+use tribune_testkit::{wait_until, wait_until_equal};
 
 use super::Cluster;
 use crate::end::get;
@@ -52,7 +52,7 @@ fn one_of_three_servers_continues_and_the_others_join_again() {
     assert!(refused.contains("is in use by process"), "{refused}");
 
     // The other two acknowledge writes that the survivor never gets.
-    cluster.agents[survivor].process.signal(Signal::STOP).expect("it runs");
+    cluster.agents[survivor].process.pause().expect("it runs");
     for number in 0..50 {
         cluster.agents[leader].put(&format!("/v1/kv/lost/{number}"), "v").expect("written");
     }
