@@ -50,7 +50,7 @@ impl Listeners {
         };
         let network = &config.network;
         let has_https = !network.https.is_empty();
-        let automatic = handle.api().operation.tls.automatic.clone();
+        let automatic = handle.api().security.tls.automatic.clone();
         let tls =
             has_https.then(|| https::server(&config.https, "https", &automatic)).transpose()?;
         if has_https

@@ -11,10 +11,10 @@ use tribune_agent_core::Request;
 use tribune_config::RuntimeConfig;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_http::api::operation::Operation;
+use tribune_http::api::parts::{AgentParts, Membership, Security};
 use tribune_http::endpoints::operator::autopilot::first_settings;
 use tribune_login::Logins;
-use tribune_pool::{own_cluster, self_registration};
+use tribune_pool::{LanPool, own_cluster, self_registration};
 use tribune_runtime::client_agent::{
     ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
 };
@@ -28,6 +28,7 @@ use tribune_runtime::server::{
 };
 use tribune_runtime::tls::built_in::{self, Lifetimes};
 use tribune_runtime::{Cluster, PortAccess, RpcConfig};
+use tribune_tls::AgentTls;
 use tribune_tls::auto_encrypt::AutoEncrypt;
 
 use crate::readiness::Starting;
@@ -62,12 +63,14 @@ impl Participant {
         identity: &Identity,
         dir: Option<&DataDir>,
         metrics: Registry,
-        operation: &Operation,
+        parts: &AgentParts,
     ) -> Result<Participant, Failure> {
         if !config.role.server {
-            return ClientPart::start(config, metrics, operation).await.map(Participant::Client);
+            return ClientPart::start(config, metrics, &parts.membership, &parts.security)
+                .await
+                .map(Participant::Client);
         }
-        let settings = server_config(config, identity.clone(), metrics, operation).await?;
+        let settings = server_config(config, identity.clone(), metrics, parts).await?;
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
@@ -77,7 +80,7 @@ impl Participant {
         let (cluster, disk) = (server.watch_cluster(), server.watch_disk());
         let read = |tag: &ClusterTag| (*tag, None, 0);
         tasks.spawn(own_cluster::publish(
-            operation.pool.clone(),
+            parts.membership.lan.clone(),
             config.clone(),
             cluster,
             disk,
@@ -173,14 +176,15 @@ impl ClientPart {
     async fn start(
         config: &RuntimeConfig,
         metrics: Registry,
-        operation: &Operation,
+        Membership { node_id, lan: pool, .. }: &Membership,
+        Security { access, tls, .. }: &Security,
     ) -> Result<ClientPart, Failure> {
         let listener = match config.role.is_keeper {
             true => Some(open_server_port(config).await?),
             false => None,
         };
         let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
-        let (Operation { pool, access, .. }, port) = (operation, port_access(config, operation));
+        let port = port_access(config, pool, tls);
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
@@ -212,9 +216,8 @@ impl ClientPart {
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
         if tribune_access::has_auto_encrypt(config) {
-            let (config, node_id) = (config.clone(), operation.node_id.clone());
-            let (agent, access, own) =
-                (agent.clone(), access.clone(), operation.tls.automatic.clone());
+            let (config, node_id) = (config.clone(), node_id.clone());
+            let (agent, access, own) = (agent.clone(), access.clone(), tls.automatic.clone());
             tasks.spawn(AutoEncrypt { config, node_id, agent, port, access, own }.run());
         }
         let (_, disk) = watch::channel(DiskHealth::Good);
@@ -238,7 +241,7 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
     Ok(listener.map_err(cannot_listen(&address, "server"))?)
 }
 
-fn port_access(config: &RuntimeConfig, Operation { pool, tls, .. }: &Operation) -> Arc<PortAccess> {
+fn port_access(config: &RuntimeConfig, pool: &LanPool, tls: &AgentTls) -> Arc<PortAccess> {
     let without_gossip = || watch::channel(GossipKey::new(config.encrypt.expose()).into()).1;
     let keyring = pool.keys().map_or_else(without_gossip, |keys| keys.keyring.subscribe());
     PortAccess::new(keyring, tls.port.subscribe(), pool.watch(), &config.node.datacenter)
@@ -280,16 +283,17 @@ async fn server_config(
     config: &RuntimeConfig,
     identity: Identity,
     metrics: Registry,
-    operation: &Operation,
+    parts: &AgentParts,
 ) -> Result<ServerConfig, Failure> {
-    let Operation { pool, wan_pool, access, .. } = operation;
+    let Membership { lan: pool, wan: wan_pool, .. } = &parts.membership;
+    let Security { access, tls, .. } = &parts.security;
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
         calls: CallSettings {
             other_primary: Some(config.node.primary_datacenter.clone())
                 .filter(|it| *it != config.node.datacenter),
-            backups: tribune_backup::previous::start(config, operation.long_work.clone()),
+            backups: tribune_backup::previous::start(config, parts.long_work.0.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
@@ -305,7 +309,7 @@ async fn server_config(
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
             datacenter: config.node.datacenter.clone(),
-            access: port_access(config, operation),
+            access: port_access(config, pool, tls),
         },
         bootstrap_expect: if forms_alone { 1 } else { config.role.bootstrap_expect },
         raft_multiplier: config.role.raft_multiplier,

@@ -75,12 +75,12 @@ impl Reloader {
         let config = &loaded.config;
         let watchings = watches::of(config)?;
         let (api, tls) = (self.handle.api(), self.listeners.prepare(config)?);
-        let between_agents = api.operation.tls.prepare(config)?;
+        let between_agents = api.security.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
         // A load balancer of an earlier reload may be ending.
         let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
-        if let Err(error) = api.operation.access.reload(config) {
+        if let Err(error) = api.security.access.reload(config) {
             tracing::error!(%error, "the old tokens stay: make data_dir writable, then reload");
         }
         for warning in &loaded.warnings {
@@ -90,15 +90,15 @@ impl Reloader {
             let keys = need_restart.join(", ");
             tracing::warn!(keys, "these settings changed and take effect after a restart");
         }
-        api.operation.tls.replace(between_agents);
-        for keys in api.operation.pool.keys().into_iter().chain(api.operation.wan_pool.keys()) {
+        api.security.tls.replace(between_agents);
+        for keys in api.membership.lan.keys().into_iter().chain(api.membership.wan.keys()) {
             keys.keyring.send_modify(|keyring| {
                 keyring.verifies_incoming = config.join.verifies_incoming;
                 keyring.verifies_outgoing = config.join.verifies_outgoing;
             });
         }
-        api.operation.log.set_level(config.log.level);
-        api.operation.telemetry.reload(&config.telemetry);
+        api.monitoring.log.set_level(config.log.level);
+        api.monitoring.telemetry.reload(&config.telemetry);
         api.cluster.set_limits(&cluster_limits(&config.limits));
         self.listeners.replace(tls);
         self.prober.replace(prober);

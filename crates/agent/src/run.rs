@@ -15,7 +15,8 @@ use tribune_config::runtime::ListenAddress;
 use tribune_config::{AgentArgs, Environment as _, Loaded, Machine, RuntimeConfig};
 use tribune_host::Failure;
 use tribune_host::listeners::ENDING_TIME_MAX;
-use tribune_http::api::operation::{Operation, RELOADS_MAX};
+use tribune_http::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
+use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http::endpoints::event;
 use tribune_http::{Api, ApiHandle};
 use tribune_log::Log;
@@ -28,6 +29,7 @@ use tribune_runtime::local::{CatalogAccess, Local};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::{DataDir, Identity, Server};
 use tribune_telemetry::{Collector, Telemetry};
+use tribune_tls::AgentTls;
 
 use crate::data::Data;
 use crate::file_watch::FileWatch;
@@ -105,12 +107,11 @@ async fn serve(
     warn_of_settings(&loaded);
     let _pid = config.role.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut signals = Signals::listen()?;
-    let hostname = Machine.hostname().unwrap_or_default();
-    let registry = Registry::new();
-    let telemetry = Telemetry::new(registry.clone(), &config.telemetry, &hostname).into();
+    let (hostname, registry) = (Machine.hostname().unwrap_or_default(), Registry::new());
+    let telemetry = Telemetry::new(registry.clone(), &config.telemetry, &hostname);
     let (reload, mut reloads) = mpsc::channel(RELOADS_MAX);
     let node_id = data.identity.node_id.to_string();
-    let long_work = threads.long_work.handle().clone();
+    let long_work = LongWork(threads.long_work.handle().clone());
     let pool = Arc::new(LanPool::open(&config, &data.identity).await?);
     let wan_pool = Arc::new(WanPool::open(&config, &data.identity).await?);
     let datacenter = &config.node.datacenter;
@@ -120,16 +121,17 @@ async fn serve(
             () = wan_pool.keep_joining(&config.join, datacenter, &pool) => pending().await,
         }
     });
-    let mut operation = Operation::new(node_id, pool.clone(), log, telemetry, reload, long_work);
-    operation.wan_pool = wan_pool.clone();
-    secure(&mut operation, &config)?;
-    let (leave, shutdown) = (operation.leave.clone(), operation.ending.clone());
+    let membership = Membership { node_id, lan: pool.clone(), wan: wan_pool.clone() };
+    let (security, monitoring) = (secure(&config, &pool)?, Monitoring::new(log, telemetry));
+    let lifecycle = Lifecycle::new(reload);
+    let parts = AgentParts { membership, security, monitoring, lifecycle, long_work };
+    let (leave, shutdown) = (parts.lifecycle.leave.clone(), parts.lifecycle.ending.clone());
     let files = FileWatch::start(&args, &config).await;
     let mut agent = Agent { shutdown, tasks: JoinSet::new() };
     let starts = async {
         let dir = data.dir.as_ref();
         let mut participant =
-            Participant::start(&config, &data.identity, dir, registry, &operation).await?;
+            Participant::start(&config, &data.identity, dir, registry, &parts).await?;
         // No port opens before the log is replayed. Without a leader, reads wait for a moment.
         let dns = threads.dns.handle();
         if let Some(dir) = dir {
@@ -137,7 +139,7 @@ async fn serve(
             agent.tasks.spawn(data::watch(dir.monitor(), config.role.server, ending));
         }
         let read = (args, loaded, files);
-        let reloader = agent.open(read, operation, &data.identity, &mut participant, dns).await?;
+        let reloader = agent.open(read, parts, &data.identity, &mut participant, dns).await?;
         Ok::<_, Failure>((participant, reloader))
     };
     let (mut participant, mut reloader) = tokio::select! {
@@ -167,17 +169,17 @@ async fn serve(
 }
 
 /// Reads the tokens and certificates, opens the audit log, and says what is left open.
-fn secure(operation: &mut Operation, config: &RuntimeConfig) -> Result<(), Failure> {
-    operation.access = AgentAccess::open(config)?.into();
-    operation.tls.replace(operation.tls.prepare(config)?);
-    operation.audit = AuditLog::open(&config.audit)?.into();
-    let open = tribune_config::open_parts(config, operation.pool.has_key()).join(", ");
+fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
+    let (access, tls) = (AgentAccess::open(config)?.into(), Arc::new(AgentTls::default()));
+    tls.replace(tls.prepare(config)?);
+    let audit = AuditLog::open(&config.audit)?.into();
+    let open = tribune_config::open_parts(config, pool.has_key()).join(", ");
     if !open.is_empty() {
         let remedy =
             if config.security.is_hardened { "" } else { ". The flag -hardened closes these" };
         tracing::info!("this agent is open to: {open}{remedy}");
     }
-    Ok(())
+    Ok(Security { access, tls, audit })
 }
 
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
@@ -230,16 +232,16 @@ impl Agent {
     async fn open(
         &mut self,
         (args, loaded, files): (AgentArgs, Loaded, FileWatch),
-        operation: Operation,
+        parts: AgentParts,
         identity: &Identity,
         participant: &mut Participant,
         dns_threads: &Handle,
     ) -> Result<Reloader, Failure> {
         let config = Arc::new(loaded.config.clone());
-        let telemetry = operation.telemetry.clone();
-        let (registry, pool) = (telemetry.registry().clone(), operation.pool.clone());
+        let telemetry = parts.monitoring.telemetry.clone();
+        let (registry, pool) = (telemetry.registry().clone(), parts.membership.lan.clone());
         let (shutdown, tasks) = (&self.shutdown, &mut self.tasks);
-        let (cluster, access) = (participant.cluster(), operation.access.clone());
+        let (cluster, access) = (participant.cluster(), parts.security.access.clone());
         cluster.set_limits(&cluster_limits(&config.limits));
         if !config.role.disable_coordinates {
             let node = config.node.name.as_str().into();
@@ -252,13 +254,13 @@ impl Agent {
         let of_catalog = (cluster.clone(), CatalogAccess { tokens, name_holder });
         let checks = prober.clone();
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
-        let own_tls = operation.tls.clone();
+        let own_tls = parts.security.tls.clone();
         let api = Api::new(
             tribune_http::ROUTES,
             config.clone(),
             cluster.clone(),
             Some(local.clone()),
-            operation,
+            parts,
         );
         tasks.spawn(event::receive(api.clone(), shutdown.clone()));
         let handle = Arc::new(ApiHandle::new(api));
@@ -314,10 +316,10 @@ impl Agent {
     ) -> Result<(), Failure> {
         if leaves {
             participant.cluster().leave().await;
-            let operation = &reloader.handle.api().operation;
-            tokio::join!(operation.pool.leave(), operation.wan_pool.leave());
+            let Membership { lan, wan, .. } = &reloader.handle.api().membership;
+            tokio::join!(lan.leave(), wan.leave());
         }
-        let audit = reloader.handle.api().operation.audit.clone();
+        let audit = reloader.handle.api().security.audit.clone();
         let Reloader { mut watches, listeners, load_balancers, .. } = reloader;
         watches.replace(Vec::new()).await;
         load_balancers.stop().await;
@@ -340,17 +342,12 @@ fn run_with_acl(
     tasks: &mut JoinSet<()>,
 ) {
     let api = handle.api();
-    let (tokens, cluster) = (|| api.operation.access.clone(), || api.cluster.clone());
-    spawn_until(
-        shutdown,
-        tasks,
-        tribune_access::tasks::run(handle.config(), tokens(), cluster(), local.clone()),
-    );
-    spawn_until(
-        shutdown,
-        tasks,
-        tribune_backup::tokens::report(handle.config(), tokens(), cluster(), local.clone()),
-    );
+    let (tokens, cluster) = (|| api.security.access.clone(), || api.cluster.clone());
+    let upkeep = tribune_access::tasks::run(handle.config(), tokens(), cluster(), local.clone());
+    spawn_until(shutdown, tasks, upkeep);
+    let report =
+        tribune_backup::tokens::report(handle.config(), tokens(), cluster(), local.clone());
+    spawn_until(shutdown, tasks, report);
 }
 
 /// Starts what only a server does.
@@ -361,21 +358,14 @@ fn run_on_server(
     tasks: &mut JoinSet<()>,
 ) {
     let api = handle.api();
-    let (registry, long_work) =
-        (api.operation.telemetry.registry(), api.operation.long_work.clone());
+    let (registry, long_work) = (api.monitoring.telemetry.registry(), api.long_work.0.clone());
     let backups =
         tribune_backup::schedule::run(server.clone(), handle.config(), registry.clone(), long_work);
     spawn_until(shutdown, tasks, backups);
     spawn_until(shutdown, tasks, tribune_tls::rotation::run(server.clone(), api.config.ca));
-    spawn_until(
-        shutdown,
-        tasks,
-        tribune_access::initial::delete_when_stored(
-            server.clone(),
-            api.config.clone(),
-            api.operation.access.clone(),
-        ),
-    );
+    let (config, access) = (api.config.clone(), api.security.access.clone());
+    let deletion = tribune_access::initial::delete_when_stored(server.clone(), config, access);
+    spawn_until(shutdown, tasks, deletion);
     spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
     if let Some(path) = api.config.role.data_dir.clone().filter(|_| !api.config.dev) {
         tasks.spawn(data::mark_log(server.clone(), path, shutdown.clone()));

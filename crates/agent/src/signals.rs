@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
-use tribune_http::api::operation::ReloadRequest;
+use tribune_http::api::lifecycle::ReloadRequest;
 
 use crate::reload::Reloader;
 
@@ -73,7 +73,7 @@ impl Signals {
 
 #[expect(clippy::print_stderr, reason = "as Consul does on USR1")]
 fn dump(reloader: &Reloader) {
-    let telemetry = &reloader.handle.api().operation.telemetry;
+    let telemetry = &reloader.handle.api().monitoring.telemetry;
     eprint!("{}", tribune_api::visible::text(&telemetry.dump()));
 }
 

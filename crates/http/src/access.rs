@@ -50,7 +50,7 @@ pub(crate) fn caller(params: &Params, headers: &HeaderMap) -> Caller {
 /// # Errors
 /// If its token is unknown, or no server can say.
 pub async fn rights(api: &Api, caller: &Caller) -> Result<Rights, HttpError> {
-    match api.operation.access.recovery_rights(caller, &api.config.node.name) {
+    match api.security.access.recovery_rights(caller, &api.config.node.name) {
         Some(rights) => Ok(rights),
         None => Ok(api.cluster.rights(caller.clone(), Consistency::Stale).await?),
     }
@@ -98,7 +98,7 @@ pub(crate) async fn run(
 ) -> Result<Reply, HttpError> {
     let (has_token, is_read) = (!call.caller.is_anonymous(), call.method == Method::GET);
     if !has_token {
-        call.caller = api.operation.access.default_token();
+        call.caller = api.security.access.default_token();
     }
     if call.caller.is_anonymous() {
         note_anonymous(api, action.permission, &call);
@@ -147,7 +147,7 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
-    let has_token = !caller.is_anonymous() && *caller != api.operation.access.default_token();
+    let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
     let is_denied = outcome.errors.iter().any(|(_, text)| text.starts_with("Permission denied"));
     if !has_token || !is_denied {
         return reply;
@@ -226,5 +226,5 @@ fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
         }
     };
     let need: Need<'_> = if need.name.is_empty() { need.and_below() } else { need };
-    api.operation.access.resolver.usage.count(ANONYMOUS_ID, Some(call.transfer.client), need);
+    api.security.access.resolver.usage.count(ANONYMOUS_ID, Some(call.transfer.client), need);
 }

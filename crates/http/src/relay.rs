@@ -62,7 +62,7 @@ pub async fn ask(
             }
             if Instant::now() >= event_due {
                 event_due = Instant::now() + EVENT_INTERVAL;
-                let sent = api.operation.pool.send_event(EVENT.to_owned(), node.as_str().into());
+                let sent = api.membership.lan.send_event(EVENT.to_owned(), node.as_str().into());
                 sent.await.map_err(|_| ClusterError::Stopping)?;
             }
             sleep(ASK_INTERVAL).await;
@@ -99,7 +99,7 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
 }
 
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
-    let token = || api.operation.access.agent_token();
+    let token = || api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());
     let SignalOutcome::Fetched(requests) = signal(api, fetch, token()).await? else {
         return Ok(());
@@ -151,11 +151,11 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let drain_check = format!("{SERVICE_DRAIN_CHECK}{id}");
     let change = match &request.work {
         NodeWork::Runs => return json(&local.runs(id).await?),
-        NodeWork::LoadBalancers => return json(&api.operation.load_balancers.status()),
+        NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {
             // The check of an instance is written with the token of that instance.
             let (service, token) = match id {
-                "" => (None, api.operation.access.agent_token()),
+                "" => (None, api.security.access.agent_token()),
                 id => (Some(id.into()), Caller::Anonymous),
             };
             Request::Maintain { service, enable: *enable, reason: reason.clone(), token }

@@ -76,12 +76,12 @@ impl Route {
 
     pub(crate) fn run(&self, api: &Arc<Api>, action: &Action, mut call: Call) -> ReplyFuture {
         if call.caller.is_anonymous() {
-            call.caller = api.operation.access.default_token();
+            call.caller = api.security.access.default_token();
         }
         let (takes_long, api) = (self.takes_long(&call), api.clone());
         let work = (action.handler)(api.clone(), call);
         if takes_long {
-            Box::pin(async move { api.operation.run_long(work).await.flatten() })
+            Box::pin(async move { api.long_work.run(work).await.flatten() })
         } else {
             work
         }

@@ -115,10 +115,10 @@ impl LoadBalancers {
         let own_place =
             Instance { node: config.node.name.clone(), region, zone, ..Instance::default() };
         let handle = self.handle.clone();
-        let tokens = handle.api().operation.access.tokens.subscribe();
+        let tokens = handle.api().security.access.tokens.subscribe();
         let ready = Ready::new(settings.clone(), own_place, Some(tokens), move |target| {
             let handle = handle.clone();
-            let caller = handle.api().operation.access.dns_token();
+            let caller = handle.api().security.access.dns_token();
             async move { watches::fetch(&handle, caller, target).await }
         })?;
         if self.running.iter().any(|balancer| balancer.settings.check() == Ok(address)) {
@@ -158,7 +158,7 @@ impl LoadBalancers {
         self.running = kept;
         self.running.extend(prepared.new);
         let observers = self.running.iter().map(Running::observer).collect();
-        self.handle.api().operation.load_balancers.replace(observers);
+        self.handle.api().monitoring.load_balancers.replace(observers);
         self.ending.retain(|ending| !ending.is_finished());
         self.ending.extend(end(ended));
     }

@@ -25,8 +25,8 @@ pub struct Syncs {
 impl Syncs {
     pub fn new(handle: Arc<ApiHandle>) -> Syncs {
         let api = handle.api();
-        let (ending, reports) = (api.operation.ending.clone(), api.reports.clone());
-        api.operation.telemetry.registry().compute(move |gauges| {
+        let (ending, reports) = (api.lifecycle.ending.clone(), api.reports.clone());
+        api.monitoring.telemetry.registry().compute(move |gauges| {
             let syncs = reports.report("").syncs;
             let value = count_as_f64(syncs.iter().filter(|it| it.failed.is_some()).count() as u64);
             gauges.extend((!syncs.is_empty()).then(|| ComputedGauge {

@@ -9,7 +9,8 @@ use tokio::sync::mpsc;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec};
 use tribune_fixtures::MemoryCluster;
 use tribune_http::Api;
-use tribune_http::api::operation::Operation;
+use tribune_http::api::lifecycle::{Lifecycle, LongWork};
+use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::Identity;
 use tribune_state::catalog::CheckStatus;
@@ -18,15 +19,16 @@ use super::*;
 
 fn api() -> Arc<Api> {
     let config = tribune_fixtures::config("ports { serf_lan = -1 }");
-    let operation = Operation::new(
-        String::new(),
-        tribune_pool::LanPool::start(&config, &Identity::fresh(None), None).unwrap().into(),
-        tribune_log::Log::open(&config.log).unwrap(),
-        tribune_telemetry::Telemetry::new(Registry::new(), &config.telemetry, "").into(),
-        mpsc::channel(1).0,
-        tokio::runtime::Handle::current(),
-    );
-    Api::new(tribune_http::ROUTES, config, Arc::new(MemoryCluster::new()), None, operation).into()
+    let lan = tribune_pool::LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
+    let telemetry = tribune_telemetry::Telemetry::new(Registry::new(), &config.telemetry, "");
+    let parts = AgentParts {
+        membership: Membership { node_id: String::new(), lan, wan: Arc::default() },
+        security: Security::default(),
+        monitoring: Monitoring::new(tribune_log::Log::open(&config.log).unwrap(), telemetry),
+        lifecycle: Lifecycle::new(mpsc::channel(1).0),
+        long_work: LongWork(tokio::runtime::Handle::current()),
+    };
+    Api::new(tribune_http::ROUTES, config, Arc::new(MemoryCluster::new()), None, parts).into()
 }
 
 async fn put(api: &Arc<Api>, value: &'static str) {

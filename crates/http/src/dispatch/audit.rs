@@ -69,7 +69,7 @@ impl AuditedRequest {
     /// # Errors
     /// If the request needs a line, and the log is enforced and cannot be written.
     pub async fn begin(api: &Arc<Api>, route: &Route, call: &mut Call) -> Result<Self, HttpError> {
-        let log = &api.operation.audit;
+        let log = &api.security.audit;
         let is_read = matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
         let needs_line = !is_read || log.has_reads || SECRET_READS.contains(&route.pattern);
         if needs_line && log.refuses() {
@@ -92,7 +92,7 @@ impl AuditedRequest {
             from: call.transfer.address(),
             path: format!("{}{rest}", route.pattern),
             parameters: PARAMETERS.into_iter().filter_map(given).collect(),
-            caller: call.caller.or(&api.operation.access.default_token()),
+            caller: call.caller.or(&api.security.access.default_token()),
             accessor: None,
             notes: call.notes.clone(),
             needs_line,
@@ -123,7 +123,7 @@ impl AuditedRequest {
             self.needs_line = true;
             self.find_accessor().await;
         }
-        if let Some(log) = self.needs_line.then(|| self.api.operation.audit.clone()) {
+        if let Some(log) = self.needs_line.then(|| self.api.security.audit.clone()) {
             drop(self);
             log.await_enforced().await;
         }
@@ -160,6 +160,6 @@ impl Drop for AuditedRequest {
             "status": self.verdict.map(|(_, status)| status.as_u16()),
             "index": self.api.cluster.position(),
         });
-        self.api.operation.audit.add(&visible::json(&format!("{line}\n")).as_bytes().into());
+        self.api.security.audit.add(&visible::json(&format!("{line}\n")).as_bytes().into());
     }
 }

@@ -28,7 +28,7 @@ use crate::{Api, Call, HttpError, ROUTES, Reply, access, error};
 pub async fn answer(api: &Arc<Api>, path: &str, mut call: Call) -> Reply {
     let (gzip, caller) = (accepts_gzip(&call.headers), call.caller.clone());
     let mut reply = match find_route(api, path, &mut call) {
-        Ok((number, route)) if api.operation.audit.is_on() => {
+        Ok((number, route)) if api.security.audit.is_on() => {
             Box::pin(answer_audited(api, number, route, path, call)).await
         }
         Ok((number, route)) => answer_route(api, number, route, path, call).await,
@@ -45,7 +45,7 @@ pub async fn answer(api: &Arc<Api>, path: &str, mut call: Call) -> Reply {
         0..=GZIP_HERE_BYTES_MAX => reply.gzipped(),
         _ => {
             let work = async move { reply.gzipped() };
-            api.operation.run_long(work).await.unwrap_or_else(Reply::from)
+            api.long_work.run(work).await.unwrap_or_else(Reply::from)
         }
     }
 }
@@ -62,7 +62,7 @@ fn find_route(
     if !api.config.http.disable_unprintable_char_filter && !is_printable(&decoded) {
         return Err(Reply::status(StatusCode::BAD_REQUEST).into());
     }
-    let found = match api.mux.find(path) {
+    let found = match api.router.mux.find(path) {
         Matched::Found { route, rest } => {
             call.rest = rest;
             ROUTES.get(route).map(|row| (route, row))
@@ -110,7 +110,7 @@ async fn answer_route(
     mut call: Call,
 ) -> Reply {
     apply_discovery_max_stale(api, route, &mut call);
-    let measure = &api.requests;
+    let measure = &api.router.requests;
     let began = Instant::now();
     let (method, from) = (call.method.clone(), call.transfer.address());
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
@@ -125,7 +125,7 @@ async fn answer_route(
     };
     let mut reply = explained(api, answer).await;
     if route.pattern.starts_with("/v1/") {
-        let settings = &api.operation.access.resolver.settings;
+        let settings = &api.security.access.resolver.settings;
         let policy =
             if settings.is_enabled && settings.denies_by_default { "deny" } else { "allow" };
         reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));

@@ -77,7 +77,7 @@ impl Service for Api {
         let reply = reply.reserved(&self.budgets.answers, &transfer).await;
         let mut reply = reply.unwrap_or_else(|| HttpError::busy(ANSWERS_BUSY).into());
         if let Some(incoming) = incoming
-            && !incoming.is_at_end(&self.lingering).await
+            && !incoming.is_at_end(&self.router.lingering).await
         {
             reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }

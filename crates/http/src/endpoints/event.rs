@@ -57,7 +57,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if bytes > EVENT_BYTES_MAX {
         return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, too_long(bytes)));
     }
-    let sent = api.operation.pool.send_event(event.name.clone(), encoded).await;
+    let sent = api.membership.lan.send_event(event.name.clone(), encoded).await;
     let ltime = sent.map_err(|_| ClusterError::Stopping)?;
     if is_wanted {
         api.events.push(UserEvent { ltime, ..event.clone() });
@@ -71,14 +71,14 @@ async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpEr
     let has_acl = |member: &gossip::Member| {
         member.tags.get(ROLE) == Some(ROLE_SERVER) && member.tags.get("acls") == Some("1")
     };
-    if !api.operation.pool.members().iter().any(has_acl) {
+    if !api.membership.lan.members().iter().any(has_acl) {
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
         Err(ClusterError::UnknownRequest) => None,
         rules => rules?.clone(),
     };
-    let rights = rules.map(|rules| api.operation.access.resolver.compile(caller, rules));
+    let rights = rules.map(|rules| api.security.access.resolver.compile(caller, rules));
     Ok(rights.map_or(Ok(()), |rights| rights.require(Resource::Event.write(name)))?)
 }
 
@@ -88,11 +88,11 @@ fn too_long(bytes: usize) -> String {
 
 /// Remembers the events of other agents that concern this one, until the shutdown.
 pub async fn receive(api: Api, shutdown: CancellationToken) {
-    let Some(mut events) = api.operation.pool.events() else { return };
+    let Some(mut events) = api.membership.lan.events() else { return };
     while let Some(received) = shutdown.run_until_cancelled(events.recv()).await {
         match received {
             Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
-                resync::begin(&api.operation.pool, api.local.clone())
+                resync::begin(&api.membership.lan, api.local.clone())
             }
             Ok(event) if event.name == relay::EVENT && !event.payload.starts_with(b"{") => {
                 if event.payload.eq_ignore_ascii_case(api.config.node.name.as_bytes()) {
@@ -134,7 +134,7 @@ async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
         (_, Some(local)) if !api.config.role.server => local.services().values().cloned().collect(),
         _ => {
             let node =
-                lookup::node(api, &api.operation.access.agent_token(), own_name.as_str().into())
+                lookup::node(api, &api.security.access.agent_token(), own_name.as_str().into())
                     .await?;
             node.map(|(_, services)| services).unwrap_or_default()
         }
@@ -209,7 +209,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let Some((index, deadline)) = deadline else { break (events, is_filtered) };
         let new_rights = access::rights_change(api.clone(), call.caller.clone(), rights.clone());
         if pseudo_index(&events) != index
-            || !api.operation.changed(deadline, &mut changes, new_rights).await
+            || !api.lifecycle.changed(deadline, &mut changes, new_rights).await
         {
             break (events, is_filtered);
         }

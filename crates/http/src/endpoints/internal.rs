@@ -134,12 +134,12 @@ const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let is_due = api.summaries.overview.lock().0.elapsed() >= OVERVIEW_PERIOD;
+    let is_due = api.caches.summaries.overview.lock().0.elapsed() >= OVERVIEW_PERIOD;
     if is_due {
         let counted = overview(&lookup::ask(&api, &call.caller, lookup::census(&api)).await?);
-        *api.summaries.overview.lock() = (Instant::now(), counted);
+        *api.caches.summaries.overview.lock() = (Instant::now(), counted);
     }
-    Ok(Reply::json(&api.summaries.overview.lock().1, api.layout(&call.params)))
+    Ok(Reply::json(&api.caches.summaries.overview.lock().1, api.layout(&call.params)))
 }
 
 fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {

@@ -17,6 +17,7 @@ use tribune_state::{Index, query};
 use crate::filter::filter;
 use crate::meta::Meta;
 use crate::options::{Options, parse_u64};
+use crate::wire::encode::encode;
 use crate::wire::params::Params;
 use crate::{Api, Call, HttpError, Reply, access, options};
 
@@ -82,7 +83,7 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
     let newest = api.read(query::list_index(wanted.source()), &options).await?;
     let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
-    let slot = api.summaries.lists.slot(&wanted, &at_once);
+    let slot = api.caches.summaries.lists.slot(&wanted, &at_once);
     let mut shared = slot.lock().await;
     let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
     let listed = match shared.take() {
@@ -97,11 +98,11 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     };
     let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
     let reply = match &*listed.1 {
-        Listed::Services(page) => api.encode(answer, VIEW, layout, || page),
-        Listed::Instances(page) => api.encode(answer, VIEW, layout, || page),
-        Listed::Nodes(page) => api.encode(answer, VIEW, layout, || page),
-        Listed::Checks(page) => api.encode(answer, VIEW, layout, || page),
-        Listed::Keys(page) => api.encode(answer, VIEW, layout, || page),
+        Listed::Services(page) => encode(answer, VIEW, layout, || page),
+        Listed::Instances(page) => encode(answer, VIEW, layout, || page),
+        Listed::Nodes(page) => encode(answer, VIEW, layout, || page),
+        Listed::Checks(page) => encode(answer, VIEW, layout, || page),
+        Listed::Keys(page) => encode(answer, VIEW, layout, || page),
     };
     let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
     *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);

@@ -49,7 +49,7 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
     rights.require(request.need())?;
     access::refuse_blocked(api, &relay::own_route(&request))?;
     let node = &request.node;
-    let members = api.operation.pool.watch();
+    let members = api.membership.lan.watch();
     let is_it = |name: &str| name.eq_ignore_ascii_case(node.as_str());
     let status = members.borrow().values().find(|it| is_it(&it.name)).map(|it| it.status);
     let answer = match status {

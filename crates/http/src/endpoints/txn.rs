@@ -40,7 +40,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let ops: Vec<wire::TxnOp> = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("Failed to parse body: {error}")))?;
     check_sizes(&ops, api.config.limits.kv_value_bytes_max)?;
-    for (verb, kind, name) in ops.iter().filter(|_| api.operation.audit.is_on()).filter_map(subject)
+    for (verb, kind, name) in ops.iter().filter(|_| api.security.audit.is_on()).filter_map(subject)
     {
         call.notes.name(&format!("{verb:.32} {kind}"), name);
     }
@@ -73,7 +73,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         handle.make_answer(&transfer, bytes, work).await
     };
     // A tree may have many rows: even counting their bytes can take long.
-    let reply = if reads_trees { handle.operation.run_long(run).await? } else { run.await }?;
+    let reply = if reads_trees { handle.long_work.run(run).await? } else { run.await }?;
     for keys in trees {
         keys.name(&handle).await;
     }

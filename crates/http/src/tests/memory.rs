@@ -20,23 +20,30 @@ use tribune_runtime::server::Identity;
 use tribune_state::catalog::{CheckStatus, NodeRow};
 use tribune_telemetry::Telemetry;
 
-use crate::api::operation::{Operation, ReloadRequest};
+use crate::api::lifecycle::{Lifecycle, LongWork, ReloadRequest};
+use crate::api::parts::{AgentParts, Membership, Monitoring, Security};
 use crate::{Api, Call, Reply};
 
 /// Loaded once, because some tests start thousands of agents.
 static DEFAULT_CONFIG: LazyLock<Arc<RuntimeConfig>> = LazyLock::new(|| config(""));
 
 /// The parts of a running agent, with a log without readers.
-pub fn operation() -> Operation {
-    operation_of(mpsc::channel(1).0)
+pub fn parts() -> AgentParts {
+    parts_of(mpsc::channel(1).0)
 }
 
-pub fn operation_of(reload: mpsc::Sender<ReloadRequest>) -> Operation {
+pub fn parts_of(reload: mpsc::Sender<ReloadRequest>) -> AgentParts {
     // One log for all: it has a thread of its own.
     static LOG: OnceLock<Log> = OnceLock::new();
     let log = LOG.get_or_init(|| log("info")).clone();
-    let telemetry = Telemetry::new(Registry::new(), &config("").telemetry, "machine").into();
-    Operation::new(String::new(), pool(), log, telemetry, reload, Handle::current())
+    let telemetry = Telemetry::new(Registry::new(), &config("").telemetry, "machine");
+    AgentParts {
+        membership: Membership { node_id: String::new(), lan: pool(), wan: Arc::default() },
+        security: Security::default(),
+        monitoring: Monitoring::new(log, telemetry),
+        lifecycle: Lifecycle::new(reload),
+        long_work: LongWork(Handle::current()),
+    }
 }
 
 pub fn log(level: &str) -> Log {
@@ -50,13 +57,7 @@ pub fn pool() -> Arc<LanPool> {
 }
 
 pub fn api(hcl: &str) -> Arc<Api> {
-    Arc::new(Api::new(
-        crate::ROUTES,
-        config(hcl),
-        Arc::new(MemoryCluster::new()),
-        None,
-        operation(),
-    ))
+    Arc::new(Api::new(crate::ROUTES, config(hcl), Arc::new(MemoryCluster::new()), None, parts()))
 }
 
 /// An agent with an API, a cluster in memory, and a TTL check `t`. All its probes pass.
@@ -68,10 +69,10 @@ pub struct Agent {
 
 impl Agent {
     pub async fn start() -> Agent {
-        Agent::start_with(operation()).await
+        Agent::start_with(parts()).await
     }
 
-    pub async fn start_with(operation: Operation) -> Agent {
+    pub async fn start_with(parts: AgentParts) -> Agent {
         let node = NodeRow {
             node: "node1".into(),
             address: "127.0.0.1".into(),
@@ -91,7 +92,7 @@ impl Agent {
             stop,
             &mut tasks,
         );
-        let api = Api::new(crate::ROUTES, DEFAULT_CONFIG.clone(), cluster, local.ok(), operation);
+        let api = Api::new(crate::ROUTES, DEFAULT_CONFIG.clone(), cluster, local.ok(), parts);
         let agent = Agent { api: Arc::new(api), shutdown, tasks };
         let check = r#"{"ID":"t","Name":"t","TTL":"10s"}"#;
         assert_eq!(ask(&agent.api, "PUT /v1/agent/check/register", check).await.0, 200);

@@ -10,7 +10,7 @@ use hyper::{Method, StatusCode as S};
 use serde_json::Value;
 use tribune_api::messages as m;
 
-use super::memory::{Agent, api, ask, operation, script, send};
+use super::memory::{Agent, api, ask, parts, script, send};
 use crate::wire::body::RequestBody;
 use crate::wire::memory::{MemoryBudget, SPEED_TIME_MIN, Transfer};
 use crate::wire::params::Params;
@@ -421,10 +421,10 @@ async fn an_agent_reserves_memory_for_checks_that_it_repeats_for_each_instance()
 async fn a_client_is_not_slow_while_its_answer_is_made() {
     let api = api("");
     let client = |last| Arc::new(Transfer::new([10, 0, 0, last].into()));
-    let mut being_made = api.answer_reservation(&client(1));
+    let mut being_made = api.budgets.answer_reservation(&client(1));
     assert!(being_made.grow_to(ANSWERS_BYTES_MAX));
     tokio::time::advance(SPEED_TIME_MIN * 2).await;
-    assert!(!api.answer_reservation(&client(2)).grow_to(1), "no client loses its memory");
+    assert!(!api.budgets.answer_reservation(&client(2)).grow_to(1), "no client loses its memory");
 }
 
 #[tokio::test]
@@ -488,9 +488,9 @@ fn long_requests_are_recognised_by_route_and_parameters() {
 #[tokio::test]
 async fn transactions_that_read_trees_run_on_the_threads_for_long_work() {
     let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
-    let mut operation = operation();
-    operation.long_work = threads.handle().clone();
-    let agent = Agent::start_with(operation).await;
+    let mut parts = parts();
+    parts.long_work.0 = threads.handle().clone();
+    let agent = Agent::start_with(parts).await;
     let large = "v".repeat(100_000);
     assert_eq!(ask(&agent.api, "PUT /v1/kv/large", &large).await.0, 200);
     assert_eq!(ask(&agent.api, "PUT /v1/kv/small", "v").await.0, 200);
@@ -510,9 +510,9 @@ async fn transactions_that_read_trees_run_on_the_threads_for_long_work() {
 #[tokio::test]
 async fn a_join_resolves_names_on_the_threads_for_long_work() {
     let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
-    let mut operation = operation();
-    operation.long_work = threads.handle().clone();
-    let agent = Agent::start_with(operation).await;
+    let mut parts = parts();
+    parts.long_work.0 = threads.handle().clone();
+    let agent = Agent::start_with(parts).await;
     threads.shutdown_background();
     let (status, text) = ask(&agent.api, "PUT /v1/agent/join/localhost:1", "").await;
     assert!(status == 500 && text.contains("cancelled"), "{text}");

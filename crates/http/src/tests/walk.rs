@@ -11,9 +11,10 @@ use proptest::string::string_regex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::memory::{Agent, ask, operation_of, send};
+use super::memory::{Agent, ask, parts_of, send};
 use crate::ROUTES;
-use crate::api::operation::{Operation, ReloadRequest};
+use crate::api::lifecycle::ReloadRequest;
+use crate::api::parts::AgentParts;
 use crate::route::Route;
 
 /// The parameters of all routes.
@@ -127,7 +128,7 @@ fn body() -> impl Strategy<Value = Vec<u8>> {
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// All parts of a running agent, so that no route reports a missing one.
-fn operation(tasks: &mut JoinSet<()>) -> Operation {
+fn parts(tasks: &mut JoinSet<()>) -> AgentParts {
     let (reload, mut requests) = mpsc::channel::<ReloadRequest>(1);
     tasks.spawn(async move {
         while let Some(answer) = requests.recv().await {
@@ -135,7 +136,7 @@ fn operation(tasks: &mut JoinSet<()>) -> Operation {
             let _ = answer.send(Ok(()));
         }
     });
-    operation_of(reload)
+    parts_of(reload)
 }
 
 /// The path for a route and this rest. For `join`, it is an address of this machine.
@@ -150,7 +151,7 @@ fn path(route: &Route, rest: &str) -> String {
 /// Sends a request to every route with each of its methods, and with one that it may not have.
 async fn walk(rest: &str, query: &str, body: &[u8]) {
     let mut tasks = JoinSet::new();
-    let agent = Agent::start_with(operation(&mut tasks)).await;
+    let agent = Agent::start_with(parts(&mut tasks)).await;
     let service = r#"{"Name":"web","Port":1,"Check":{"TTL":"1m"}}"#;
     assert_eq!(ask(&agent.api, "PUT /v1/agent/service/register", service).await.0, 200);
     let json = Some(HeaderValue::from_static("application/json"));
@@ -197,7 +198,7 @@ fn the_walk_has_all_parts_of_the_agent() {
     let runtime = runtime.enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let mut tasks = JoinSet::new();
-        let agent = Agent::start_with(operation(&mut tasks)).await;
+        let agent = Agent::start_with(parts(&mut tasks)).await;
         let mut missing = Vec::new();
         for route in ROUTES {
             for method in [Method::GET, Method::PUT, Method::POST, Method::DELETE] {

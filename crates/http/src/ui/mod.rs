@@ -85,7 +85,7 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         match tokio::time::timeout(PLAIN_TIME_MAX, plain::content(api, &call.caller)).await {
             Ok(Ok(html)) => html,
             // A browser sends no token, and needs the page to log in.
-            Ok(Err(error)) if call.caller != api.operation.access.default_token() => {
+            Ok(Err(error)) if call.caller != api.security.access.default_token() => {
                 return Err(error);
             }
             Ok(Err(error)) => format!("<p>{}</p>", escape(&error.text)),

@@ -6,6 +6,7 @@
 
 pub mod body;
 mod clients;
+pub(crate) mod encode;
 pub mod listen;
 pub mod memory;
 pub mod mux;

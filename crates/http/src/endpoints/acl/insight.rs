@@ -31,7 +31,7 @@ pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             "Refusing to process more than {QUESTIONS_MAX} authorizations at once"
         )));
     }
-    let rights = match api.operation.access.recovery_rights(&call.caller, &api.config.node.name) {
+    let rights = match api.security.access.recovery_rights(&call.caller, &api.config.node.name) {
         Some(rights) => rights,
         None => compiled(&api, own_rules(&api, &call.caller).await?),
     };
@@ -103,7 +103,7 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
         ..Usage::default()
     };
     for member in
-        api.operation.pool.members().iter().filter(|member| member.status != MemberStatus::Left)
+        api.membership.lan.members().iter().filter(|member| member.status != MemberStatus::Left)
     {
         let node = member.name.to_string();
         let report = reports.iter().find(|report| report.node.as_str().eq_ignore_ascii_case(&node));
@@ -130,7 +130,7 @@ fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
 }
 
 fn compiled(api: &Api, rules: TokenRules) -> Rights {
-    api.operation.access.resolver.compile(&Caller::Anonymous, rules)
+    api.security.access.resolver.compile(&Caller::Anonymous, rules)
 }
 
 async fn own_rules(api: &Api, caller: &Caller) -> Result<TokenRules, HttpError> {

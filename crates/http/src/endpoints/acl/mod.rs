@@ -68,8 +68,8 @@ pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
     let unknown = || HttpError::new(StatusCode::NOT_FOUND, format!("Token {name:?} is unknown"));
     let kind = TokenKind::parse(&name).ok_or_else(unknown)?;
     let sent: wire::AgentToken = json_body(call.body, BODY_BYTES_FREE).await?;
-    let access = api.operation.access.clone();
-    api.operation.run_long(async move { access.set(kind, sent.token) }).await??;
+    let access = api.security.access.clone();
+    api.long_work.run(async move { access.set(kind, sent.token) }).await??;
     tracing::info!(kind = name, "a token of this agent was replaced");
     Ok(Reply::done())
 }

@@ -22,8 +22,8 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     // It goes on if the client disconnects: an agent must not run on after a half of this.
     let leaving = tokio::spawn(async move {
         api.cluster.leave().await;
-        tokio::join!(api.operation.pool.leave(), api.operation.wan_pool.leave());
-        api.operation.leave.cancel();
+        tokio::join!(api.membership.lan.leave(), api.membership.wan.leave());
+        api.lifecycle.leave.cancel();
     });
     leaving.await.map_err(|error| HttpError::internal(error.to_string()))?;
     Ok(Reply::done())
@@ -33,7 +33,7 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     let stopping = || HttpError::internal("agent is stopping");
     let (answer, answered) = oneshot::channel();
-    api.operation.reload.send(answer).await.map_err(|_| stopping())?;
+    api.lifecycle.reload.send(answer).await.map_err(|_| stopping())?;
     answered.await.map_err(|_| stopping())?.map_err(HttpError::internal)?;
     Ok(Reply::done())
 }
@@ -45,12 +45,12 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     // A lookup blocks a thread. Registrations are saved by the other threads, and must not wait.
     let port = if call.params.has("wan") { SERF_WAN_PORT } else { SERF_PORT };
-    let reached = api.operation.run_long(async move { reach(&name, port).await }).await?;
+    let reached = api.long_work.run(async move { reach(&name, port).await }).await?;
     let joined = match reached {
         Ok(address) => {
             let joined = match call.params.has("wan") {
-                true => api.operation.wan_pool.join(address).await,
-                false => api.operation.pool.join(address).await,
+                true => api.membership.wan.join(address).await,
+                false => api.membership.lan.join(address).await,
             };
             joined.map_err(|why| messages::join_failed(&address.to_string(), &why))
         }
@@ -96,7 +96,7 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     let wan = call.params.find("wan").is_some_and(|text| parse_bool(text) != Some(false));
     let name = call.rest_text();
     let is_pruned = call.params.has("prune");
-    let (pool, wan_pool) = (&api.operation.pool, &api.operation.wan_pool);
+    let (pool, wan_pool) = (&api.membership.lan, &api.membership.wan);
     let datacenter = &api.config.node.datacenter;
     let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
     let member = pool.members().into_iter().find(|member| *member.name == *name);

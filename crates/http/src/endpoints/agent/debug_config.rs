@@ -85,7 +85,7 @@ fn identity(api: &Api) -> Shown {
         ("/DevMode", api.config.dev.into()),
         ("/LeaveOnTerm", role.leave_on_terminate.into()),
         ("/Locality", locality),
-        ("/NodeID", api.operation.node_id.as_str().into()),
+        ("/NodeID", api.membership.node_id.as_str().into()),
         ("/NodeName", node.name.as_str().into()),
         ("/PrimaryDatacenter", node.primary_datacenter.as_str().into()),
         ("/Revision", revision().into()),

@@ -97,7 +97,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let is_known = hash == call.params.get("hash");
         if !is_known
             || !api
-                .operation
+                .lifecycle
                 .changed(
                     deadline,
                     &mut changes,
@@ -140,7 +140,7 @@ async fn change(
 
 /// The token that writes a registration to the catalog. The default one is not kept: it may change.
 fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
-    if *caller == api.operation.access.default_token() { in_body.into() } else { caller.clone() }
+    if *caller == api.security.access.default_token() { in_body.into() } else { caller.clone() }
 }
 
 pub async fn deregister_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

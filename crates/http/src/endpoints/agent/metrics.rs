@@ -20,7 +20,7 @@ const TYPE_PROMETHEUS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let telemetry = &api.operation.telemetry;
+    let telemetry = &api.monitoring.telemetry;
     if !wants_prometheus(&call) {
         return Ok(Reply::json(&telemetry.summary(), api.layout(&call.params)));
     }
@@ -34,8 +34,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// misses some.
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
-    let place = api.operation.open_stream(call.transfer.client);
-    let telemetry = api.operation.telemetry.clone();
+    let place = api.lifecycle.open_stream(call.transfer.client);
+    let telemetry = api.monitoring.telemetry.clone();
     let state = (telemetry.intervals(), telemetry, place);
     let parts = stream::unfold(state, move |(mut intervals, telemetry, place)| async move {
         tokio::select! {

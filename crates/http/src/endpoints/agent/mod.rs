@@ -48,7 +48,7 @@ const ENVOY_VERSIONS: [&str; 4] = ["1.35.3", "1.34.7", "1.33.9", "1.32.12"];
 
 pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (node, network) = (&api.config.node, &api.config.network);
-    let members = api.operation.pool.members();
+    let members = api.membership.lan.members();
     let own_member = members.iter().find(|member| *member.name == *node.name);
     let envoys = ENVOY_VERSIONS.map(str::to_owned).to_vec();
     let port = |addresses| first_port(addresses).map_or(-1, i32::from);
@@ -61,7 +61,7 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             datacenter: node.datacenter.clone(),
             primary_datacenter: node.primary_datacenter.clone(),
             node_name: node.name.clone(),
-            node_id: api.operation.node_id.clone(),
+            node_id: api.membership.node_id.clone(),
             revision: revision(),
             server: api.config.role.server,
             version: CONSUL_VERSION.to_owned(),
@@ -84,7 +84,7 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// What the load balancers of this agent do. Consul has no such route.
 pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&api.operation.load_balancers.status(), api.layout(&call.params)))
+    Ok(Reply::json(&api.monitoring.load_balancers.status(), api.layout(&call.params)))
 }
 
 /// The coordinate of a node that has measured no distances.
@@ -157,9 +157,8 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     put("runtime", "cpu_count", cpus.clone());
     put("runtime", "max_procs", cpus);
     put("runtime", "os", std::env::consts::OS.to_owned());
-    let encrypted = api.operation.pool.has_key() || !api.config.encrypt.expose().is_empty();
-    for (pool, members) in [("serf_lan", members), ("serf_wan", &api.operation.wan_pool.members())]
-    {
+    let encrypted = api.membership.lan.has_key() || !api.config.encrypt.expose().is_empty();
+    for (pool, members) in [("serf_lan", members), ("serf_wan", &api.membership.wan.members())] {
         let with = |status| members.iter().filter(|member| member.status == status).count();
         put(pool, "encrypted", encrypted.to_string());
         put(pool, "failed", with(MemberStatus::Failed).to_string());
@@ -182,8 +181,8 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         _ => return Err(HttpError::internal(messages::SEGMENTS_UNSUPPORTED)),
     }
     let filter = filter(&call, &MEMBER)?;
-    let operation = &api.operation;
-    let members = if wan { operation.wan_pool.members() } else { operation.pool.members() };
+
+    let members = if wan { api.membership.wan.members() } else { api.membership.lan.members() };
     let rights = access::rights(&api, &call.caller).await?;
     rights.count(Resource::Node.read("").and_below());
     let visible = RowFilter::new(&rights);
@@ -210,7 +209,7 @@ pub async fn version(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn host(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let path = api.config.role.data_dir.clone().unwrap_or_else(|| PathBuf::from("/"));
     // Reading /proc may take long on a host with many processes.
-    let found = api.operation.run_long(async move { tribune_host::collect(&path) }).await?;
+    let found = api.long_work.run(async move { tribune_host::collect(&path) }).await?;
     Ok(Reply::json(&found, api.layout(&call.params)))
 }
 

@@ -18,8 +18,8 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let unknown = || HttpError::bad(messages::unknown_log_level(name));
     let level = LogLevel::parse(name).ok_or_else(unknown)?;
-    let place = api.operation.open_stream(call.transfer.client);
-    let listening = api.operation.log.listen(level, call.params.has("logjson"));
+    let place = api.lifecycle.open_stream(call.transfer.client);
+    let listening = api.monitoring.log.listen(level, call.params.has("logjson"));
     let listening = listening.ok_or(HttpError::busy(messages::TOO_MANY_STREAMS))?;
     let lines = stream::unfold((listening, place), |(mut listening, place)| async move {
         // The order matters: lines from before the shutdown are still sent.

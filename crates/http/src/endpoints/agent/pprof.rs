@@ -31,7 +31,7 @@ pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if !api.config.role.enable_debug && !api.config.security.acl_enabled {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }
-    let slot = api.operation.open_stream(call.transfer.client);
+    let slot = api.lifecycle.open_stream(call.transfer.client);
     let answer = slot.ended.run_until_cancelled(answer(api.clone(), call)).await;
     answer.unwrap_or(Err(HttpError::busy("the agent stops, or makes too many profiles")))
 }
@@ -60,7 +60,7 @@ async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 fn heap(api: &Api) -> Profile {
     let of_api = [
-        ("rows as JSON", "caches", api.fragments.bytes()),
+        ("rows as JSON", "caches", api.caches.fragments.bytes()),
         ("long paths", "queues", api.budgets.targets.held_bytes()),
         ("long bodies", "queues", api.budgets.bodies.held_bytes()),
         ("long answers", "queues", api.budgets.answers.held_bytes()),

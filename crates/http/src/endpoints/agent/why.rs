@@ -41,7 +41,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // Each instance repeats the checks of its node.
     let checks = found.iter().flat_map(|entry| &entry.checks);
     let bytes = checks.map(|row| check_bytes(&row.output, &row.notes)).sum();
-    let reservation = api.reserve_answer(&call.transfer, bytes).await?;
+    let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
     let dns_only_passing = api.config.dns.only_passing;
     let mut instances: Vec<WhyInstance> =
         found.iter().map(|entry| instance(entry, &tags, dns_only_passing)).collect();
@@ -60,7 +60,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let known = !instances.is_empty() || !all.is_empty();
     let nearest = if known { Vec::new() } else { nearest(&api, &name, &options).await? };
     let removed = local.filter(|_| !known).and_then(|local| removal(local, &rights, &name));
-    let mut balancers = api.operation.load_balancers.status();
+    let mut balancers = api.monitoring.load_balancers.status();
     balancers.retain(|balanced| {
         rights.allows(Resource::Agent.read(own_node))
             && balanced.service.eq_ignore_ascii_case(&name)

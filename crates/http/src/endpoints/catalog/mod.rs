@@ -25,12 +25,12 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 use self::cached::Cached;
 use self::fragments::Piece;
 pub use self::register::{deregister, register};
-use crate::api::plain_form;
 use crate::endpoints::convert;
 use crate::error::ANSWERS_BUSY;
 use crate::filter::filter;
 use crate::meta::Meta;
 use crate::options::Options;
+use crate::wire::encode::{encode, encode_with, plain_form};
 use crate::wire::reply::ANSWER_BYTES_FREE;
 use crate::{Api, Call, HttpError, Reply, options};
 
@@ -51,7 +51,7 @@ const OF_NODE: ReadSpec = ReadSpec { filter: Some(&NODE_SERVICE), node_meta: fal
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
     let cached = match api.config.http.use_cache && call.params.has("cached") {
-        true => api.cached.note(&"datacenters", revalidates),
+        true => api.caches.reads.note(&"datacenters", revalidates),
         false => Cached::No,
     };
     Ok(cached.put(Reply::json(&[&api.config.node.datacenter], api.layout(&call.params)), 0))
@@ -248,7 +248,7 @@ impl<'a, T: Default> Read<'a, T> {
         if self.options.cached {
             // A streaming cache is never too old.
             let read = (self.spec.filter.map(|model| model.name), &self.query, &self.call.caller);
-            self.cached = self.api.cached.note(&read, false);
+            self.cached = self.api.caches.reads.note(&read, false);
         }
         self
     }
@@ -281,7 +281,7 @@ impl<'a, T: Default> Read<'a, T> {
         let (api, answer) = (self.api.clone(), shared.clone());
         let transfer = self.call.transfer.clone();
         let render = move || {
-            api.encode_with(&answer, view, layout, || {
+            encode_with(&answer, view, layout, || {
                 // The length is unknown, so the memory is reserved while the list grows.
                 let (mut reservation, mut reserved_bytes) = (None, ANSWER_BYTES_FREE);
                 let mut has_room = |bytes: usize| {
@@ -289,18 +289,18 @@ impl<'a, T: Default> Read<'a, T> {
                         return true;
                     }
                     reserved_bytes = bytes.next_multiple_of(RESERVED_BYTES_MIN);
-                    let new = || api.answer_reservation(&transfer);
+                    let new = || api.budgets.answer_reservation(&transfer);
                     reservation.get_or_insert_with(new).grow_to(reserved_bytes)
                 };
                 // A server sends new rows with each answer.
                 let keeps = answer.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
-                let list = api.fragments.list(pieces, layout, keeps, &mut has_room);
+                let list = api.caches.fragments.list(pieces, layout, keeps, &mut has_room);
                 list.map(|list| (list, reservation)).ok_or(HttpError::busy(ANSWERS_BUSY))
             })
         };
         let reply = match is_quick {
             true => render()?,
-            false => self.api.operation.run_long(async move { render() }).await??,
+            false => self.api.long_work.run(async move { render() }).await??,
         };
         Ok(self.finish(&shared, reply))
     }
@@ -313,7 +313,7 @@ impl<'a, T: Default> Read<'a, T> {
     ) -> Result<Reply, HttpError> {
         let shared = self.ask().await?;
         let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
-        let reply = self.api.encode(&shared, view, layout, || self.with_rows(&shared, render));
+        let reply = encode(&shared, view, layout, || self.with_rows(&shared, render));
         Ok(self.finish(&shared, reply))
     }
 

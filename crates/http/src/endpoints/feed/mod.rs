@@ -114,7 +114,7 @@ impl Feed {
             };
             let batch = tokio::select! {
                 biased;
-                () = self.api.operation.ending.cancelled() => return Ok(None),
+                () = self.api.lifecycle.ending.cancelled() => return Ok(None),
                 () = sleep_until(self.bookmark_at) => None,
                 batch = reader.next() => Some(batch?),
             };
@@ -144,12 +144,12 @@ impl Feed {
             return Ok(());
         }
         let bytes = bytes.min(COUNTED_BYTES_MAX);
-        let mut memory = self.api.reserve_answer(&self.transfer, bytes).await?;
+        let mut memory = self.api.budgets.reserve_answer(&self.transfer, bytes).await?;
         let batch = match self.filters.clone() {
             None => Batch::clone(&shared),
             Some(filters) => {
                 let work = async move { events::filtered(&shared, &filters) };
-                self.api.operation.run_long(work).await??
+                self.api.long_work.run(work).await??
             }
         };
         memory.iter_mut().for_each(|memory| memory.server_is_done(bytes));

@@ -30,7 +30,7 @@ impl ChangedKeys {
             prefix: prefix.clone(),
             before: None,
         };
-        if api.operation.audit.is_on() {
+        if api.security.audit.is_on() {
             keys.before = Box::pin(keys.indexes(api)).await;
         }
         keys

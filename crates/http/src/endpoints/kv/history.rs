@@ -131,7 +131,7 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let versions = query::kv_versions(target.clone(), Index(u64::MAX), VERSIONS_MAX, false);
     let written =
         own::propose(&api, Command::History(HistoryCommand::Purge(target)), &write).await?;
-    if api.operation.audit.is_on()
+    if api.security.audit.is_on()
         && let Ok(found) = api.cluster.read(versions, own::read_before(&write)).await
     {
         if found.len() >= VERSIONS_MAX {

@@ -27,6 +27,7 @@ use crate::api::reports::ListenerKey;
 use crate::options::{Options, parse_u64};
 use crate::route::OWN_READS;
 use crate::wire::body::RequestBody;
+use crate::wire::encode::{encode, encode_with};
 use crate::wire::mux::clean;
 use crate::wire::reply::TYPE_TEXT;
 use crate::{Api, Call, HttpError, Reply, options};
@@ -60,11 +61,11 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let bytes: usize = rows.iter().map(|row| row.key().len() + row.value().len() / 3 * 4).sum();
     let reservation = match bytes > LIST_BYTES_SHARED {
-        true => api.reserve_answer(&call.transfer, bytes).await?,
+        true => api.budgets.reserve_answer(&call.transfer, bytes).await?,
         false => None,
     };
     let layout = api.layout(&call.params);
-    let reply = api.encode_with(rows.shared(), 0, layout, || {
+    let reply = encode_with(rows.shared(), 0, layout, || {
         Ok::<_, HttpError>((to_json(&RowsJson(&rows), layout), reservation))
     })?;
     Ok(meta.put(reply))
@@ -109,7 +110,7 @@ async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result
         return Ok(meta.put(Reply::status(StatusCode::NOT_FOUND)));
     }
     let render = || found.iter().map(Key::to_string).collect::<Vec<_>>();
-    Ok(meta.put(api.encode(found.shared(), 0, api.layout(&call.params), render)))
+    Ok(meta.put(encode(found.shared(), 0, api.layout(&call.params), render)))
 }
 
 /// `PUT`: writes a key, optionally with a condition or a lock.

@@ -76,7 +76,7 @@ async fn cluster_replaced(api: &Api, known: &str, read: Read) {
     // The tags of this agent name the cluster that it uses.
     let own_tags =
         |members: &Members| members.get(api.config.node.name.as_str()).map(|it| it.tags.clone());
-    let mut members = api.operation.pool.watch();
+    let mut members = api.membership.lan.watch();
     let before = own_tags(&members.borrow());
     let is_replaced = !known.is_empty()
         && (api

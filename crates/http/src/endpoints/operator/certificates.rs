@@ -16,7 +16,7 @@ use tribune_tls::now_s;
 use crate::{Api, Call, HttpError, Reply, lookup, options};
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let mut used = api.operation.tls.certificates();
+    let mut used = api.security.tls.certificates();
     if api.config.role.server && api.config.security.signs_certificates {
         let roots = lookup::ask(&api, &Caller::Anonymous, query::ca_roots()).await?;
         let roots =
@@ -24,7 +24,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let (usage, is_ca) = ("auto_encrypt", true);
         used.extend(roots.map(|info| UsedCertificate { usage, is_ca, file: String::new(), info }));
     }
-    let mut others = api.operation.pool.members();
+    let mut others = api.membership.lan.members();
     others.retain(|it| it.status != MemberStatus::Left && *it.name != *api.config.node.name);
     let expiring = others.iter().filter_map(|member| {
         Some((member.name.to_string(), member.tags.get(CERTIFICATE_END)?.to_owned()))

@@ -35,7 +35,7 @@ pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let consistency = read.consistency;
     let export = api.cluster.export(read).await?;
     let meta = Meta::new(export.head.index, api.cluster.contact(), consistency);
-    let parts = archive(export, api.operation.long_work.clone())?;
+    let parts = archive(export, api.long_work.0.clone())?;
     let parts = parts.inspect_err(|error| {
         tracing::warn!(%error, "a snapshot for a client is incomplete: save it again");
     });
@@ -118,7 +118,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let report =
         report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
     if shown_prefix.is_none() {
-        resync::announce(&api.operation.pool, api.local.clone()).await;
+        resync::announce(&api.membership.lan, api.local.clone()).await;
     }
     let client = call.transfer.client;
     tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");

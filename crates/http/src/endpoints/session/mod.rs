@@ -23,6 +23,7 @@ use crate::endpoints::convert;
 use crate::error::undecodable;
 use crate::options::Options;
 use crate::wire::body::too_large;
+use crate::wire::encode::encode;
 use crate::{Api, Call, HttpError, Reply, options};
 
 /// Source: Consul 2.1 documentation, "Session HTTP API".
@@ -193,7 +194,7 @@ async fn list_of(
     // Source: recording random/session2.
     let rows = api.read(query::sessions(query), options).await.map_err(HttpError::with_meta)?;
     let meta = api.meta(rows.shared(), options);
-    Ok(meta.put(api.encode(rows.shared(), 0, api.layout(&call.params), || sessions_of(&rows))))
+    Ok(meta.put(encode(rows.shared(), 0, api.layout(&call.params), || sessions_of(&rows))))
 }
 
 fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {

@@ -49,7 +49,7 @@ pub async fn propose(
 /// with its check, or a check of this agent.
 fn is_registering(api: &Api, node: &NodeName, why: &Refusal) -> bool {
     let is_alive = || {
-        let pool = &api.operation.pool;
+        let pool = &api.membership.lan;
         let members = pool.watch();
         let members = members.borrow();
         // Without gossip, a server has registered itself before it accepts writes.
@@ -91,7 +91,7 @@ mod tests {
     use tribune_state::{Caller, Rights};
 
     use super::*;
-    use crate::tests::memory::{ask, operation};
+    use crate::tests::memory::{ask, parts};
 
     /// A cluster that learns of an agent in steps, one for each read that waits for a change.
     struct LearningCluster(MemoryCluster, Mutex<Vec<Register>>);
@@ -159,9 +159,9 @@ mod tests {
         let free = TcpListener::bind("127.0.7.8:0").unwrap().local_addr().unwrap().port();
         let config = config(&format!("bind_addr = \"127.0.7.8\" ports {{ serf_lan = {free} }}"));
         let pool = LanPool::open(&config, &Identity::fresh(None)).await.unwrap().into();
-        let mut operation = operation();
-        operation.pool = pool;
-        let api = Arc::new(Api::new(crate::ROUTES, config, cluster.clone(), None, operation));
+        let mut parts = parts();
+        parts.membership.lan = pool;
+        let api = Arc::new(Api::new(crate::ROUTES, config, cluster.clone(), None, parts));
         // Nobody registers these.
         for (body, why) in [
             (r#"{"Node": "stranger"}"#, "Missing node registration"),

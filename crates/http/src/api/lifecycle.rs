@@ -1,4 +1,4 @@
-//! The parts of the running agent that routes use besides the state: gossip, log, metrics, reload.
+//! How a request reloads or stops the agent, and how long requests end when it stops.
 //! Invariant: at most `STREAMS_MAX` answers are streams that do not end by themselves.
 
 use std::net::IpAddr;
@@ -11,35 +11,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_host::client_slots::{ClientSlot, ClientSlots};
-use tribune_log::Log;
-use tribune_pool::LanPool;
-use tribune_pool::wan_pool::WanPool;
-use tribune_telemetry::Telemetry;
 
-use crate::api::balancers::Observers;
 use crate::error::HttpError;
 
 /// The most streams of logs and metrics of all clients. A further one ends the oldest stream of the
 /// address with the most streams, so that no client can block an operator's access to the log.
 pub const STREAMS_MAX: usize = 64;
 
-/// The gossip pool, the log, the metrics and the reload of the running agent.
 #[derive(Clone, Debug)]
-pub struct Operation {
-    pub node_id: String,
-    pub pool: Arc<LanPool>,
-    /// The servers of all datacenters.
-    pub wan_pool: Arc<WanPool>,
-    pub access: Arc<tribune_access::AgentAccess>,
-    pub tls: Arc<tribune_tls::AgentTls>,
-    pub audit: Arc<tribune_log::audit::AuditLog>,
-    pub log: Log,
-    pub load_balancers: Observers,
-    pub telemetry: Arc<Telemetry>,
-
+pub struct Lifecycle {
     pub reload: mpsc::Sender<ReloadRequest>,
-    /// The threads for long work.
-    pub long_work: Handle,
     /// Cancelled by `agent/leave`, which stops the agent.
     pub leave: CancellationToken,
     /// Cancelled when the agent stops: streams end, and waiting requests are answered.
@@ -47,30 +28,10 @@ pub struct Operation {
     open: Arc<ClientSlots>,
 }
 
-impl Operation {
-    pub fn new(
-        node_id: String,
-        pool: Arc<LanPool>,
-        log: Log,
-        telemetry: Arc<Telemetry>,
-        reload: mpsc::Sender<ReloadRequest>,
-        long_work: Handle,
-    ) -> Operation {
-        let load_balancers = Observers::default();
-        load_balancers.register(telemetry.registry());
-        Operation {
-            load_balancers,
-            node_id,
-            pool,
-            access: Arc::default(),
-            wan_pool: Arc::default(),
-            tls: Arc::default(),
-            audit: Arc::default(),
-            log,
-
-            telemetry,
+impl Lifecycle {
+    pub fn new(reload: mpsc::Sender<ReloadRequest>) -> Lifecycle {
+        Lifecycle {
             reload,
-            long_work,
             leave: CancellationToken::new(),
             ending: CancellationToken::new(),
             open: ClientSlots::new(STREAMS_MAX, Duration::ZERO),
@@ -81,19 +42,6 @@ impl Operation {
     /// needs it.
     pub fn open_stream(&self, client: IpAddr) -> ClientSlot {
         self.open.take(client, self.ending.child_token())
-    }
-
-    /// Runs work that may take long on separate threads, so that other requests do not wait for it.
-    /// The work is cancelled when the request is dropped.
-    ///
-    /// # Errors
-    /// 500 if the work panicked, or the agent is stopping.
-    pub async fn run_long<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, HttpError> {
-        let done = AbortOnDropHandle::new(self.long_work.spawn(work)).await;
-        done.map_err(|error| HttpError::internal(error.to_string()))
     }
 
     /// Waits for a change of data or rights. False if the deadline passes or the agent stops first.
@@ -112,6 +60,25 @@ impl Operation {
     }
 }
 
+/// The threads for long work.
+#[derive(Clone, Debug)]
+pub struct LongWork(pub Handle);
+
+impl LongWork {
+    /// Runs work that may take long on separate threads, so that other requests do not wait for it.
+    /// The work is cancelled when the request is dropped.
+    ///
+    /// # Errors
+    /// 500 if the work panicked, or the agent is stopping.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, HttpError> {
+        let done = AbortOnDropHandle::new(self.0.spawn(work)).await;
+        done.map_err(|error| HttpError::internal(error.to_string()))
+    }
+}
+
 /// A request to reload the configuration. The answer is empty, or the reason why the old
 /// configuration is still active.
 pub type ReloadRequest = oneshot::Sender<Result<(), String>>;
@@ -122,23 +89,22 @@ pub const RELOADS_MAX: usize = 16;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::memory::operation;
 
     #[tokio::test]
     async fn a_stream_beyond_the_limit_ends_the_oldest_of_the_busiest_address() {
-        let operation = operation();
+        let lifecycle = Lifecycle::new(mpsc::channel(1).0);
         let [few, many, new] = [1, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
-        let mut open = vec![operation.open_stream(few)];
-        open.extend((1..STREAMS_MAX).map(|_| operation.open_stream(many)));
+        let mut open = vec![lifecycle.open_stream(few)];
+        open.extend((1..STREAMS_MAX).map(|_| lifecycle.open_stream(many)));
         let ended = |open: &[ClientSlot]| -> Vec<usize> {
             (0..open.len()).filter(|at| open[*at].ended.is_cancelled()).collect()
         };
         assert!(ended(&open).is_empty());
-        open.push(operation.open_stream(new));
-        open.push(operation.open_stream(many));
+        open.push(lifecycle.open_stream(new));
+        open.push(lifecycle.open_stream(many));
         assert_eq!(ended(&open), [1, 2]);
-        operation.ending.cancel();
-        assert!(operation.open_stream(few).ended.is_cancelled());
+        lifecycle.ending.cancel();
+        assert!(lifecycle.open_stream(few).ended.is_cancelled());
     }
 
     #[tokio::test]
@@ -148,9 +114,9 @@ mod tests {
             .thread_name("long-work")
             .build()
             .unwrap();
-        let operation = Operation { long_work: threads.handle().clone(), ..operation() };
+        let long_work = LongWork(threads.handle().clone());
         let name = || std::thread::current().name().unwrap_or_default().to_owned();
-        let work = operation.run_long(async move { name() });
+        let work = long_work.run(async move { name() });
         assert_eq!(work.await.unwrap(), "long-work");
         threads.shutdown_background();
     }

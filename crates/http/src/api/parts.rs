@@ -1,0 +1,56 @@
+//! The parts of an agent that start before its API, and that routes report on or control.
+
+use std::sync::Arc;
+
+use tribune_access::AgentAccess;
+use tribune_log::Log;
+use tribune_log::audit::AuditLog;
+use tribune_pool::LanPool;
+use tribune_pool::wan_pool::WanPool;
+use tribune_telemetry::Telemetry;
+use tribune_tls::AgentTls;
+
+use super::balancers::Observers;
+use super::lifecycle::{Lifecycle, LongWork};
+
+/// The arguments of [`Api::new`](super::Api::new).
+pub struct AgentParts {
+    pub membership: Membership,
+    pub security: Security,
+    pub monitoring: Monitoring,
+    pub lifecycle: Lifecycle,
+    pub long_work: LongWork,
+}
+
+/// This agent in its gossip pools.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    pub node_id: String,
+    pub lan: Arc<LanPool>,
+    /// The servers of all datacenters.
+    pub wan: Arc<WanPool>,
+}
+
+/// The agent's tokens, certificates and audit log.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    pub access: Arc<AgentAccess>,
+    pub tls: Arc<AgentTls>,
+    pub audit: Arc<AuditLog>,
+}
+
+/// The log and the metrics.
+#[derive(Clone, Debug)]
+pub struct Monitoring {
+    pub log: Log,
+    pub telemetry: Arc<Telemetry>,
+    pub load_balancers: Observers,
+}
+
+impl Monitoring {
+    pub fn new(log: Log, telemetry: Telemetry) -> Monitoring {
+        let load_balancers = Observers::default();
+        load_balancers.register(telemetry.registry());
+        Monitoring { log, telemetry: telemetry.into(), load_balancers }
+    }
+}

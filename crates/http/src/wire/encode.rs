@@ -1,0 +1,52 @@
+//! Encodes an answer once for all requests that share it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tribune_api::json::{Layout, to_json};
+use tribune_runtime::shared::SharedAnswer;
+
+use super::memory::Reservation;
+use super::reply::{self, PackedBody, Reply};
+
+/// An answer as JSON, encoded once for all requests that share it. `view` is the number of the
+/// JSON form, for queries whose answers have several.
+pub fn encode<T: Serialize>(
+    shared: &Arc<SharedAnswer>,
+    view: usize,
+    layout: Layout,
+    render: impl FnOnce() -> T,
+) -> Reply {
+    let bytes = || Ok::<_, Infallible>((to_json(&render(), layout), None));
+    let Ok(reply) = encode_with(shared, view, layout, bytes);
+    reply
+}
+
+/// The same with bytes from `render`, and the memory that it has reserved for them.
+///
+/// # Errors
+/// If `render` fails.
+pub fn encode_with<B: Into<Bytes>, E>(
+    shared: &Arc<SharedAnswer>,
+    view: usize,
+    layout: Layout,
+    render: impl FnOnce() -> Result<(B, Option<Reservation>), E>,
+) -> Result<Reply, E> {
+    let form = plain_form(view, layout);
+    let mut reading = None;
+    let plain = shared.try_encoded(form, |_| {
+        let (bytes, reservation) = render()?;
+        let (bytes, share) = reply::shared(bytes.into(), reservation);
+        reading = share;
+        Ok(bytes)
+    })?;
+    let packed = Some(PackedBody { answer: shared.clone(), form: form + 1 });
+    Ok(Reply { packed, reading, ..Reply::encoded(plain) })
+}
+
+/// The number under which a shared answer keeps its JSON; the next number is its compressed form.
+pub fn plain_form(view: usize, layout: Layout) -> usize {
+    (view * 2 + usize::from(layout == Layout::Pretty)) * 2
+}
