@@ -61,11 +61,31 @@ pub async fn run(
     until: Until,
     request: impl Fn(usize) -> Request + Send + Sync + 'static,
 ) -> Result<Load> {
-    let (request, next) = (Arc::new(request), Arc::new(AtomicUsize::new(0)));
     let mut open = Vec::new();
     for _ in 0..connections {
         open.push(Connection::open(to).await?);
     }
+    run_on(open, until, request).await
+}
+
+/// Sends one request at a time, and returns the size of the answer.
+pub trait Client: Send + 'static {
+    fn call(&mut self, request: Request) -> impl Future<Output = Result<usize>> + Send;
+}
+
+impl Client for Connection {
+    async fn call(&mut self, Request { method, path, body }: Request) -> Result<usize> {
+        Ok(self.ask(method, &path, &body).await?.good()?.body.len())
+    }
+}
+
+/// Like [`run`], with clients that are already connected.
+pub async fn run_on(
+    open: Vec<impl Client>,
+    until: Until,
+    request: impl Fn(usize) -> Request + Send + Sync + 'static,
+) -> Result<Load> {
+    let (request, next) = (Arc::new(request), Arc::new(AtomicUsize::new(0)));
     let started = Instant::now();
     let mut clients = JoinSet::new();
     for connection in open {
@@ -86,7 +106,7 @@ pub async fn run(
 }
 
 async fn one_client(
-    mut connection: Connection,
+    mut client: impl Client,
     started: Instant,
     until: Until,
     next: Arc<AtomicUsize>,
@@ -102,10 +122,9 @@ async fn one_client(
         if is_over {
             return Ok((latencies, body_bytes));
         }
-        let Request { method, path, body } = request(number);
+        let request = request(number);
         let start = Instant::now();
-        let answer = connection.ask(method, &path, &body).await?.good()?;
+        body_bytes = client.call(request).await?;
         latencies.push(start.elapsed());
-        body_bytes = answer.body.len();
     }
 }

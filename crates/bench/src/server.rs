@@ -35,10 +35,7 @@ pub enum Mode {
 impl Server {
     /// Starts the program as an agent and waits for its first write.
     pub fn agent(program: &Path, mode: Mode) -> Result<Self> {
-        // In the build folder: that for temporary files may be in memory, where a sync takes no
-        // time.
-        let own_program = std::env::current_exe()?;
-        let folder = TempDir::new_in(own_program.parent().context("a program without a folder")?)?;
+        let folder = data_directory()?;
         let command = match mode {
             Mode::Dev => AgentCommand::dev(program),
             Mode::Durable => AgentCommand::server(program, folder.path()),
@@ -114,4 +111,10 @@ impl Server {
     pub fn rss(&self) -> Result<f64> {
         Ok(f64::from(u32::try_from(self.process.memory_kib("VmRSS")?)?) * 1024.0)
     }
+}
+
+/// In the build directory: the one for temporary files may be in memory, where syncs are free.
+pub fn data_directory() -> Result<TempDir> {
+    let own_program = std::env::current_exe()?;
+    Ok(TempDir::new_in(own_program.parent().context("a program without a directory")?)?)
 }

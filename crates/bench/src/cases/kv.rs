@@ -105,7 +105,7 @@ async fn fill(server: &Server, folder: &'static str, keys: usize) -> Result<()> 
     Ok(())
 }
 
-fn put_request(folder: &'static str) -> impl Fn(usize) -> Request {
+pub fn put_request(folder: &'static str) -> impl Fn(usize) -> Request {
     |number| Request {
         method: "PUT",
         path: format!("/v1/kv/{}", key(folder, number)),
@@ -113,7 +113,7 @@ fn put_request(folder: &'static str) -> impl Fn(usize) -> Request {
     }
 }
 
-fn get_request(folder: &'static str, keys: usize) -> impl Fn(usize) -> Request {
+pub fn get_request(folder: &'static str, keys: usize) -> impl Fn(usize) -> Request {
     move |number| Request {
         method: "GET",
         // A stride that is coprime to the number of keys visits all of them in a scattered order.

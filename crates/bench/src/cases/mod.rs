@@ -10,6 +10,7 @@ mod dns;
 mod history;
 mod kv;
 mod mixed;
+mod peers;
 mod push;
 mod run;
 mod tls;
@@ -60,8 +61,9 @@ cases! { CASES:
     "checks-bad" => checks::with_bad,
 }
 
-// They take long, or need nginx, HAProxy and a second core. They run only if they are named.
+// They take long, or need other programs and a second core. They run only if they are named.
 cases! { NAMED_CASES:
+    "peers" => peers::compare,
     "acl" => acl::cost,
     "backup" => backup::usual,
     "tenfold" => backup::tenfold,
