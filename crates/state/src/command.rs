@@ -2,7 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{acl, backup, catalog, connect, coordinate, history, kv, push, session, system, txn};
+use crate::backup::{BackupCommand, RestoreScope};
+use crate::connect::ConnectCommand;
+use crate::history::HistoryCommand;
+use crate::level::{
+    LEVEL_ACL, LEVEL_BACKUP, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_OPERATOR, LEVEL_ROOTS,
+    LEVEL_SAFETY, Level, known,
+};
+use crate::outcome::Refusal;
+use crate::push::PushCommand;
+use crate::system::SystemCommand;
+use crate::{acl, catalog, coordinate, kv, session, txn};
 
 /// One write. Variants are appended, never reordered: their numbers are in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -16,19 +26,58 @@ pub enum Command {
     /// Several operations, all or none.
     Txn(txn::TxnCommand),
     /// The certificate authority's roots.
-    Connect(connect::ConnectCommand),
+    Connect(ConnectCommand),
     /// The cluster's own settings and maintenance.
-    System(system::SystemCommand),
+    System(SystemCommand),
     /// The coordinates of nodes.
     Coordinate(Vec<coordinate::CoordinateRow>),
     /// A step of a restore, or the result of a scheduled backup.
-    Backup(backup::BackupCommand),
+    Backup(BackupCommand),
     /// Tokens, policies and the like.
     Acl(acl::AclCommand),
     /// An undo, or a change of the history of keys.
-    History(history::HistoryCommand),
+    History(HistoryCommand),
     /// A part of a push, or a step of one.
-    Push(push::PushCommand),
+    Push(PushCommand),
+}
+
+/// Whether a cluster of this level may write a command; leaders check it before they propose.
+///
+/// # Errors
+/// If it needs a higher level, or raises the level to one that this program cannot apply.
+pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
+    let need = level_of(command);
+    if need > have {
+        return Err(Refusal::Level { have: have.0, need: need.0 });
+    }
+    if let Command::System(SystemCommand::Level(level)) = command {
+        known(*level).map_err(Refusal::UnknownLevel)?;
+    }
+    Ok(())
+}
+
+/// The level a command needs.
+fn level_of(command: &Command) -> Level {
+    match command {
+        Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {
+            LEVEL_OPERATOR
+        }
+        Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::Acl(_)
+        | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
+        Command::Backup(_) => LEVEL_BACKUP,
+        Command::History(HistoryCommand::PurgeDeleted { .. })
+        | Command::Push(PushCommand::FinishIf { .. }) => LEVEL_SAFETY,
+        Command::History(_) | Command::Push(_) => LEVEL_HISTORY,
+        Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
+        Command::Kv(_)
+        | Command::Session(_)
+        | Command::Catalog(_)
+        | Command::Txn(_)
+        | Command::Connect(_)
+        | Command::System(_)
+        | Command::Coordinate(_) => LEVEL_FIRST,
+    }
 }
 
 #[cfg(test)]
@@ -36,16 +85,16 @@ mod tests {
     use super::*;
     use crate::catalog::{CatalogCommand, CheckRow, Deregister, NodeRow, Register, ServiceRow};
     use crate::codec::{decode_entry, encode_entry, hex_lines};
-    use crate::connect::{CaRoot, ConnectCommand};
+    use crate::connect::CaRoot;
     use crate::coordinate::{Coordinate, CoordinateRow};
     use crate::ids::{Index, SessionId};
     use crate::kv::{KvCommand, KvSet};
+    use crate::level::LEVEL_MAX;
     use crate::secret::Secret;
     use crate::session::{SessionCommand, SessionCreate};
     use crate::stamp::Stamp;
     use crate::system::{
         AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, ServerRow,
-        SystemCommand,
     };
     use crate::txn::{KvOp, TxnCommand, TxnOp};
 
@@ -158,5 +207,28 @@ mod tests {
         00000000000000000000000000000000000000000000000000000000000000000000000000000000
         00f83f0000000000000000f168e388b5f8e43e
         ");
+    }
+
+    fn raise(level: Level) -> Command {
+        Command::System(SystemCommand::Level(level))
+    }
+
+    #[test]
+    fn a_command_above_the_clusters_level_is_refused_with_both() {
+        let below = Level(LEVEL_FIRST.0 - 1);
+        let command = Command::System(SystemCommand::Barrier);
+        assert_eq!(may_write(LEVEL_FIRST, &command), Ok(()));
+        let refused = may_write(below, &command).expect_err("refused");
+        assert_eq!(refused.to_string(), "the cluster's level 0 is below the command's level 1");
+    }
+
+    #[test]
+    fn the_level_is_raised_no_higher_than_the_leader_can_apply() {
+        assert_eq!(may_write(LEVEL_FIRST, &raise(LEVEL_MAX)), Ok(()));
+        let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
+        assert_eq!(
+            refused.to_string(),
+            "the level cannot rise: level 10 is above 9, the highest that this program knows"
+        );
     }
 }

@@ -6,14 +6,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::{BackupCommand, RestoreScope};
-use crate::command::Command;
-use crate::connect::ConnectCommand;
-use crate::history::HistoryCommand;
-use crate::outcome::Refusal;
-use crate::push::PushCommand;
-use crate::system::SystemCommand;
-
 /// A version of the command set and of the rules that apply it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -70,71 +62,4 @@ pub fn known(level: Level) -> Result<(), UnknownLevel> {
         return Err(UnknownLevel { level: level.0, known: LEVEL_MAX.0 });
     }
     Ok(())
-}
-
-/// Whether a cluster of this level may write a command; leaders check it before they propose.
-///
-/// # Errors
-/// If it needs a higher level, or raises the level to one that this program cannot apply.
-pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
-    let need = level_of(command);
-    if need > have {
-        return Err(Refusal::Level { have: have.0, need: need.0 });
-    }
-    if let Command::System(SystemCommand::Level(level)) = command {
-        known(*level).map_err(Refusal::UnknownLevel)?;
-    }
-    Ok(())
-}
-
-/// The level a command needs.
-pub fn level_of(command: &Command) -> Level {
-    match command {
-        Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {
-            LEVEL_OPERATOR
-        }
-        Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
-        Command::Acl(_)
-        | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
-        Command::Backup(_) => LEVEL_BACKUP,
-        Command::History(HistoryCommand::PurgeDeleted { .. })
-        | Command::Push(PushCommand::FinishIf { .. }) => LEVEL_SAFETY,
-        Command::History(_) | Command::Push(_) => LEVEL_HISTORY,
-        Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
-        Command::Kv(_)
-        | Command::Session(_)
-        | Command::Catalog(_)
-        | Command::Txn(_)
-        | Command::Connect(_)
-        | Command::System(_)
-        | Command::Coordinate(_) => LEVEL_FIRST,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn raise(level: Level) -> Command {
-        Command::System(SystemCommand::Level(level))
-    }
-
-    #[test]
-    fn a_command_above_the_clusters_level_is_refused_with_both() {
-        let below = Level(LEVEL_FIRST.0 - 1);
-        let command = Command::System(SystemCommand::Barrier);
-        assert_eq!(may_write(LEVEL_FIRST, &command), Ok(()));
-        let refused = may_write(below, &command).expect_err("refused");
-        assert_eq!(refused.to_string(), "the cluster's level 0 is below the command's level 1");
-    }
-
-    #[test]
-    fn the_level_is_raised_no_higher_than_the_leader_can_apply() {
-        assert_eq!(may_write(LEVEL_FIRST, &raise(LEVEL_MAX)), Ok(()));
-        let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
-        assert_eq!(
-            refused.to_string(),
-            "the level cannot rise: level 10 is above 9, the highest that this program knows"
-        );
-    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{Record, encoded_bytes};
+use crate::codec::encoded_bytes;
 use crate::ids::LogIndex;
 use crate::outcome::{Outcome, Refusal};
 use crate::stamp::Origin;
@@ -35,8 +35,8 @@ const ROW_BYTES: usize = 256;
 /// The results by process and sequence.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteResults {
-    processes: Table<u64, Process>,
-    results: Table<(u64, u64), WriteResult>,
+    pub processes: Table<u64, Process>,
+    pub results: Table<(u64, u64), WriteResult>,
     /// The same by age.
     by_age: Set<(LogIndex, (u64, u64))>,
     bytes: usize,
@@ -117,14 +117,6 @@ impl WriteResults {
     /// Puts a process in place.
     pub fn load_process(&mut self, id: u64, process: Process) {
         self.processes.insert(id, process);
-    }
-
-    /// All of it, for a snapshot.
-    pub fn records(&self) -> impl Iterator<Item = Record> {
-        let processes =
-            self.processes.iter().map(|(id, results)| Record::Process(*id, results.clone()));
-        let results = self.results.iter();
-        processes.chain(results.map(|(id, result)| Record::WriteResult(*id, result.clone())))
     }
 
     fn remove_through(&mut self, process: u64, sequence: u64) {

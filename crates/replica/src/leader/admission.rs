@@ -16,7 +16,7 @@ use tribune_state::kv::KvCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
-use tribune_state::{Command, Key, Outcome, Source, Stamp, View, level};
+use tribune_state::{Command, Key, Outcome, Source, Stamp, View, command, level};
 
 use crate::apply::Apply;
 use crate::consensus::members::Members;
@@ -80,7 +80,7 @@ impl Admission {
         };
         let PendingWrite { mut command, options: Write { source, note, .. }, origin, .. } = write;
         let level = leader.leader_state.next_level(leader.apply.view());
-        if let Err(why) = level::may_write(level, &command) {
+        if let Err(why) = command::may_write(level, &command) {
             return AdmissionResult::Answer(Outcome::Refused(why));
         }
         if let Command::System(SystemCommand::Leave { raft_id, reason }) = command {

@@ -185,7 +185,7 @@ impl Pushes {
             return Some(Err(why));
         }
         let goal = rollout.written().map_or(Goal::Rollout(rollout.id), Goal::Index);
-        let followers = rollout.followers(view);
+        let followers = rollout.followers(view.catalog(), view.pushes());
         let all = followers.iter().map(|follower| {
             let held = self.reports.get(&follower.node.folded()).map(|held| held.at(now));
             progress(follower, held.as_ref(), goal)
@@ -212,7 +212,7 @@ impl Pushes {
             return None;
         }
         let lost = || lost_service(rollout, view.catalog());
-        if let Some(why) = rollout.new_critical(view, &followers).or_else(lost) {
+        if let Some(why) = rollout.new_critical(view.catalog(), &followers).or_else(lost) {
             return Some(Err(why));
         }
         // Gossip needs several seconds to notice a dead node.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribune_state::Command::{Acl, Backup, History, Push};
 use tribune_state::backup::BackupCommand::{Cancel, Part};
 use tribune_state::stamp::Origin;
-use tribune_state::{Outcome, level};
+use tribune_state::{Outcome, command, level};
 
 use super::open_requests::client_effect;
 use super::{Replica, members, transfer};
@@ -44,7 +44,7 @@ pub(super) fn request(
             command,
             Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_) | History(_) | Push(_)
         )
-        && let Err(why) = level::may_write(level, command)
+        && let Err(why) = command::may_write(level, command)
     {
         return effects
             .push(client_effect(ClientAnswer::Write(request, Ok(Outcome::Refused(why)))));

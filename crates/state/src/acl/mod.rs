@@ -6,6 +6,7 @@
 //! Invariant: the secret of a request reaches no entry, event or snapshot.
 
 mod admit;
+mod admit_read;
 mod api;
 mod authorizer;
 mod caller;
@@ -15,6 +16,7 @@ mod rights;
 mod row_filter;
 mod rows;
 mod rules;
+mod settings;
 mod tables;
 pub mod templates;
 #[cfg(test)]
@@ -27,16 +29,18 @@ pub use tribune_api::acl::Credential;
 
 pub(crate) use self::admit::refused_ops;
 pub use self::admit::{admit, may_write_service, op_denials};
+pub use self::admit_read::may_ask;
 pub use self::authorizer::{Authorizer, NamedRules};
 pub use self::caller::{AgentTokens, Caller};
 pub use self::read::AclQuery;
 pub(crate) use self::read::answer;
-pub use self::resolver::{AclSettings, Resolver};
+pub use self::resolver::Resolver;
 pub use self::rights::{Denial, MissingRight, Rights, RightsId, TokenRules};
-pub use self::row_filter::{RowFilter, may_ask};
+pub use self::row_filter::RowFilter;
 pub(crate) use self::rows::digest;
 pub use self::rows::*;
 pub use self::rules::{Access, Need, Resource, Rule, to_hcl};
+pub use self::settings::AclSettings;
 pub use self::tables::{AclIndexes, AclTables};
 pub use self::usage::{UsageCounts, UsageReport, UsedRight};
 pub use self::validate::{is_identity_name, is_name, is_uuid};

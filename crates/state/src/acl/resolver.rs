@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::rights::TokenRights;
 use super::rows::digest;
+use super::settings::AclSettings;
 use super::{
-    ANONYMOUS_ID, AclKind, AclRow, AclTables, Authorizer, Caller, Denial, Rights, TokenRules,
-    UsageCounts, templates,
+    ANONYMOUS_ID, AclKind, AclTables, Authorizer, Caller, Denial, Rights, TokenRules, UsageCounts,
+    templates,
 };
 use crate::cache::Cache;
 use crate::level::LEVEL_ACL;
@@ -18,20 +19,6 @@ use crate::{Index, View};
 const RIGHTS_BYTES_MAX: usize = 32 << 20;
 /// The memory of an entry besides its rules.
 const ENTRY_BYTES: usize = 512;
-
-/// The settings of one agent.
-#[derive(Clone, Debug, Default)]
-pub struct AclSettings {
-    pub is_enabled: bool,
-    pub denies_by_default: bool,
-    /// True if a list of keys needs the right `list`.
-    pub has_key_list_policy: bool,
-    pub datacenter: String,
-    /// The leader makes a token with this secret and all rights.
-    pub initial_management: Caller,
-    /// The first leader of a new cluster writes these policies and tokens.
-    pub initial_rows: Vec<AclRow>,
-}
 
 #[derive(Debug, Default)]
 pub struct Resolver {

@@ -9,7 +9,6 @@ use tribune_api::listing::SignOnMethod;
 use super::templates::Template;
 use super::{ANONYMOUS_ID, AclKind, AclRow, Credential, Details, Grant, NamedRules, TokenRules};
 use crate::Index;
-use crate::codec::Record;
 use crate::ids::is_same_datacenter;
 use crate::table::{Set, Table, rows_of};
 
@@ -157,11 +156,5 @@ impl AclTables {
             self.by_secret.remove(&token.secret);
             self.expiring.remove(&(token.expires_ms.unwrap_or_default(), row.id.clone()));
         }
-    }
-
-    /// None until access control was used: earlier versions do not know these records.
-    pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
-        let indexes = (self.index().0 > 0).then(|| Record::AclIndexes(self.indexes.clone()));
-        indexes.into_iter().chain(self.all().cloned().map(Record::Acl))
     }
 }

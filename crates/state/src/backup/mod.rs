@@ -6,7 +6,9 @@
 
 mod finish;
 mod rows;
+mod size;
 mod staged;
+mod tables;
 #[cfg(test)]
 mod tests;
 pub mod tokens;
@@ -16,11 +18,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::rows::{BackupBytes, bytes, rows};
 pub use self::rows::{INDEX_MAX, RESTORE_BYTES_MAX, ROW_BYTES_MAX, Row, RowDecoder};
+pub(crate) use self::rows::{bytes, rows};
+pub(crate) use self::size::BackupBytes;
 pub use self::staged::RestoreProgress;
 use self::staged::StagedRestore;
-use crate::codec::Record;
+pub use self::tables::Schedule;
+pub(crate) use self::tables::{BackupHistory, BackupTables};
 use crate::ids::{Index, Key};
 use crate::outcome::{Outcome, Refusal};
 use crate::push;
@@ -49,79 +53,6 @@ pub enum RestoreScope {
     Keys(Key),
     /// Tokens, policies and the like, from a backup with this index.
     Acl(Index),
-}
-
-/// How scheduled backups go. Times are milliseconds since 1970.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Schedule {
-    pub interval_ms: u64,
-    /// The start of the last backup that succeeded; without one, of the first attempt.
-    pub since_ms: u64,
-    /// The server and the name of that backup.
-    pub last: Option<(String, String)>,
-    /// Why the last attempt failed; empty if it did not.
-    pub error: String,
-}
-
-impl Schedule {
-    /// True if the next backup is due. A clock that was set back far does not delay it.
-    pub fn is_due(&self, now_ms: u64, interval_ms: u64) -> bool {
-        self.last.is_none() || now_ms.abs_diff(self.since_ms) >= interval_ms
-    }
-
-    /// True if a backup is due for a whole interval.
-    pub fn is_late(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.since_ms) / 2 > self.interval_ms
-    }
-}
-
-/// What a cluster remembers of backups and restores.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BackupHistory {
-    pub schedule: Option<Arc<Schedule>>,
-    /// The id of the last restore that was finished.
-    finished: Option<u64>,
-    /// The index of the last restore of everything. No answer has a lower one.
-    pub restored: Index,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BackupTables {
-    pub history: BackupHistory,
-    pub staged: Option<Arc<StagedRestore>>,
-}
-
-impl BackupTables {
-    /// None until a backup command was applied: earlier versions do not know these records.
-    pub fn records(&self) -> impl Iterator<Item = Record> {
-        let history = (self.history != BackupHistory::default()).then(|| self.history.clone());
-        let staged = self.staged.iter().flat_map(|staged| {
-            let rows = rows(&staged.tables).map(Record::StagedRow);
-            std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
-        });
-        history.map(Record::Backup).into_iter().chain(staged)
-    }
-
-    /// These tables with only what a snapshot needs of a restore.
-    pub fn for_view(&self) -> BackupTables {
-        let staged = self.staged.as_ref().map(|staged| Arc::new(staged.for_view()));
-        BackupTables { history: self.history.clone(), staged }
-    }
-
-    pub fn load_progress(&mut self, progress: RestoreProgress) {
-        self.staged = Some(Arc::new(StagedRestore { progress, ..StagedRestore::default() }));
-    }
-
-    pub fn load_row(&mut self, row: Row) {
-        if let Some(staged) = &mut self.staged {
-            // It was accepted before the snapshot.
-            let _ = Arc::make_mut(staged).load(row);
-        }
-    }
-
-    fn take(&mut self, id: u64) -> Option<StagedRestore> {
-        self.staged.take_if(|staged| staged.progress.id == id).map(Arc::unwrap_or_clone)
-    }
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Outcome {

@@ -139,27 +139,6 @@ impl Row {
     }
 }
 
-/// The sum of [`Row::bytes`] over large tables. An archive begins with its length, and to visit
-/// millions of rows for that takes seconds.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BackupBytes(u64);
-
-impl BackupBytes {
-    pub fn add(&mut self, row: &impl Serialize) {
-        self.0 += Self::of(row);
-    }
-
-    /// Counts a row that its table has removed or replaced, if there was one.
-    pub fn remove(&mut self, row: Option<&impl Serialize>) {
-        self.0 -= row.map_or(0, Self::of);
-    }
-
-    /// The length, the number of the variant, and the fields.
-    fn of(row: &impl Serialize) -> u64 {
-        (size_of::<u32>() + size_of::<u8>() + encoded_bytes(row)) as u64
-    }
-}
-
 /// Decodes rows from bytes that arrive in parts of any length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowDecoder {

@@ -4,6 +4,7 @@
 //! health/*.
 
 mod api;
+mod built_in;
 mod eligibility;
 mod node;
 mod query;
@@ -12,13 +13,14 @@ mod rows;
 mod status_changes;
 #[cfg(test)]
 mod tests;
+mod touch;
 mod virtual_address;
 mod watch_indexes;
 mod write;
 
 pub use self::api::{agent_service, service_node};
+pub use self::built_in::{SERF_HEALTH, SERVER_SERVICE, serf_health};
 pub use self::eligibility::{Consumer, has_tag};
-pub use self::node::{SERF_HEALTH, SERVER_SERVICE, serf_health};
 pub(crate) use self::node::{put_node, remove_node};
 pub use self::query::{
     Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,

@@ -7,38 +7,15 @@
 
 use std::sync::Arc;
 
-use super::rows::{CheckRow, CheckStatus, NodeRow};
-use super::watch_indexes::touch_instances_on;
+use super::built_in::SERF_HEALTH;
+use super::rows::{CheckStatus, NodeRow};
+use super::touch::touch_instances_on;
 use super::write::{remove_check, remove_service};
 use crate::event::Event;
 use crate::ids::{CheckId, NodeName};
 use crate::outcome::Refusal;
 use crate::store::{Tables, Writer};
 use crate::{coordinate, session};
-
-/// The service that every server is an instance of.
-pub const SERVER_SERVICE: &str = "consul";
-/// The check of each node that runs an agent: critical if the node has failed.
-pub const SERF_HEALTH: &str = "serfHealth";
-
-/// The check that tells whether a node's agent answers.
-///
-/// Source: transcripts catalog/basic; the outputs of Consul's `serfHealth` check.
-pub fn serf_health(node: NodeName, is_alive: bool) -> CheckRow {
-    let (status, output) = if is_alive {
-        (CheckStatus::Passing, "Agent alive and reachable")
-    } else {
-        (CheckStatus::Critical, "Agent not live or unreachable")
-    };
-    CheckRow {
-        node,
-        id: SERF_HEALTH.into(),
-        name: "Serf Health Status".to_owned(),
-        status,
-        output: output.to_owned(),
-        ..CheckRow::default()
-    }
-}
 
 /// Registers a node, or changes it; an identical registration changes nothing. Its name is spelled
 /// as sent last.

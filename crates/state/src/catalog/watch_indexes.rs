@@ -6,15 +6,9 @@
 //! moves whenever the answer changes. Source: Consul 2.1 documentation, "Blocking queries";
 //! transcripts catalog/basic, health/*.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
-use super::rows::ServiceRow;
-use crate::codec::Record;
-use crate::event::Event;
 use crate::ids::{Index, NodeName, ServiceName};
-use crate::store::Writer;
 use crate::table::Table;
 use crate::watch::Topic;
 
@@ -38,11 +32,11 @@ pub(crate) struct TableIndexes {
 pub(crate) struct WatchIndexes {
     pub all: TableIndexes,
     /// Each service with instances: they, their checks and their nodes move it.
-    by_service: Table<ServiceName, Index>,
+    pub by_service: Table<ServiceName, Index>,
     /// Each service with mesh endpoints.
-    by_connect: Table<ServiceName, Index>,
+    pub by_connect: Table<ServiceName, Index>,
     /// Each node with its services.
-    by_node: Table<NodeName, Index>,
+    pub by_node: Table<NodeName, Index>,
 }
 
 impl WatchIndexes {
@@ -113,65 +107,4 @@ impl WatchIndexes {
         self.by_node.remove(&node.folded());
         self.all.node_extinct = index;
     }
-
-    pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let services = self.by_service.iter().map(|(s, i)| Record::ServiceIndex(s.clone(), *i));
-        let connects = self.by_connect.iter().map(|(s, i)| Record::ConnectIndex(s.clone(), *i));
-        let nodes = self.by_node.iter().map(|(n, i)| Record::NodeIndex(n.clone(), *i));
-        services.chain(connects).chain(nodes)
-    }
-}
-
-/// An instance was added, removed or changed: call it for the row before and for the row after,
-/// when the tables hold the new state.
-pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
-    let Writer { tables, index, events, .. } = writer;
-    let (catalog, index) = (&mut tables.catalog, *index);
-    if catalog.instances(&row.service).next().is_some() {
-        catalog.indexes.set_service(&row.service, index);
-    } else {
-        catalog.indexes.by_service.remove(&row.service.folded());
-        catalog.indexes.all.extinct = index;
-    }
-    if let Some(service) = row.connect_destination() {
-        if catalog.endpoints(&service).next().is_some() {
-            catalog.indexes.set_connect(&service, index);
-        } else {
-            catalog.indexes.by_connect.remove(&service);
-            catalog.indexes.all.extinct = index;
-        }
-        events.push(Event::MeshTouched { service });
-    }
-    catalog.indexes.all.services = index;
-    catalog.indexes.all.nodes = index;
-    if catalog.node(&row.node).is_some() {
-        catalog.indexes.set_node(&row.node, index);
-    }
-}
-
-/// A check of an instance changed.
-pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
-    writer.tables.catalog.indexes.set_service(&row.service, writer.index);
-    if let Some(service) = row.connect_destination() {
-        touch_mesh(writer, service);
-    }
-}
-
-/// A node's row or one of its own checks changed, which changes every instance on it.
-pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
-    let rows = || writer.tables.catalog.services_on(node);
-    let services: BTreeSet<_> = rows().map(|row| row.service.folded()).collect();
-    let destinations: BTreeSet<_> = rows().filter_map(|row| row.connect_destination()).collect();
-    for service in services {
-        writer.tables.catalog.indexes.set_service(&service, writer.index);
-        writer.events.push(Event::ServiceTouched { service });
-    }
-    for service in destinations {
-        touch_mesh(writer, service);
-    }
-}
-
-fn touch_mesh(writer: &mut Writer<'_>, service: ServiceName) {
-    writer.tables.catalog.indexes.set_connect(&service, writer.index);
-    writer.events.push(Event::MeshTouched { service });
 }

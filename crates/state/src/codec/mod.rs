@@ -7,14 +7,16 @@
 
 #[cfg(test)]
 mod shape;
+mod value;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::value::{append, encoded_bytes};
 use crate::acl::{AclIndexes, AclRow, Caller};
-use crate::backup::{BackupHistory, RestoreProgress, Row};
+use crate::backup::{self, BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::command::Command;
 use crate::connect::CaRoot;
@@ -29,7 +31,7 @@ use crate::stamp::Stamp;
 use crate::store::Tables;
 use crate::system::{AutopilotRow, FeatureGates, LeftServer, ServerRow, System, SystemCommand};
 use crate::txn::TxnOp;
-use crate::write_results::{Process, WriteResult};
+use crate::write_results::{Process, WriteResult, WriteResults};
 
 /// The formats of logs and snapshots. The metadata of a snapshot begins with this number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,11 +63,6 @@ pub fn encode_entry(stamp: &Stamp, command: &Command) -> Bytes {
     let bytes = encode(&(stamp, command), usize::MAX).unwrap_or_default();
     assert!(!bytes.is_empty(), "an entry encodes: its types have no failing serialiser");
     bytes
-}
-
-/// The size of a command, or of a part such as a row, in an entry.
-pub fn encoded_bytes(value: &impl Serialize) -> usize {
-    postcard::experimental::serialized_size(value).unwrap_or(usize::MAX)
 }
 
 /// Reads an entry back.
@@ -106,35 +103,6 @@ pub fn decode_query(bytes: &[u8]) -> Result<(Query, Caller), CodecError> {
 /// The bytes of an answer, for another server; none if they are more than `bytes_max`.
 pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     if answer.is_filtered { encode(&(answer, true), bytes_max) } else { encode(answer, bytes_max) }
-}
-
-/// Appends the bytes of a value. `postcard::to_extend` would copy its texts byte by byte.
-pub fn append(value: &(impl Serialize + ?Sized), mut out: Vec<u8>) -> Vec<u8> {
-    let is_encoded = postcard::serialize_with_flavor(value, Appender(&mut out)).is_ok();
-    assert!(is_encoded, "a value encodes: our types have no failing serialiser");
-    out
-}
-
-struct Appender<'a>(&'a mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Appender<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
 }
 
 /// The size comes first, so that the bytes take no more memory than they need.
@@ -262,22 +230,35 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables { kv, sessions, catalog, connect, coordinates, .. } = tables;
     let Tables { servers, left_servers, autopilot, feature_gates, write_results, .. } = tables;
+    let (indexes, WriteResults { processes, results, .. }) = (&catalog.indexes, write_results);
+    // Earlier versions do not know these two records, so they are absent until they are needed.
+    let backup_history = Some(&tables.backup.history).filter(|it| **it != BackupHistory::default());
+    let acl_indexes = (tables.acl.index().0 > 0).then_some(&tables.acl.indexes);
+    let staged = tables.backup.staged.iter().flat_map(|staged| {
+        let rows = backup::rows(&staged.tables).map(Record::StagedRow);
+        std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
+    });
     kv.tombstones()
         .map(|(key, tombstone)| Record::Tombstone(key.clone(), *tombstone))
         .chain(sessions.iter().map(|row| Record::Session(row.clone())))
         .chain(catalog.nodes.iter().map(|(_, row)| Record::Node(row.clone())))
         .chain(catalog.services.iter().map(|(_, row)| Record::Service(row.clone())))
         .chain(catalog.checks.iter().map(|(_, row)| Record::Check(row.clone())))
-        .chain(catalog.indexes.records())
+        .chain(indexes.by_service.iter().map(|(name, at)| Record::ServiceIndex(name.clone(), *at)))
+        .chain(indexes.by_connect.iter().map(|(name, at)| Record::ConnectIndex(name.clone(), *at)))
+        .chain(indexes.by_node.iter().map(|(name, at)| Record::NodeIndex(name.clone(), *at)))
         .chain(connect.roots.iter().map(|root| Record::CaRoot(root.clone())))
         .chain(coordinates.iter().map(|row| Record::Coordinate(row.clone())))
-        .chain(write_results.records())
+        .chain(processes.iter().map(|(id, process)| Record::Process(*id, process.clone())))
+        .chain(results.iter().map(|(id, result)| Record::WriteResult(*id, result.clone())))
         .chain(servers.values().map(|row| Record::Server(row.clone())))
         .chain(autopilot.iter().map(|row| Record::Autopilot(row.clone())))
         .chain(left_servers.values().map(|left| Record::LeftServer(left.clone())))
         .chain(feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
-        .chain(tables.backup.records())
-        .chain(tables.acl.records())
+        .chain(backup_history.cloned().map(Record::Backup))
+        .chain(staged)
+        .chain(acl_indexes.cloned().map(Record::AclIndexes))
+        .chain(tables.acl.all().cloned().map(Record::Acl))
         .chain(tables.history.rows().map(Record::History))
         .chain(tables.pushes.records().map(Record::Push))
         .chain(sessions.lock_delays.0.iter().cloned().map(Record::LockDelay))

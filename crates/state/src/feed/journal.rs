@@ -8,13 +8,11 @@ use std::collections::BTreeSet;
 use std::iter::{once, repeat_with};
 use std::sync::{Arc, OnceLock};
 
-use smallvec::SmallVec;
-
 use super::{Change, FeedTopic, Position, Row};
 use crate::catalog::{CatalogTables, Instance, InstanceKey};
 use crate::event::Event;
 use crate::ids::Index;
-use crate::kv::KvRow;
+use crate::kv::KeyChanges;
 use crate::table::Queue;
 
 /// The most bytes of the rows before and after all changes. The state has many of them anyway.
@@ -23,9 +21,6 @@ pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
 /// The journal grows and shrinks by pages. One ends after so many changes, or so many bytes.
 const PAGE_CHANGES: usize = 256;
 const PAGE_BYTES: usize = 256 << 10;
-
-/// The keys that an entry has changed, each before and after.
-pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedJournal {

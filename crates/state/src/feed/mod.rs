@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::journal::FeedJournal;
 pub use self::journal::JOURNAL_BYTES_MAX;
-pub(crate) use self::journal::{FeedJournal, KeyChanges};
 pub(crate) use self::read::{answer, topics};
 pub use self::rows::TopicRows;
 pub use self::seal::Seal;

@@ -7,6 +7,7 @@
 //! the observed behaviour of the public bexpr 0.1 library.
 
 mod compile;
+mod error;
 mod eval;
 mod model;
 mod parse;
@@ -21,27 +22,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub use self::error::{
+    FILTER_BYTES_MAX, FILTER_DEPTH_MAX, FILTER_REGEX_BYTES_MAX, FILTER_REGEXES_MAX,
+    FILTER_STEPS_MAX, FILTER_TESTS_MAX, FilterError,
+};
 use self::model::MODELS;
 pub use self::model::{
     CHECK, INSTANCE, MEMBER, Model, NODE, NODE_INFO, NODE_SERVICE, SERVICE_NODE,
 };
 use self::parse::Expression;
-pub use self::pattern::{Budget, FILTER_STEPS_MAX, Pattern};
-
-/// The maximum length of a filter.
-pub const FILTER_BYTES_MAX: usize = 16 * 1024;
-
-/// The maximum nesting of parentheses and `not`: the parser and the program recurse that deep.
-pub const FILTER_DEPTH_MAX: usize = 64;
-
-/// The maximum number of comparisons of one filter: each costs time for every row.
-pub const FILTER_TESTS_MAX: usize = 512;
-
-/// The maximum size of one compiled regular expression.
-pub const FILTER_REGEX_BYTES_MAX: usize = 256 * 1024;
-
-/// The maximum number of regular expressions of one filter.
-pub const FILTER_REGEXES_MAX: usize = 32;
+pub use self::pattern::{Budget, Pattern};
 
 /// A filter that is parsed and checked against a model. A clone is one pointer. Two filters are
 /// equal if their texts and models are.
@@ -170,36 +160,6 @@ impl fmt::Debug for Filter {
         let unloaded = if self.0.program().is_none() { ", unloaded" } else { "" };
         write!(f, "Filter({}: {:?}{unloaded})", self.0.model.name, self.0.text)
     }
-}
-
-/// Why a filter was refused. The texts are Consul's; those of limits are our own.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FilterError {
-    /// A mistake in the syntax, a selector, an operator or a value.
-    #[error("{0}")]
-    Invalid(String),
-    /// An invalid regular expression.
-    #[error("Failed to compile regular expression {expression:?}: {why}")]
-    Regex {
-        /// The expression.
-        expression: String,
-        /// The mistake in it.
-        why: String,
-    },
-    /// The read exceeds its budget.
-    #[error(
-        "read takes more than {FILTER_STEPS_MAX} steps: ask for fewer rows or tags, \
-         or use simpler regular expressions"
-    )]
-    TooCostly,
-    /// The filter exceeds a limit.
-    #[error("filter has more than {limit} {what}")]
-    Limit {
-        /// The limited quantity.
-        what: &'static str,
-        /// The limit.
-        limit: usize,
-    },
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use regex::{Regex, RegexBuilder};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Hir, HirKind};
 
+use super::error::FILTER_STEPS_MAX;
 use super::{FILTER_DEPTH_MAX, FILTER_REGEX_BYTES_MAX, FilterError};
 
 /// The remaining cost of one read.
@@ -20,11 +21,6 @@ pub struct Budget {
     steps_left: Cell<u64>,
     is_exceeded: Cell<bool>,
 }
-
-/// The maximum steps of one read. A step reads one field or tag, or matches one element of a
-/// regular expression with one byte. The slowest steps take 120 ns, so a read takes two seconds at
-/// most. That is enough to match `Name matches "^web-.*$"` with 100,000 rows.
-pub const FILTER_STEPS_MAX: u64 = 16 << 20;
 
 impl Default for Budget {
     fn default() -> Budget {

@@ -4,7 +4,9 @@
 //! costs no second copy of its value.
 //! Invariant: an answer about the past is exact, or it is refused.
 
+mod cas;
 mod past;
+mod query;
 mod read;
 mod rows;
 mod tables;
@@ -14,12 +16,15 @@ mod trial;
 mod versions;
 mod write;
 
+pub(crate) use self::cas::{last_changes, newest_change, require_unchanged};
+pub use self::query::{HistoryBody, HistoryQuery, Version};
 pub(crate) use self::read::answer;
-pub use self::read::{HistoryBody, HistoryQuery, KeyDiff};
-pub use self::rows::{Author, Authorship, Before, Change, HistoryRow, Limits, Rule, Target};
+pub use self::rows::{
+    Author, Authorship, Before, Change, HistoryRow, KeyDiff, Limits, Rule, Target,
+};
 pub(crate) use self::tables::{HistoryTables, is_same};
 pub use self::trial::Trial;
-pub use self::versions::{VERSIONS_MAX, Version};
+pub use self::versions::VERSIONS_MAX;
 pub use self::write::HistoryCommand;
 pub(crate) use self::write::apply;
 

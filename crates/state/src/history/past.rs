@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::read::KeyDiff;
-use super::rows::{Before, Change, Target};
+use super::rows::{Before, Change, KeyDiff, Target};
 use super::tables::{HistoryTables, is_same};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;

@@ -1,59 +1,14 @@
 //! Queries of the history, and dry runs. None of them waits for a change.
 
-use std::sync::Arc;
-
-use serde::{Deserialize, Serialize};
-
 use super::past;
-use super::rows::{Rule, Target};
-use super::trial::{Trial, dry_run};
-use super::versions::{Search, VERSIONS_MAX, Version};
+use super::query::{HistoryBody, HistoryQuery};
+use super::rows::Rule;
+use super::trial::dry_run;
+use super::versions::{Search, VERSIONS_MAX};
 use crate::acl::{Resource, RowFilter};
 use crate::feed::FeedJournal;
-use crate::ids::{Index, Key};
-use crate::kv::{KvCommand, KvRow};
-use crate::outcome::Refusal;
+use crate::ids::Index;
 use crate::store::Tables;
-
-/// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum HistoryQuery {
-    /// At most `limit` versions with an index below `before`, the newest first.
-    Versions { target: Target, before: Index, limit: usize, has_values: bool },
-    /// The rows at an index.
-    At(Target, Index),
-    /// What differs between two indexes. Without the first: before the last change. Without the
-    /// second: now.
-    Diff { target: Target, from: Option<Index>, to: Option<Index> },
-    /// The limits.
-    Rules,
-    /// What a write would change.
-    DryRun(KvCommand),
-    /// The same for an undo or a push.
-    Trial(Trial),
-    /// As `Versions`, with an index above `after`.
-    VersionsAfter { target: Target, after: Index, limit: usize, has_values: bool },
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum HistoryBody {
-    Versions(Vec<Version>),
-    /// The error says why the history cannot answer.
-    Rows(Result<Vec<Arc<KvRow>>, String>),
-    /// For a dry run, the error says why the write would not happen.
-    Diff(Result<Vec<KeyDiff>, String>),
-    /// With the bytes in use.
-    Rules(Vec<(Rule, u64)>),
-    Trial(Result<Vec<KeyDiff>, Refusal>),
-}
-
-/// None stands for an absent key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyDiff {
-    pub key: Key,
-    pub before: Option<Arc<KvRow>>,
-    pub after: Option<Arc<KvRow>>,
-}
 
 /// `now` is the index of the state.
 pub(crate) fn answer(

@@ -10,9 +10,7 @@ use uuid::Uuid;
 use crate::acl::{Access, Need, Resource};
 use crate::ids::{Index, Key};
 use crate::kv::{KvRow, KvTables};
-use crate::outcome::Refusal;
 use crate::stamp::{Source, Stamp};
-use crate::store::Tables;
 
 /// One key, or all keys that begin with it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -47,40 +45,6 @@ impl Target {
 
     pub(crate) fn rows<'a>(&self, kv: &'a KvTables) -> impl Iterator<Item = &'a Arc<KvRow>> {
         kv.under(&self.key).take_while(|row| self.has(row.key()))
-    }
-
-    /// The last changes of its keys; a key may appear twice. The history knows of deletions whose
-    /// tombstones are gone.
-    pub(crate) fn last_changes<'a>(
-        &'a self,
-        tables: &'a Tables,
-    ) -> impl Iterator<Item = (&'a [u8], Index)> {
-        let Tables { kv, history, .. } = tables;
-        let deleted = kv.tombstones_from(&self.key).take_while(|(key, _)| self.has(&key.0));
-        let deleted = deleted.map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
-        let recorded = history.of(self).filter_map(|it| Some((&*it.key, it.changes.last()?.index)));
-        self.rows(kv).map(|row| (row.key(), row.modify_index)).chain(recorded).chain(deleted)
-    }
-
-    /// The index of the newest change of the keys that count.
-    pub(crate) fn newest(&self, tables: &Tables, counts: impl Fn(&[u8]) -> bool) -> Index {
-        let all = self.last_changes(tables).filter(|(key, _)| counts(key));
-        all.map(|(_, index)| index).max().unwrap_or_default()
-    }
-
-    /// Refuses a write if one of the keys that count has changed after `cas`.
-    pub(crate) fn require_unchanged(
-        &self,
-        tables: &Tables,
-        cas: Index,
-        counts: impl Fn(&[u8]) -> bool,
-    ) -> Result<(), Refusal> {
-        let newest = self.newest(tables, counts).max(tables.backup.history.restored);
-        if newest > cas {
-            let (key, newest) = (self.key.to_string(), newest.0);
-            return Err(Refusal::Conflict(format!("{key:?} has changed at index {newest}")));
-        }
-        Ok(())
     }
 }
 
@@ -221,4 +185,12 @@ impl HistoryRow {
             HistoryRow::Change(_, change) => change.index.max(change.previous),
         }
     }
+}
+
+/// None stands for an absent key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyDiff {
+    pub key: Key,
+    pub before: Option<Arc<KvRow>>,
+    pub after: Option<Arc<KvRow>>,
 }

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::rows::{Authorship, Before, Change, HistoryRow, Limits, Rule, Target};
-use crate::feed::KeyChanges;
 use crate::ids::{Index, Key};
-use crate::kv::KvRow;
+use crate::kv::{KeyChanges, KvRow};
 use crate::table::Set;
 
 /// Each write compares its key with all rules.

@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use super::past::Visible;
-use super::rows::{Authorship, Before, Change, Target};
+use super::query::Version;
+use super::rows::{Before, Change, Target};
 use super::tables::KeyHistory;
 use crate::feed::{FeedJournal, FeedTopic, Position, Row};
 use crate::ids::{Index, Key};
@@ -17,17 +16,6 @@ use crate::store::Tables;
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions ends when its values have so many bytes.
 const VALUES_BYTES_MAX: usize = 16 << 20;
-
-/// A key from one change to the next.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Version {
-    pub key: Key,
-    pub index: Index,
-    /// The time and the author; none if only the value is known.
-    pub made: Option<(u64, Arc<Authorship>)>,
-    /// `Purged` also stands for a value that has left the history.
-    pub value: Before,
-}
 
 /// At most `limit` versions with an index between `after` and `before`.
 pub(super) struct Search<'a> {

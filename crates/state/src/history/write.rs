@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::cas::require_unchanged;
 use super::past;
-use super::read::KeyDiff;
-use super::rows::{Change, Limits, Target};
+use super::rows::{Change, KeyDiff, Limits, Target};
 use super::tables::{CHANGES_MAX, RULES_MAX};
 use crate::ids::{Index, Key};
 use crate::kv;
@@ -77,7 +77,7 @@ pub(super) fn undo(
     let tables = &*writer.tables;
     rules::require_no_rollout(tables, target)?;
     if let Some(cas) = cas {
-        target.require_unchanged(tables, cas, |key| !tables.history.is_off(key))?;
+        require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
     let last = index.is_none().then(|| past::last_change(tables, target, &|_| true));
     let last = last.transpose().map_err(Refusal::Invalid)?;

@@ -10,7 +10,7 @@ mod write;
 
 pub use self::read::{KvBody, KvQuery};
 pub(crate) use self::read::{answer, names};
-pub(crate) use self::rows::Tombstone;
+pub(crate) use self::rows::{KeyChanges, Tombstone};
 pub use self::rows::{KvRow, KvTables, Lock};
 pub use self::write::{KvCommand, KvSet};
 pub(crate) use self::write::{apply, release_all, replace};

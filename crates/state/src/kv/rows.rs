@@ -343,3 +343,6 @@ fn full_key(key: &Key) -> SmallVec<[u8; 128]> {
     bytes.extend_from_slice(key.as_bytes());
     bytes
 }
+
+/// The keys that an entry has changed, each before and after.
+pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;

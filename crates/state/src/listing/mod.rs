@@ -5,6 +5,7 @@
 
 mod catalog;
 mod keys;
+mod read;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use tribune_api::listing::{
 };
 
 pub use self::catalog::known_service;
-use crate::acl::{Resource, RowFilter};
+pub(crate) use self::read::answer;
 use crate::codec::encoded_bytes;
 use crate::filter::Filter;
 use crate::ids::{Index, Key, NodeName, ServiceName};
@@ -141,19 +142,4 @@ impl ListQuery {
         });
         Page { total, counts, rows: rows.collect() }
     }
-}
-
-/// None if the filter takes too many steps.
-pub(crate) fn answer(tables: &Tables, query: &ListQuery, rights: &RowFilter<'_>) -> Option<Listed> {
-    let listing = || catalog::Listing::new(&tables.catalog, query, rights);
-    let keys_below =
-        |prefix| tables.kv.under(prefix).filter(|row| rights.shows(Resource::Key, row.key()));
-    Some(match &query.list {
-        List::Services => Listed::Services(listing().services()?),
-        List::Instances => Listed::Instances(listing().instances()?),
-        List::Nodes => Listed::Nodes(listing().nodes()?),
-        List::Checks => Listed::Checks(listing().checks()?),
-        List::Keys(prefix) => Listed::Keys(keys::matches(keys_below(prefix), query)),
-        List::Folder(prefix) => Listed::Keys(keys::folder(keys_below(prefix), prefix, query)),
-    })
 }

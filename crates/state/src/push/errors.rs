@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::rows::Rollout;
+use super::rows::{CONFLICT, Rollout};
 use crate::Key;
 use crate::acl::{Resource, RowFilter};
 use crate::history::Target;
@@ -14,7 +14,6 @@ use crate::store::Tables;
 /// The starts of the errors that come from no node.
 pub const STOPPED_BY_HAND: &str = "it was stopped by hand";
 pub(super) const RESTORED: &str = "a backup was restored";
-pub(super) const CONFLICT: &str = "another write has changed";
 
 const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";

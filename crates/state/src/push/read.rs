@@ -10,7 +10,7 @@ use super::errors;
 use super::progress::Follower;
 use super::rows::{Edit, Rollout, critical_checks};
 use crate::acl::{Resource, RowFilter};
-use crate::history::Target;
+use crate::history::{Target, last_changes, newest_change};
 use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvRow;
 use crate::store::Tables;
@@ -167,7 +167,7 @@ pub(crate) fn answer(
 
 fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = Target::prefix(prefix.clone());
-    let keys = target.last_changes(tables).filter(|(_, index)| *index == written);
+    let keys = last_changes(&target, tables).filter(|(_, index)| *index == written);
     let mut keys = BTreeSet::from_iter(keys.map(|(key, _)| key));
     for rollout in tables.pushes.running().filter(|rollout| rollout.id > written) {
         rollout.edits_under(&prefix.0).for_each(|edit| _ = keys.remove(edit.row.key()));
@@ -183,8 +183,10 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
         let Some(row) = tables.catalog.node(node) else { continue };
         let prefixes = all.iter().filter_map(|own| {
             let shared = longer(own, prefix)?;
-            let find =
-                || Target::prefix(shared.clone()).newest(tables, |_| true).max(tables.index_min());
+            let find = || {
+                newest_change(&Target::prefix(shared.clone()), tables, |_| true)
+                    .max(tables.index_min())
+            };
             Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
         });
         let prefixes: BTreeMap<Key, Index> = prefixes.collect();

@@ -6,15 +6,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
-use super::errors::CONFLICT;
 use super::progress::Follower;
-use super::witnesses::Instances;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::{Authorship, Target};
-use crate::ids::{CheckId, Index, Key, NodeName};
+use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
 use crate::table::Table;
-use crate::view::View;
 
 /// The new state of one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,21 +119,22 @@ impl Rollout {
 
     /// The nodes whose reports its step waits for. In the last step these are all that apply its
     /// keys, unless they were down before it began.
-    pub fn followers(&self, view: &View) -> Vec<Follower> {
+    pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let index = self.written().unwrap_or(self.id);
         let follower = |node: &NodeName, fallback: Option<&Key>| {
-            let own = view.pushes().follows(node).filter(|prefix| self.concerns(&prefix.0));
+            let own = pushes.follows(node).filter(|prefix| self.concerns(&prefix.0));
             let mut own = own.peekable();
             let fallback = fallback.filter(|_| own.peek().is_none());
             let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect();
-            Follower::new((view.catalog(), view.pushes()), node, prefixes)
+            Follower::new((catalog, pushes), node, prefixes)
         };
         if self.written().is_none() {
             return self.selected().map(|node| follower(node, Some(&self.prefix))).collect();
         }
-        let others = view.pushes().follows.keys().filter(|node| {
-            view.catalog().node(node).is_some() && !self.witnesses.contains_key(*node)
-        });
+        let others = pushes
+            .follows
+            .keys()
+            .filter(|node| catalog.node(node).is_some() && !self.witnesses.contains_key(*node));
         let was_down = |it: &Follower| {
             it.is_down && self.critical.contains(&(it.node.clone(), SERF_HEALTH.into()))
         };
@@ -148,9 +146,9 @@ impl Rollout {
     }
 
     /// Names a check of these nodes that has turned critical since it began.
-    pub fn new_critical(&self, view: &View, followers: &[Follower]) -> Option<String> {
+    pub fn new_critical(&self, catalog: &CatalogTables, followers: &[Follower]) -> Option<String> {
         let nodes: BTreeSet<&NodeName> = followers.iter().map(|follower| &follower.node).collect();
-        let (node, check) = critical_checks(view.catalog()).find(|(node, check)| {
+        let (node, check) = critical_checks(catalog).find(|(node, check)| {
             nodes.contains(node) && !self.critical.contains(&((*node).clone(), (*check).clone()))
         })?;
         Some(format!("{node}: the check {check:?} is critical"))
@@ -288,3 +286,8 @@ impl PushTables {
         }
     }
 }
+
+pub(super) const CONFLICT: &str = "another write has changed";
+
+/// The number of instances of each service. Their ids may change when a program restarts.
+pub type Instances = BTreeMap<ServiceName, u32>;

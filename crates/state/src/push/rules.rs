@@ -2,7 +2,7 @@
 //! applied: admission does not see the entries that are still in the log.
 
 use super::rows::Rollout;
-use crate::history::{Change, KeyDiff, Target};
+use crate::history::{Change, KeyDiff, Target, require_unchanged};
 use crate::store::Tables;
 use crate::{Index, Key, Refusal};
 
@@ -14,7 +14,7 @@ pub(crate) fn allow_push(tables: &Tables, prefix: &Key, cas: Option<Index>) -> R
     let target = Target::prefix(prefix.clone());
     require_no_rollout(tables, &target)?;
     let is_free = |key: &[u8]| tables.kv.lock(&key.into()).session.is_none();
-    cas.map_or(Ok(()), |cas| target.require_unchanged(tables, cas, is_free))
+    cas.map_or(Ok(()), |cas| require_unchanged(&target, tables, cas, is_free))
 }
 
 /// A rollout would write its keys on top of the caller's.

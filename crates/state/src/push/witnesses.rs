@@ -1,16 +1,12 @@
 //! The witnesses of a rollout: the nodes that have got its values, each with the services that it
 //! had at that moment. A node or service that disappears has no critical check, but proves nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rows::Rollout;
+use super::rows::{Instances, Rollout};
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
-use crate::ids::{NodeName, ServiceName};
+use crate::ids::NodeName;
 use crate::store::Tables;
-
-/// The number of instances of each service. Their ids may change when a program restarts.
-pub type Instances = BTreeMap<ServiceName, u32>;
 
 /// Adds the nodes of the step that has just begun.
 pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {

@@ -5,109 +5,37 @@
 //! Apply cannot fail: it returns [`Outcome::Refused`]. Each outcome is folded into a chain hash, so
 //! that servers detect that their states differ.
 
+mod tables;
+
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+pub use self::tables::Tables;
+pub(crate) use self::tables::Writer;
 use crate::codec::{self, CodecError, DataFormat, Record};
 use crate::command::Command;
 use crate::entry::Entry;
 use crate::event::Event;
-use crate::feed::{FeedJournal, KeyChanges};
+use crate::feed::FeedJournal;
 use crate::history::Authorship;
 use crate::ids::{Index, LogIndex};
+use crate::kv::KeyChanges;
 use crate::level::{self, UnknownLevel};
 use crate::outcome::Outcome;
 use crate::stamp::Origin;
 use crate::system::Recovery;
 use crate::txn::Answers;
 use crate::view::View;
-use crate::write_results::WriteResults;
 use crate::{
     acl, backup, catalog, connect, coordinate, format1, history, kv, push, session, system, txn,
 };
-
-/// Every table of the cluster. A clone shares all of it.
-#[derive(Clone, Debug, Default)]
-pub struct Tables {
-    pub(crate) kv: kv::KvTables,
-    pub(crate) sessions: session::SessionTables,
-    pub(crate) catalog: catalog::CatalogTables,
-    pub(crate) connect: connect::ConnectTables,
-    pub(crate) system: system::System,
-    pub(crate) servers: system::Servers,
-    pub(crate) left_servers: system::LeftServers,
-    pub(crate) autopilot: Option<system::AutopilotRow>,
-    pub(crate) feature_gates: Option<system::FeatureGates>,
-    pub(crate) coordinates: coordinate::CoordinateTables,
-    pub(crate) write_results: WriteResults,
-    pub(crate) backup: backup::BackupTables,
-    pub(crate) acl: acl::AclTables,
-    pub(crate) history: history::HistoryTables,
-    pub(crate) pushes: push::PushTables,
-}
-
-impl Tables {
-    /// Entries from before this level are applied without its rules, as their servers did.
-    pub(crate) fn has_safety_rules(&self) -> bool {
-        self.system.level >= level::LEVEL_SAFETY
-    }
-
-    /// The time ignores the small differences between the clocks of leaders. After a larger step
-    /// back it follows, or a clock that was once ahead would freeze it.
-    fn set_time(&mut self, wall_ms: u64) {
-        let behind_ms = self.system.stamp_ms.saturating_sub(wall_ms);
-        if behind_ms == 0 {
-            self.system.stamp_ms = wall_ms;
-        } else if behind_ms > CLOCK_SKEW_MS_MAX && self.has_safety_rules() {
-            self.system.stamp_ms = wall_ms;
-            self.sessions.lock_delays.move_back(behind_ms);
-        }
-    }
-
-    /// The lowest index of any answer.
-    pub(crate) fn index_min(&self) -> Index {
-        self.system.index_min().max(self.backup.history.restored)
-    }
-}
 
 /// A recovered cluster continues so many entries later: more than the lost servers can have had in
 /// addition. As a round number, it leaves the digits of an index readable.
 pub const RECOVERY_GAP: u64 = 1_000_000_000_000;
 
-/// The longest time for which the cluster's time waits for a leader whose clock is behind.
-const CLOCK_SKEW_MS_MAX: u64 = 5000;
-
 /// All indexes are below this, because JSON parsers read larger numbers inexactly.
 const INDEX_END: u64 = 1 << 53;
-
-/// The tables while an entry is applied, the entry's index, and the events of its changes.
-pub(crate) struct Writer<'a> {
-    pub tables: &'a mut Tables,
-    pub index: Index,
-    pub events: Vec<Event>,
-    /// For the journal.
-    pub keys: KeyChanges,
-}
-
-impl Writer<'_> {
-    pub fn new(tables: &mut Tables, index: Index) -> Writer<'_> {
-        Writer { tables, index, events: Vec::new(), keys: KeyChanges::new() }
-    }
-
-    /// Does all of `work`, or nothing of it if it fails.
-    pub fn all_or_nothing<T, E>(
-        &mut self,
-        work: impl FnOnce(&mut Writer<'_>) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let mut tables = self.tables.clone();
-        let mut trial = Writer::new(&mut tables, self.index);
-        let done = work(&mut trial)?;
-        self.events.append(&mut trial.events);
-        self.keys.append(&mut trial.keys);
-        *self.tables = tables;
-        Ok(done)
-    }
-}
 
 /// The state after some entry.
 #[derive(Clone, Debug, Default)]

@@ -1,0 +1,62 @@
+//! Raises the indexes of the reads that a changed instance appears in, and wakes those reads.
+
+use std::collections::BTreeSet;
+
+use super::rows::ServiceRow;
+use crate::event::Event;
+use crate::ids::{NodeName, ServiceName};
+use crate::store::Writer;
+
+/// An instance was added, removed or changed: call it for the row before and for the row after,
+/// when the tables hold the new state.
+pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
+    let Writer { tables, index, events, .. } = writer;
+    let (catalog, index) = (&mut tables.catalog, *index);
+    if catalog.instances(&row.service).next().is_some() {
+        catalog.indexes.set_service(&row.service, index);
+    } else {
+        catalog.indexes.by_service.remove(&row.service.folded());
+        catalog.indexes.all.extinct = index;
+    }
+    if let Some(service) = row.connect_destination() {
+        if catalog.endpoints(&service).next().is_some() {
+            catalog.indexes.set_connect(&service, index);
+        } else {
+            catalog.indexes.by_connect.remove(&service);
+            catalog.indexes.all.extinct = index;
+        }
+        events.push(Event::MeshTouched { service });
+    }
+    catalog.indexes.all.services = index;
+    catalog.indexes.all.nodes = index;
+    if catalog.node(&row.node).is_some() {
+        catalog.indexes.set_node(&row.node, index);
+    }
+}
+
+/// A check of an instance changed.
+pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
+    writer.tables.catalog.indexes.set_service(&row.service, writer.index);
+    if let Some(service) = row.connect_destination() {
+        touch_mesh(writer, service);
+    }
+}
+
+/// A node's row or one of its own checks changed, which changes every instance on it.
+pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
+    let rows = || writer.tables.catalog.services_on(node);
+    let services: BTreeSet<_> = rows().map(|row| row.service.folded()).collect();
+    let destinations: BTreeSet<_> = rows().filter_map(|row| row.connect_destination()).collect();
+    for service in services {
+        writer.tables.catalog.indexes.set_service(&service, writer.index);
+        writer.events.push(Event::ServiceTouched { service });
+    }
+    for service in destinations {
+        touch_mesh(writer, service);
+    }
+}
+
+fn touch_mesh(writer: &mut Writer<'_>, service: ServiceName) {
+    writer.tables.catalog.indexes.set_connect(&service, writer.index);
+    writer.events.push(Event::MeshTouched { service });
+}

@@ -1,0 +1,37 @@
+//! The bytes and the size of any value, without the mark of a format.
+
+use serde::Serialize;
+
+/// The size of a command, or of a part such as a row, in an entry.
+pub fn encoded_bytes(value: &impl Serialize) -> usize {
+    postcard::experimental::serialized_size(value).unwrap_or(usize::MAX)
+}
+
+/// Appends the bytes of a value. `postcard::to_extend` would copy its texts byte by byte.
+pub fn append(value: &(impl Serialize + ?Sized), mut out: Vec<u8>) -> Vec<u8> {
+    let is_encoded = postcard::serialize_with_flavor(value, Appender(&mut out)).is_ok();
+    assert!(is_encoded, "a value encodes: our types have no failing serialiser");
+    out
+}
+
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Appender<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! The roots of the built-in CA, and their table.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::Index;
+use crate::secret::{HiddenText, Secret};
+
+/// One root certificate. Only the state has it with its private key `K`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaRoot<K = Secret<String>> {
+    /// Its fingerprint.
+    pub id: String,
+    /// Its display name.
+    pub name: String,
+    /// The certificate's serial number.
+    pub serial_number: u64,
+    /// The id of the key that signs leaves, colon-separated hexadecimal.
+    pub signing_key_id: String,
+    /// The start of its validity in seconds since 1970.
+    pub not_before_s: i64,
+    /// The end of its validity in seconds since 1970.
+    pub not_after_s: i64,
+    /// The certificate as PEM.
+    pub root_cert: String,
+    /// Its private key as PEM.
+    pub signing_key: K,
+    /// The kind of key, such as `ec`.
+    pub private_key_type: String,
+    /// The key's size in bits.
+    pub private_key_bits: u32,
+    /// True for the one that signs.
+    pub active: bool,
+    /// The index of its creation.
+    pub create_index: Index,
+    /// The index of its last change.
+    pub modify_index: Index,
+}
+
+/// A root certificate in an answer: without its private key.
+pub type PublicCaRoot = CaRoot<HiddenText>;
+
+impl From<&CaRoot> for PublicCaRoot {
+    fn from(root: &CaRoot) -> PublicCaRoot {
+        CaRoot {
+            id: root.id.clone(),
+            name: root.name.clone(),
+            serial_number: root.serial_number,
+            signing_key_id: root.signing_key_id.clone(),
+            not_before_s: root.not_before_s,
+            not_after_s: root.not_after_s,
+            root_cert: root.root_cert.clone(),
+            signing_key: HiddenText,
+            private_key_type: root.private_key_type.clone(),
+            private_key_bits: root.private_key_bits,
+            active: root.active,
+            create_index: root.create_index,
+            modify_index: root.modify_index,
+        }
+    }
+}
+
+/// The table of roots.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectTables {
+    pub(crate) roots: Vec<Arc<CaRoot>>,
+    pub(crate) index: Index,
+}
+
+impl ConnectTables {
+    /// The root that signs.
+    pub fn active(&self) -> Option<&Arc<CaRoot>> {
+        self.roots.iter().find(|root| root.active)
+    }
+
+    /// Every root, the oldest first.
+    pub fn roots(&self) -> &[Arc<CaRoot>] {
+        &self.roots
+    }
+
+    /// Every root, for an answer.
+    pub(crate) fn public_roots(&self) -> Vec<Arc<PublicCaRoot>> {
+        self.roots.iter().map(|root| Arc::new(PublicCaRoot::from(&**root))).collect()
+    }
+}

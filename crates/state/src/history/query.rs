@@ -1,0 +1,54 @@
+//! The queries of the history, and their answers.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::rows::{Authorship, Before, KeyDiff, Rule, Target};
+use super::trial::Trial;
+use crate::ids::{Index, Key};
+use crate::kv::{KvCommand, KvRow};
+use crate::outcome::Refusal;
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum HistoryQuery {
+    /// At most `limit` versions with an index below `before`, the newest first.
+    Versions { target: Target, before: Index, limit: usize, has_values: bool },
+    /// The rows at an index.
+    At(Target, Index),
+    /// What differs between two indexes. Without the first: before the last change. Without the
+    /// second: now.
+    Diff { target: Target, from: Option<Index>, to: Option<Index> },
+    /// The limits.
+    Rules,
+    /// What a write would change.
+    DryRun(KvCommand),
+    /// The same for an undo or a push.
+    Trial(Trial),
+    /// As `Versions`, with an index above `after`.
+    VersionsAfter { target: Target, after: Index, limit: usize, has_values: bool },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum HistoryBody {
+    Versions(Vec<Version>),
+    /// The error says why the history cannot answer.
+    Rows(Result<Vec<Arc<KvRow>>, String>),
+    /// For a dry run, the error says why the write would not happen.
+    Diff(Result<Vec<KeyDiff>, String>),
+    /// With the bytes in use.
+    Rules(Vec<(Rule, u64)>),
+    Trial(Result<Vec<KeyDiff>, Refusal>),
+}
+
+/// A key from one change to the next.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Version {
+    pub key: Key,
+    pub index: Index,
+    /// The time and the author; none if only the value is known.
+    pub made: Option<(u64, Arc<Authorship>)>,
+    /// `Purged` also stands for a value that has left the history.
+    pub value: Before,
+}

@@ -1,0 +1,20 @@
+//! Makes one page of a list from the tables.
+
+use super::{List, ListQuery, Listed, catalog, keys};
+use crate::acl::{Resource, RowFilter};
+use crate::store::Tables;
+
+/// None if the filter takes too many steps.
+pub(crate) fn answer(tables: &Tables, query: &ListQuery, rights: &RowFilter<'_>) -> Option<Listed> {
+    let listing = || catalog::Listing::new(&tables.catalog, query, rights);
+    let keys_below =
+        |prefix| tables.kv.under(prefix).filter(|row| rights.shows(Resource::Key, row.key()));
+    Some(match &query.list {
+        List::Services => Listed::Services(listing().services()?),
+        List::Instances => Listed::Instances(listing().instances()?),
+        List::Nodes => Listed::Nodes(listing().nodes()?),
+        List::Checks => Listed::Checks(listing().checks()?),
+        List::Keys(prefix) => Listed::Keys(keys::matches(keys_below(prefix), query)),
+        List::Folder(prefix) => Listed::Keys(keys::folder(keys_below(prefix), prefix, query)),
+    })
+}

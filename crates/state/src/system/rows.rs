@@ -1,0 +1,96 @@
+//! The rows that describe the cluster and its servers.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Index, NodeName};
+use crate::level::{LEVEL_FIRST, Level};
+use crate::table::Table;
+
+/// One server of the cluster. Whether it votes is in Raft's configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerRow {
+    /// The id of its log. A server whose data was deleted comes back with another one.
+    pub raft_id: u64,
+    /// Its node's id.
+    pub node_id: uuid::Uuid,
+    /// Its node's name.
+    pub name: NodeName,
+    /// The host and port at which other servers reach it.
+    pub address: String,
+    /// The version of its program.
+    pub version: String,
+    /// The highest level that it can apply.
+    pub level: Level,
+    /// How often it has started. A lower number than before means an older copy of its data.
+    pub boot_count: u64,
+}
+
+impl ServerRow {
+    /// True if only one of both can be in a cluster: they have the same id, name or address.
+    pub fn conflicts(&self, other: &ServerRow) -> bool {
+        self.shares(other).is_some()
+    }
+
+    /// What both have although only one server of a cluster can, in words.
+    pub fn shares(&self, other: &ServerRow) -> Option<&'static str> {
+        let shared = [
+            (self.name == other.name, "name"),
+            (self.address == other.address, "address"),
+            (self.node_id == other.node_id, "node ID"),
+        ];
+        shared.into_iter().find_map(|(is_shared, what)| is_shared.then_some(what))
+    }
+}
+
+/// The servers by Raft id.
+pub(crate) type Servers = Table<u64, Arc<ServerRow>>;
+
+/// The cluster's settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct System {
+    /// The cluster's id, nil before its first leader.
+    pub cluster_id: uuid::Uuid,
+    /// The level of the commands that may be written.
+    pub level: Level,
+    /// External indexes are this much above log positions.
+    pub index_base: u64,
+    /// The index of the last change of these settings.
+    pub index: Index,
+    /// The cluster's time in milliseconds since 1970, from the stamps of the applied entries.
+    pub stamp_ms: u64,
+    /// The recoveries of the cluster after a loss of most servers, oldest first.
+    pub recoveries: Vec<Recovery>,
+}
+
+impl Default for System {
+    fn default() -> System {
+        System {
+            cluster_id: uuid::Uuid::nil(),
+            level: LEVEL_FIRST,
+            index_base: 0,
+            index: Index(0),
+            stamp_ms: 0,
+            recoveries: Vec::new(),
+        }
+    }
+}
+
+impl System {
+    /// The lowest index of any answer.
+    pub(crate) fn index_min(&self) -> Index {
+        self.recoveries.last().map_or(Index(1), |recovery| recovery.index)
+    }
+}
+
+/// The recovery of a cluster from the data of one server. Servers with other recoveries do not
+/// belong to the same cluster, although it has the same id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    /// A random id.
+    pub id: uuid::Uuid,
+    /// The index from which the cluster continued. Every answer has at least this index, because
+    /// the lost servers may have shown higher ones than this data has.
+    pub index: Index,
+}
