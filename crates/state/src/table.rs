@@ -29,3 +29,38 @@ pub(crate) fn seconds_of<A: Clone + Ord, B: Default + Ord>(
     let pairs = set.range::<_, (A, B)>((first.clone(), B::default())..);
     pairs.take_while(move |(key, _)| *key == first).map(|(_, second)| second)
 }
+
+/// Compares, orders and hashes a type by one key, so that the three always agree.
+macro_rules! compare_by_key {
+    ($name:ty, |$it:ident| $key:expr) => {
+        impl PartialEq for $name {
+            fn eq(&self, other: &Self) -> bool {
+                let [own, other] = [self, other].map(|$it| $key);
+                own == other
+            }
+        }
+
+        impl Eq for $name {}
+
+        impl PartialOrd for $name {
+            fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+
+        impl Ord for $name {
+            fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+                let [own, other] = [self, other].map(|$it| $key);
+                own.cmp(&other)
+            }
+        }
+
+        impl std::hash::Hash for $name {
+            fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+                let $it = self;
+                std::hash::Hash::hash(&$key, state);
+            }
+        }
+    };
+}
+pub(crate) use compare_by_key;

@@ -3,7 +3,6 @@
 //! Invariant: never panics; the text has no byte-order mark.
 
 use std::borrow::Cow;
-use std::fmt;
 
 /// The text of a file.
 ///
@@ -26,31 +25,22 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 }
 
 /// Why a file cannot be read as text. Lines count from 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     /// This line has bytes that are not in UTF-8.
+    #[error("line {0} is not in UTF-8: {ADVICE}")]
     Line(usize),
     /// The file is in UTF-16, and this line has half of a character.
+    #[error(
+        "the file is in UTF-16, but line {0} has half of a character, as if the file was cut or a \
+         program added text in UTF-8: {ADVICE}"
+    )]
     Utf16(usize),
+    #[error("the file is in UTF-32: {ADVICE}")]
     Utf32,
 }
 
-impl fmt::Display for NotText {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NotText::Line(line) => write!(out, "line {line} is not in UTF-8")?,
-            NotText::Utf16(line) => write!(
-                out,
-                "the file is in UTF-16, but line {line} has half of a character, as if the file \
-                 was cut or a program added text in UTF-8"
-            )?,
-            NotText::Utf32 => out.write_str("the file is in UTF-32")?,
-        }
-        out.write_str(": save the file in the encoding UTF-8")
-    }
-}
-
-impl std::error::Error for NotText {}
+const ADVICE: &str = "save the file in the encoding UTF-8";
 
 fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {

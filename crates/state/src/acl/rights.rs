@@ -2,9 +2,7 @@
 //!
 //! Invariant: rights cannot be encoded, so that no agent can send a server a verdict.
 
-use std::cmp::Ordering;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ANONYMOUS_ID, Access, Authorizer, Caller, NamedRules, Need, Resource, Rule, UsageCounts,
 };
+use crate::table::compare_by_key;
 
 /// The rights of a caller. Equal ones see the same rows, and may share an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -153,31 +152,7 @@ impl TokenRights {
     }
 }
 
-impl PartialEq for TokenRights {
-    fn eq(&self, other: &Self) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for TokenRights {}
-
-impl PartialOrd for TokenRights {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for TokenRights {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.key().cmp(&other.key())
-    }
-}
-
-impl Hash for TokenRights {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.key().hash(state);
-    }
-}
+compare_by_key!(TokenRights, |rights| rights.key());
 
 /// Why access control refuses a request. Variants are appended, never reordered.
 ///

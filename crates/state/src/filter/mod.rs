@@ -14,9 +14,7 @@ mod parse;
 mod pattern;
 mod scan;
 
-use std::cmp::Ordering;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::de::Error as _;
@@ -32,6 +30,7 @@ pub use self::model::{
 };
 use self::parse::Expression;
 pub use self::pattern::{Budget, Pattern};
+use crate::table::compare_by_key;
 
 /// A filter that is parsed and checked against a model. A clone is one pointer. Two filters are
 /// equal if their texts and models are.
@@ -129,31 +128,7 @@ impl<'de> Deserialize<'de> for Filter {
     }
 }
 
-impl PartialEq for Filter {
-    fn eq(&self, other: &Filter) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for Filter {}
-
-impl PartialOrd for Filter {
-    fn partial_cmp(&self, other: &Filter) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Filter {
-    fn cmp(&self, other: &Filter) -> Ordering {
-        self.key().cmp(&other.key())
-    }
-}
-
-impl Hash for Filter {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.key().hash(state);
-    }
-}
+compare_by_key!(Filter, |filter| filter.key());
 
 impl fmt::Debug for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

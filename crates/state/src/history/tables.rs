@@ -3,7 +3,6 @@
 //! Invariant: what is dropped depends only on the rows and the entry, so all servers drop the same.
 
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use smallvec::SmallVec;
 use super::rows::{Authorship, Before, Change, HistoryRow, Limits, Rule, Target};
 use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow};
-use crate::table::Set;
+use crate::table::{Set, compare_by_key};
 
 /// Each write compares its key with all rules.
 pub(super) const RULES_MAX: usize = 64;
@@ -345,37 +344,13 @@ pub(crate) fn is_same(one: Option<&Arc<KvRow>>, other: Option<&Arc<KvRow>>) -> b
     one.map(|row| (row.value(), row.flags)) == other.map(|row| (row.value(), row.flags))
 }
 
-/// Gives the rows of a set an order.
-macro_rules! ordered {
-    ($name:ident, |$row:ident| $order:expr) => {
-        #[derive(Clone, Debug)]
-        struct $name(Arc<KeyHistory>);
+#[derive(Clone, Debug)]
+struct ByAge(Arc<KeyHistory>);
+compare_by_key!(ByAge, |row| (row.0.age(), &*row.0.key));
 
-        impl Ord for $name {
-            fn cmp(&self, other: &$name) -> Ordering {
-                let [own, other] = [&*self.0, &*other.0].map(|$row| $order);
-                own.cmp(&other)
-            }
-        }
-
-        impl PartialOrd for $name {
-            fn partial_cmp(&self, other: &$name) -> Option<Ordering> {
-                Some(self.cmp(other))
-            }
-        }
-
-        impl PartialEq for $name {
-            fn eq(&self, other: &$name) -> bool {
-                self.cmp(other).is_eq()
-            }
-        }
-
-        impl Eq for $name {}
-    };
-}
-
-ordered!(ByKey, |history| &*history.key);
-ordered!(ByAge, |history| (history.age(), &*history.key));
+#[derive(Clone, Debug)]
+struct ByKey(Arc<KeyHistory>);
+compare_by_key!(ByKey, |row| &*row.0.key);
 
 impl Borrow<[u8]> for ByKey {
     fn borrow(&self) -> &[u8] {

@@ -1,7 +1,6 @@
 //! The rows of the key/value table. To save memory, a row has only two allocations.
 
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
-use crate::table::{Set, Table};
+use crate::table::{Set, Table, compare_by_key};
 
 /// One key with its value.
 ///
@@ -144,25 +143,7 @@ impl Borrow<[u8]> for KvItem {
     }
 }
 
-impl PartialEq for KvItem {
-    fn eq(&self, other: &KvItem) -> bool {
-        self.0.full_key() == other.0.full_key()
-    }
-}
-
-impl Eq for KvItem {}
-
-impl PartialOrd for KvItem {
-    fn partial_cmp(&self, other: &KvItem) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for KvItem {
-    fn cmp(&self, other: &KvItem) -> Ordering {
-        self.0.full_key().cmp(other.0.full_key())
-    }
-}
+compare_by_key!(KvItem, |item| item.0.full_key());
 
 /// The rest of a deleted key, so that no index decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
