@@ -10,10 +10,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::broadcasts::Topic;
+use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
 use crate::member::NodeName;
 use crate::nodes::below;
-use crate::pool::{Effect, Notice};
-use crate::state::State;
+use crate::state::{Join, Purpose, State};
 use crate::tags::Tags;
 use crate::timers::Timer;
 use crate::wire::WireError;
@@ -21,47 +21,6 @@ use crate::wire::message::{Accusation, Ping};
 use crate::wire::serf::SerfState;
 use crate::wire::stream::{NodeState, PushPull, State as Liveness, StreamMessage};
 use crate::{liveness, members, messages, probes};
-
-#[derive(Debug, Default)]
-pub(crate) struct Exchanges {
-    /// True once this node has the state of another one.
-    has_joined: bool,
-    last_id: u64,
-    /// Those without an answer yet.
-    open: BTreeMap<ExchangeId, Purpose>,
-    joins: BTreeMap<JoinId, Join>,
-}
-
-/// Identifies an exchange that this node began.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ExchangeId(u64);
-
-/// Identifies an attempt to join. The caller selects the number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct JoinId(pub u64);
-
-/// The result of an attempt to join.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JoinResult {
-    /// The other nodes that answered. With one, this node is in the pool.
-    pub reached: Vec<NodeName>,
-    /// The addresses that did not answer, each with the reason. An address of this node itself is
-    /// neither reached nor here.
-    pub failures: Vec<(String, String)>,
-}
-
-#[derive(Debug)]
-struct Join {
-    waiting: usize,
-    result: JoinResult,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Purpose {
-    Join(JoinId, SocketAddr),
-    Compare,
-    Probe,
-}
 
 /// Contacts nodes to join their pool. All are tried, up to [`JOIN_ADDRESSES_MAX`], since some may
 /// be in another part of it.

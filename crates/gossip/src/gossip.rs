@@ -5,13 +5,14 @@
 use std::net::SocketAddr;
 
 use crate::broadcasts::{BroadcastId, Topic};
+use crate::effect::Effect;
 use crate::member::NodeName;
 use crate::nodes::Node;
-use crate::pool::Effect;
 use crate::state::State;
 use crate::timers::Timer;
 use crate::wire::message::Message;
-use crate::wire::packet::{self, COMPOUND_BYTES, PART_BYTES};
+use crate::wire::packet;
+use crate::wire::packet::{COMPOUND_BYTES, PART_BYTES};
 use crate::wire::stream::State as NodeState;
 
 /// Sends messages, and news in the room that they leave.

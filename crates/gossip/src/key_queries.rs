@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use rand_chacha::rand_core::RngCore as _;
 
 use crate::broadcasts::Topic;
+use crate::effect::Effect;
 use crate::gossip;
-use crate::pool::Effect;
 use crate::state::State;
 use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest, QueryMessage, QueryResponse, relayed};

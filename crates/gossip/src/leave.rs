@@ -7,38 +7,14 @@
 use std::time::Duration;
 
 use crate::broadcasts::{BroadcastId, Topic};
+use crate::effect::Effect;
 use crate::gossip::{spread, spread_user};
 use crate::member::MemberStatus;
-use crate::pool::Effect;
-use crate::state::State;
+use crate::state::{Stage, State};
 use crate::timers::Timer;
 use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::LeaveIntent;
 use crate::{liveness, members};
-
-/// Whether this node is in the pool.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    Member,
-    /// The intent to leave is being sent.
-    SendingIntent(Option<BroadcastId>),
-    /// The message that this node has ended is being sent.
-    SendingEnd(Option<BroadcastId>),
-    /// This node only answers probes.
-    Answering,
-    Left,
-}
-
-impl Stage {
-    pub fn is_member(self) -> bool {
-        self == Stage::Member
-    }
-
-    /// Whether the others should think that this node has left.
-    pub fn is_over(self) -> bool {
-        !matches!(self, Stage::Member | Stage::SendingIntent(_))
-    }
-}
 
 /// Begins to leave. Later calls have no effect.
 pub(crate) fn begin(state: &mut State) {

@@ -13,6 +13,7 @@
 
 mod broadcasts;
 mod config;
+mod effect;
 mod exchanges;
 mod gossip;
 mod key_queries;
@@ -34,12 +35,12 @@ mod timers;
 mod wire;
 
 pub use self::config::{AllowedNetworks, ConfigError, DEFAULT_LABEL, PoolConfig, TagRules, Timing};
-pub use self::exchanges::{ExchangeId, JoinId, JoinResult};
+pub use self::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice, UserEvent};
 pub use self::key_queries::RELAY_FACTOR_MAX;
 pub use self::keyring::{KEYS_MAX, KeyAction, KeyError, Keyring};
 pub use self::member::{Member, MemberEvent, MemberStatus, Members, NodeDescription, NodeName};
-pub use self::messages::{EVENT_BYTES_MAX, UserEvent};
-pub use self::pool::{Effect, Input, Notice, Pool};
+pub use self::messages::EVENT_BYTES_MAX;
+pub use self::pool::{Input, Pool};
 pub use self::tags::{Tags, TagsError};
 pub use self::wire::WireError;
 pub use self::wire::envelope::{GossipKey, LABEL_BYTES_MAX, STREAM_BYTES_MAX};

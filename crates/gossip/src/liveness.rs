@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use crate::broadcasts::Topic;
 use crate::config::{is_name, is_reachable};
+use crate::effect::Notice;
 use crate::gossip::{spread, spread_as};
 use crate::nodes::Node;
-use crate::pool::Notice;
 use crate::state::State;
 use crate::suspicion::Suspicion;
 use crate::tags::META_BYTES_MAX;

@@ -4,18 +4,18 @@
 //! leaves it sends an intent, so that its silence is not taken for a failure. Intents carry the
 //! time of a Lamport clock: of two about a member, the later one counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broadcasts::Topic;
 use crate::config::is_name;
-use crate::exchanges;
+use crate::effect::Effect;
 use crate::gossip::spread_user;
 use crate::member::{Member, MemberEvent, MemberStatus, NodeName};
-use crate::messages::PassedOn;
 use crate::nodes::{Node, below};
-use crate::pool::Effect;
 use crate::state::{Local, State};
 use crate::timers::Timer;
 use crate::wire::WireError;
@@ -83,6 +83,28 @@ impl LamportClock {
 impl Default for LamportClock {
     fn default() -> Self {
         Self(1)
+    }
+}
+
+/// The events, or the queries, that were passed on, to recognise them when they come again.
+#[derive(Debug, Default)]
+pub(crate) struct PassedOn {
+    pub clock: LamportClock,
+    /// Times with hashes of the messages.
+    known: BTreeSet<(LamportTime, u64)>,
+}
+
+impl PassedOn {
+    /// True the first time. An old message counts as known, since it may have been forgotten.
+    pub fn is_new(&mut self, time: LamportTime, bytes: &[u8]) -> bool {
+        self.clock.observe(time);
+        let mut hasher = DefaultHasher::new();
+        bytes.hash(&mut hasher);
+        let message = (time, hasher.finish());
+        let is_recent = time.saturating_add(AGE_MAX) >= self.clock.now();
+        let is_new = is_recent && self.known.insert(message);
+        let forgotten = if self.known.len() > KNOWN_MAX { self.known.pop_first() } else { None };
+        is_new && forgotten != Some(message)
     }
 }
 
@@ -351,18 +373,16 @@ pub(crate) fn schedule_reconnect(state: &mut State) {
 /// lost its disk and knows no address would stay alone through every third interval.
 const RECONNECTS_PER_INTERVAL: usize = 4;
 
-/// Tries one failed member again. The larger the pool, the less often each node does it.
-pub(crate) fn on_reconnect_due(state: &mut State) {
+/// Picks a failed member to try again. The larger the pool, the less often each node does it.
+pub(crate) fn on_reconnect_due(state: &mut State) -> Option<SocketAddr> {
     schedule_reconnect(state);
     let Members { listed, ended, .. } = &state.members;
     let ended = ended.keys().filter_map(|name| Some(&listed.get(name)?.member));
     let failed: Vec<_> = ended.filter(|member| member.status == MemberStatus::Failed).collect();
-    if below(&mut state.rng, state.nodes.present() + 1) < RECONNECTS_PER_INTERVAL * failed.len()
-        && let Some(member) = failed.get(below(&mut state.rng, failed.len()))
-    {
-        let address = member.address;
-        exchanges::reconnect(state, address);
+    if below(&mut state.rng, state.nodes.present() + 1) >= RECONNECTS_PER_INTERVAL * failed.len() {
+        return None;
     }
+    failed.get(below(&mut state.rng, failed.len())).map(|member| member.address)
 }
 
 fn set_status(state: &mut State, name: &str, status: MemberStatus) {
@@ -395,9 +415,15 @@ const REAP_INTERVAL: Duration = Duration::from_secs(15);
 const EARLY_INTENT_AGE_MAX: Duration = Duration::from_secs(300);
 const EARLY_INTENTS_MAX: usize = 4096;
 const NAMES_BYTES_MAX: usize = 5 << 20;
-/// The events of centuries.
-const AHEAD_MAX: u64 = 1 << 32;
 /// The length of a name and the time of an intent.
 const NAME_BYTES: usize = 12;
 /// All nodes, and as many that ended in the last days.
 const LISTED_MAX: usize = 2 * NODES_MAX;
+
+/// The ages in events that agents of serf remember.
+const AGE_MAX: u64 = 512;
+
+const KNOWN_MAX: usize = 4096;
+
+/// The events of centuries.
+const AHEAD_MAX: u64 = 1 << 32;

@@ -2,49 +2,15 @@
 //! many times, and passing on every copy would never end. So a node remembers recent events and
 //! queries by their Lamport time and hash, and passes each on once. A very old one counts as known.
 
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
 use crate::broadcasts::Topic;
-use crate::members::{self, LamportClock};
-use crate::pool::Effect;
+use crate::effect::{Effect, UserEvent};
 use crate::state::State;
 use crate::wire::WireError;
 use crate::wire::message::Message;
-use crate::wire::serf::{EventMessage, LamportTime, QUERY_RESPONSE, SerfMessage};
-use crate::{gossip, key_queries};
-
-/// An event that a program sent to all members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UserEvent {
-    /// A later event has a larger time on every member that knows the earlier one.
-    pub time: u64,
-    pub name: String,
-    pub payload: Vec<u8>,
-}
-
-/// The events, or the queries, that were passed on, to recognise them when they come again.
-#[derive(Debug, Default)]
-pub(crate) struct PassedOn {
-    pub clock: LamportClock,
-    /// Times with hashes of the messages.
-    known: BTreeSet<(LamportTime, u64)>,
-}
-
-impl PassedOn {
-    /// True the first time. An old message counts as known, since it may have been forgotten.
-    pub fn is_new(&mut self, time: LamportTime, bytes: &[u8]) -> bool {
-        self.clock.observe(time);
-        let mut hasher = DefaultHasher::new();
-        bytes.hash(&mut hasher);
-        let message = (time, hasher.finish());
-        let is_recent = time.saturating_add(AGE_MAX) >= self.clock.now();
-        let is_new = is_recent && self.known.insert(message);
-        let forgotten = if self.known.len() > KNOWN_MAX { self.known.pop_first() } else { None };
-        is_new && forgotten != Some(message)
-    }
-}
+use crate::wire::serf::{EventMessage, QUERY_RESPONSE, SerfMessage};
+use crate::{gossip, key_queries, members};
 
 /// # Errors
 /// If the bytes are no message of serf.
@@ -116,9 +82,6 @@ fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
     }
 }
 
-/// The ages in events that agents of serf remember.
-const AGE_MAX: u64 = 512;
-const KNOWN_MAX: usize = 4096;
 /// The most bytes of an event's name and payload together. It fits into one packet, also with the
 /// longest label and encryption.
 pub const EVENT_BYTES_MAX: usize = 1024;

@@ -2,24 +2,23 @@
 //! process that was paused would blame others for answers that it has not read yet. The pool
 //! therefore keeps its own clock, which leaves out the times when the process did not run.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
-use crate::exchanges::{self, ExchangeId, JoinId, JoinResult};
+use crate::effect::{Effect, ExchangeId, JoinId, Notice};
 use crate::keyring::Keyring;
-use crate::member::{Member, MemberEvent, NodeName};
-use crate::messages::{self, UserEvent};
+use crate::member::Member;
 use crate::nodes::below;
 use crate::state::State;
 use crate::tags::Tags;
 use crate::timers::Timer;
-use crate::wire::message::{self, Message};
+use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
 use crate::wire::serf::LeaveIntent;
-use crate::wire::{WireError, packet};
-use crate::{gossip, key_queries, leave, liveness, members, probes};
+use crate::wire::{WireError, message, packet};
+use crate::{exchanges, gossip, key_queries, leave, liveness, members, messages, probes};
 
 /// This node's part in a pool.
 #[derive(Debug)]
@@ -77,64 +76,6 @@ pub enum Input {
     },
     /// Answers [`Effect::KeyRequest`].
     AnswerKeys(Asker, KeyAnswer),
-}
-
-/// What the caller has to do, in this order.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Effect {
-    SendPacket {
-        to: SocketAddr,
-        bytes: Vec<u8>,
-    },
-    /// Connects by TCP, sends the request, reads one message and returns it as [`Input::Reply`],
-    /// all within `time_max`.
-    OpenStream {
-        id: ExchangeId,
-        to: SocketAddr,
-        request: Vec<u8>,
-        time_max: Duration,
-    },
-    /// Answers the connection of [`Input::Request`] and closes it; none only closes it.
-    Answer(Option<Vec<u8>>),
-    Member(MemberEvent, Member),
-    Joined(JoinId, JoinResult),
-    /// This node has the state of another one for the first time. Before, it knew only the members
-    /// that a few packets had named.
-    KnowsPool,
-    /// An event of another member.
-    Event(UserEvent),
-    /// The time of this node's own event.
-    EventSent(u64),
-    /// A member, perhaps this one, wants to list or change the keys of this one.
-    KeyRequest(Asker, KeyRequest),
-    /// The answer of a member to [`Input::AskKeys`]. It may come twice.
-    KeyAnswer {
-        id: u32,
-        from: NodeName,
-        answer: KeyAnswer,
-    },
-    /// Another living node has this node's name, so that the pool ignores this one. None: the pool
-    /// knows this one.
-    NameHolder(Option<SocketAddr>),
-    /// The other nodes know that this one has left. The pool can be dropped.
-    Left,
-    Notice(Notice),
-}
-
-/// What an operator may want to know.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// A node has the name of another one, or even of this one. Until the node at `address` has
-    /// failed or left, the one at `other` is ignored.
-    NameConflict { name: NodeName, address: SocketAddr, other: SocketAddr },
-    /// Another node says that this one does not answer. This one contradicts.
-    Accused { by: NodeName },
-    /// This process did not run for so long.
-    Paused(Duration),
-    /// A node's address is not in the networks of a setting, so it is ignored.
-    NotAllowed { address: IpAddr, setting: &'static str },
-    /// A packet or a request is not of this pool, or damaged.
-    Refused { from: SocketAddr, error: WireError },
 }
 
 impl Pool {
@@ -235,7 +176,11 @@ fn on_timer(state: &mut State, timer: Timer) {
         Timer::Suspicion(name) => liveness::on_suspicion_over(state, &name),
         Timer::Gossip => gossip::on_due(state),
         Timer::PushPull => exchanges::on_push_pull_due(state),
-        Timer::Reconnect => members::on_reconnect_due(state),
+        Timer::Reconnect => {
+            if let Some(address) = members::on_reconnect_due(state) {
+                exchanges::reconnect(state, address);
+            }
+        }
         Timer::Reap => members::on_reap_due(state),
         // `leave::advance` sees that it is no longer set.
         Timer::Leave => {}

@@ -2,52 +2,15 @@
 //! or a bad route. So before this node suspects the target, it asks others to probe it, and tries
 //! TCP. If those helpers are silent too, the fault may be here, and later probes get more time.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::gossip::send;
 use crate::member::NodeName;
-use crate::state::State;
+use crate::state::{ForwardedProbe, Probe, State};
 use crate::timers::Timer;
 use crate::wire::message::{Accusation, IndirectPing, Message, Ping};
 use crate::wire::stream::State as NodeState;
 use crate::{exchanges, liveness};
-
-#[derive(Debug, Default)]
-pub(crate) struct Probes {
-    last_sequence: u32,
-    current: Option<Probe>,
-    /// Probes for other nodes, by their sequence numbers here.
-    forwarded: BTreeMap<u32, ForwardedProbe>,
-}
-
-#[derive(Debug)]
-struct Probe {
-    sequence: u32,
-    node: NodeName,
-    incarnation: u32,
-    address: SocketAddr,
-    /// The helpers that say so if they get no answer either, and those that have.
-    nacks_expected: i32,
-    nacks: i32,
-    has_stream_answer: bool,
-}
-
-/// A probe for another node, which waits for the answer.
-#[derive(Debug)]
-struct ForwardedProbe {
-    requester: SocketAddr,
-    /// The sequence number of the requester.
-    sequence: u32,
-    wants_nack: bool,
-}
-
-impl Probes {
-    pub fn next_sequence(&mut self) -> u32 {
-        self.last_sequence = self.last_sequence.wrapping_add(1);
-        self.last_sequence
-    }
-}
 
 /// Begins the next probe, unless the last one takes longer.
 pub(crate) fn on_due(state: &mut State) {

@@ -1,20 +1,18 @@
 //! The data of a pool. Each part is changed by the functions of its module.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use crate::broadcasts::Broadcasts;
+use crate::broadcasts::{BroadcastId, Broadcasts};
 use crate::config::{AllowedNetworks, PoolConfig, TagRules, Timing};
-use crate::exchanges::Exchanges;
-use crate::leave::Stage;
+use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
 use crate::member::{NodeDescription, NodeName};
 use crate::members::Members;
 use crate::nodes::Nodes;
-use crate::pool::{Effect, Notice};
-use crate::probes::Probes;
 use crate::tags::Tags;
 use crate::timers::{Timer, Timers};
 use crate::wire::envelope::{Envelope, NonceBytes};
@@ -143,6 +141,89 @@ impl Local {
             versions: VERSIONS,
         }
     }
+}
+
+/// Whether this node is in the pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Member,
+    /// The intent to leave is being sent.
+    SendingIntent(Option<BroadcastId>),
+    /// The message that this node has ended is being sent.
+    SendingEnd(Option<BroadcastId>),
+    /// This node only answers probes.
+    Answering,
+    Left,
+}
+
+impl Stage {
+    pub fn is_member(self) -> bool {
+        self == Stage::Member
+    }
+
+    /// Whether the others should think that this node has left.
+    pub fn is_over(self) -> bool {
+        !matches!(self, Stage::Member | Stage::SendingIntent(_))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Probes {
+    last_sequence: u32,
+    pub current: Option<Probe>,
+    /// Probes for other nodes, by their sequence numbers here.
+    pub forwarded: BTreeMap<u32, ForwardedProbe>,
+}
+
+impl Probes {
+    pub fn next_sequence(&mut self) -> u32 {
+        self.last_sequence = self.last_sequence.wrapping_add(1);
+        self.last_sequence
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Probe {
+    pub sequence: u32,
+    pub node: NodeName,
+    pub incarnation: u32,
+    pub address: SocketAddr,
+    /// The helpers that say so if they get no answer either, and those that have.
+    pub nacks_expected: i32,
+    pub nacks: i32,
+    pub has_stream_answer: bool,
+}
+
+/// A probe for another node, which waits for the answer.
+#[derive(Debug)]
+pub(crate) struct ForwardedProbe {
+    pub requester: SocketAddr,
+    /// The sequence number of the requester.
+    pub sequence: u32,
+    pub wants_nack: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Exchanges {
+    /// True once this node has the state of another one.
+    pub has_joined: bool,
+    pub last_id: u64,
+    /// Those without an answer yet.
+    pub open: BTreeMap<ExchangeId, Purpose>,
+    pub joins: BTreeMap<JoinId, Join>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Join {
+    pub waiting: usize,
+    pub result: JoinResult,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    Join(JoinId, SocketAddr),
+    Compare,
+    Probe,
 }
 
 /// The versions of memberlist and serf that Consul's agents speak.

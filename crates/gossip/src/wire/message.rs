@@ -246,7 +246,7 @@ pub fn is_ping(bytes: &[u8]) -> bool {
     bytes.first() == Some(&PING)
 }
 
-fn sequence(reader: &mut Reader<'_>) -> Result<u32, WireError> {
+pub(super) fn sequence(reader: &mut Reader<'_>) -> Result<u32, WireError> {
     let mut sequence = 0;
     reader.record(|key, value| {
         match key {

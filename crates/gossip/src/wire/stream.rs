@@ -1,6 +1,6 @@
 //! The messages of a TCP connection. Each connection has one request and at most one answer.
 
-use super::message::{ACK, Alive, Message, PING, Ping};
+use super::message::{ACK, Alive, Message, PING, Ping, sequence};
 use super::msgpack::{Reader, Writer};
 use super::{WireError, tag};
 
@@ -47,10 +47,7 @@ impl<'a> StreamMessage<'a> {
         let reader = &mut Reader::new(rest);
         Ok(match kind {
             PING => StreamMessage::Ping(Ping::read(reader)?),
-            ACK => match Message::decode(bytes)? {
-                Message::Ack(sequence) => StreamMessage::Ack(sequence),
-                _ => return Err(WireError::UnknownType(kind)),
-            },
+            ACK => StreamMessage::Ack(sequence(reader)?),
             tag::PUSH_PULL => StreamMessage::PushPull(PushPull::read(reader)?),
             tag::USER => {
                 let len = Header::read(reader)?.user_bytes;
