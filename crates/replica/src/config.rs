@@ -7,7 +7,7 @@ use tribune_state::catalog::Register;
 use tribune_state::connect::CaRoot;
 use tribune_state::system::AutopilotSettings;
 
-use crate::membership::Hello;
+use crate::message::Hello;
 
 /// The configuration of a replica.
 #[derive(Default)]

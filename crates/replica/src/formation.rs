@@ -14,9 +14,10 @@ use std::time::Duration;
 use tribune_state::NodeName;
 use uuid::Uuid;
 
-use crate::clusters::{self, ClusterId, ClusterTag};
+use crate::clusters;
+use crate::clusters::{ClusterId, ClusterTag};
 use crate::leader::pool::{PoolMember, PoolMembers, PoolStatus};
-use crate::membership::Hello;
+use crate::message::Hello;
 
 /// If no agent answers for this time, a server that may start a cluster alone does so.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -36,7 +37,7 @@ pub(crate) fn is_young(began_s: i64, wall_ms: u64, uptime: Duration) -> bool {
 
 /// Why a server without data does not start a cluster now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// No other agent has answered yet.
     Joining,
     /// This server is in the pool, and has not introduced itself yet.

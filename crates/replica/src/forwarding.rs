@@ -36,7 +36,7 @@ pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 type RequestKey = (u64, u64);
 
 /// The requests of this server's clients that need the leader.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Forwarding {
     /// Identifies this start of the server.
     process: u64,
@@ -120,18 +120,7 @@ pub(crate) struct OwnRequest {
 impl Forwarding {
     /// `process` is a random number, different at each start.
     pub fn new(process: u64) -> Forwarding {
-        Forwarding {
-            process,
-            last_number: 0,
-            unanswered: BTreeSet::new(),
-            waiting: BTreeMap::new(),
-            waiting_bytes: 0,
-            unsent: BTreeSet::new(),
-            leader: (0, 0),
-            leader_since: Duration::ZERO,
-            outcomes: BTreeMap::new(),
-            answered_at: 0,
-        }
+        Forwarding { process, ..Forwarding::default() }
     }
 
     /// The last entry of a write that was answered before this server had applied it. Its clients

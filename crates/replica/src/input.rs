@@ -1,11 +1,12 @@
 //! The inputs of a replica.
 
 use bytes::Bytes;
-use tribune_state::Command;
+use tribune_state::codec::DataFormat;
 use tribune_state::stamp::Origin;
+use tribune_state::{Command, Store};
 use tribune_storage::LogEvent;
 
-use crate::apply::boot::RestoredState;
+use crate::consensus::members::Members;
 use crate::leader::pool::PoolMembers;
 use crate::message::ServerMessage;
 use crate::request_types::{RequestId, Signal, Write};
@@ -67,10 +68,25 @@ pub enum Input {
 pub struct Proposal {
     /// The id for the answer.
     pub request: RequestId,
-    /// The command.
     pub command: Command,
     /// Who sends it, and by which interface.
     pub write: Write,
     /// Identifies the write of a client agent, which may send it again, also to another server.
     pub origin: Option<Origin>,
+}
+
+/// The content of the newest snapshot; an empty state by default.
+#[derive(Debug, Default)]
+pub struct RestoredState {
+    /// The state.
+    pub store: Store,
+    /// The term of its last entry.
+    pub term: u64,
+    /// The members of the cluster after that entry.
+    pub members: Members,
+    /// The length of the snapshot's file, in bytes.
+    pub snapshot_bytes: u64,
+    /// The format of its records. Others only get a snapshot in today's format, because the version
+    /// before may not read an older one.
+    pub format: DataFormat,
 }

@@ -17,6 +17,7 @@ mod config;
 mod consensus;
 pub mod disk_health;
 mod effect;
+mod fatal;
 mod formation;
 mod forwarding;
 mod input;
@@ -32,24 +33,23 @@ pub mod requests;
 #[cfg(test)]
 mod tests;
 
-pub use self::apply::boot::{self, RestoredState};
+pub use self::apply::boot;
 pub use self::apply::compaction::LOG_BYTES_MIN;
 pub use self::apply::lock_delays::LockDelay;
 pub use self::config::ReplicaConfig;
 pub use self::consensus::members::Members;
 pub use self::consensus::message::{MessageKind, RaftMessage};
 pub use self::effect::{
-    ConfirmedRead, Effect, Fatal, MemberNames, Notice, RemoteQuery, Role, SnapshotOrder,
-    StateUpdate,
+    ConfirmedRead, Effect, MemberNames, Notice, RemoteQuery, Role, SnapshotOrder, StateUpdate,
 };
-pub use self::input::{INPUTS_PER_STEP_MAX, Input, Proposal};
+pub use self::fatal::Fatal;
+pub use self::input::{INPUTS_PER_STEP_MAX, Input, Proposal, RestoredState};
 pub use self::leader::pool::{PoolMember, PoolMembers, PoolStatus};
 pub use self::leader::proposals::{ENTRY_BYTES_MAX, UNSYNCED_BYTES_MAX};
 pub use self::leader::pushes::{Pushes, REPORT_INTERVAL};
-pub use self::membership::Hello;
 pub use self::message::{
-    ANSWER_BYTES_MAX, LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, MessageError,
-    QueryRequest, QueryResponse, ServerMessage, SnapshotOffer,
+    ANSWER_BYTES_MAX, Hello, LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody,
+    MessageError, QueryRequest, QueryResponse, ServerMessage, SnapshotOffer,
 };
 pub use self::no_leader::NoLeaderCause;
 pub use self::refusal::Refusal;

@@ -4,11 +4,9 @@
 //! cluster, the one with the smallest Raft id starts the cluster alone, once all of them know the
 //! same servers, and [`crate::formation`] has no objection. Then it adds the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use tribune_state::system::{Recovery, ServerRow};
 use tribune_state::{NodeName, View};
 use uuid::Uuid;
 
@@ -16,7 +14,7 @@ use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
 use crate::effect::MemberNames;
 use crate::formation::WantedCluster;
-use crate::message::{MessageBody, ServerMessage};
+use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::no_leader::NoLeaderCause;
 use crate::processes::Processes;
 use crate::refusal::Refusal;
@@ -42,32 +40,8 @@ const MET_MAX: usize = 256;
 /// process has sent arrives earlier.
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
 
-/// The introduction of a server.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Hello {
-    /// The server.
-    pub server: ServerRow,
-    /// A random id of this start of the server, which the replica sets. Two running processes with
-    /// one Raft id have copies of one data directory.
-    pub process: u64,
-    /// True if it knows a leader.
-    pub has_leader: bool,
-    /// Its datacenter.
-    pub datacenter: String,
-    /// The id of its cluster; nil if it has none, or not yet.
-    pub cluster_id: Uuid,
-    /// The recoveries of its cluster.
-    pub recoveries: Vec<Recovery>,
-    /// True if it is a member of a cluster, or starts one.
-    pub is_member: bool,
-    /// The number of servers that it expects before a cluster is started.
-    pub bootstrap_expect: u32,
-    /// The Raft ids of the servers without a cluster that it knows, with its own.
-    pub candidates: BTreeSet<u64>,
-}
-
 /// The servers that this one knows.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Membership {
     /// The introduction of this server; none in tests with fixed members.
     own: Option<Hello>,
@@ -140,20 +114,7 @@ struct RefusedServer {
 
 impl Membership {
     pub fn new(own_hello: Option<Hello>) -> Membership {
-        Membership {
-            own: own_hello,
-            others: BTreeMap::new(),
-            refused: BTreeMap::new(),
-            met: BTreeMap::new(),
-            processes: Processes::default(),
-            refused_by: None,
-            refused_at: Duration::ZERO,
-            published: DriverState::default(),
-            introduced_at: Duration::ZERO,
-            registered_at: None,
-            is_leaving: false,
-            is_removed: false,
-        }
+        Membership { own: own_hello, ..Membership::default() }
     }
 
     /// To be called for each message of another server. False if it must be ignored. With fixed
@@ -420,7 +381,7 @@ impl Membership {
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::SystemCommand;
+    use tribune_state::system::{ServerRow, SystemCommand};
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;

@@ -2,15 +2,17 @@
 //!
 //! A message may be lost, delayed or repeated. The bytes begin with the version of their format.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_state::Outcome;
+use tribune_state::system::{Recovery, ServerRow};
+use uuid::Uuid;
 
 use crate::apply::lock_delays::LockDelay;
 use crate::consensus::message::RaftMessage;
-use crate::membership::Hello;
 use crate::refusal::Refusal;
 use crate::request_types::{ClusterError, LeaderWork, SignalOutcome};
 
@@ -42,7 +44,6 @@ pub enum MessageBody {
     Refuse {
         /// The process that introduced itself.
         process: u64,
-        /// The reason.
         why: Refusal,
     },
     /// The leader offers a snapshot to a server that is far behind.
@@ -96,7 +97,6 @@ pub enum LeaderAnswer {
     /// The outcome of a write without a new entry, and the index up to which it needs the state.
     /// Every server knows the outcome of an entry itself.
     Write {
-        /// The outcome.
         outcome: Outcome,
         /// The index.
         at: u64,
@@ -186,6 +186,28 @@ impl ServerMessage {
             None => Err(MessageError::Invalid),
         }
     }
+}
+
+/// The introduction of a server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Hello {
+    pub server: ServerRow,
+    /// A random id of this start of the server, which the replica sets. Two running processes with
+    /// one Raft id have copies of one data directory.
+    pub process: u64,
+    /// True if it knows a leader.
+    pub has_leader: bool,
+    pub datacenter: String,
+    /// The id of its cluster; nil if it has none, or not yet.
+    pub cluster_id: Uuid,
+    /// The recoveries of its cluster.
+    pub recoveries: Vec<Recovery>,
+    /// True if it is a member of a cluster, or starts one.
+    pub is_member: bool,
+    /// The number of servers that it expects before a cluster is started.
+    pub bootstrap_expect: u32,
+    /// The Raft ids of the servers without a cluster that it knows, with its own.
+    pub candidates: BTreeSet<u64>,
 }
 
 #[cfg(test)]

@@ -16,19 +16,8 @@ pub enum NoLeaderCause {
     Electing,
     /// The cluster does not accept this server.
     Refused(Refusal),
-    /// This server has no data, and no other agent has answered.
-    Joining,
-    /// This server has no data, and another one has some and a leader.
-    HasLeader(NodeName),
-    /// This server has no data, and another one has some.
-    HasData {
-        /// The other server.
-        name: NodeName,
-        /// True if it answers in the gossip pool.
-        is_alive: bool,
-    },
-    /// Another server answers in the gossip pool, but not at its server port.
-    Unknown(NodeName),
+    /// This server has no data, and may not start a cluster.
+    Obstacle(Obstacle),
     /// No server says how many form a cluster.
     NoExpectation,
     /// This server has no data, and expects another number of servers than others.
@@ -62,44 +51,33 @@ pub struct MissingVoters {
     pub voters: usize,
 }
 
-impl From<Obstacle> for NoLeaderCause {
-    fn from(obstacle: Obstacle) -> NoLeaderCause {
-        match obstacle {
-            Obstacle::Joining => NoLeaderCause::Joining,
-            Obstacle::Unknown(name) => NoLeaderCause::Unknown(name),
-            Obstacle::HasLeader(name) => NoLeaderCause::HasLeader(name),
-            Obstacle::HasData { name, is_alive } => NoLeaderCause::HasData { name, is_alive },
-        }
-    }
-}
-
 impl fmt::Display for NoLeaderCause {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             NoLeaderCause::Missing(missing) => missing.fmt(out),
             NoLeaderCause::Electing => out.write_str("an election is under way"),
             NoLeaderCause::Refused(why) => write!(out, "the cluster refuses this server: {why}"),
-            NoLeaderCause::Joining => out.write_str(
+            NoLeaderCause::Obstacle(Obstacle::Joining) => out.write_str(
                 "this server has no data, and no other agent has answered yet: check retry_join, \
                  the network, and that all agents have the same encrypt key",
             ),
-            NoLeaderCause::HasLeader(name) => write!(
+            NoLeaderCause::Obstacle(Obstacle::HasLeader(name)) => write!(
                 out,
                 "server {name:?} has data and a leader, which adds this server in a moment. If \
                  that takes longer, the log of the leader says why"
             ),
-            NoLeaderCause::HasData { name, is_alive: true } => write!(
+            NoLeaderCause::Obstacle(Obstacle::HasData { name, is_alive: true }) => write!(
                 out,
                 "server {name:?} has data but no majority: start its other servers again, or stop \
                  it and run `tribune recover` there. This server has no data, and joins it then"
             ),
-            NoLeaderCause::HasData { name, is_alive: false } => write!(
+            NoLeaderCause::Obstacle(Obstacle::HasData { name, is_alive: false }) => write!(
                 out,
                 "server {name:?} has data and does not answer: start it again. If its data is \
                  lost, run `tribune force-leave {name}`, and the servers without data start a new \
                  cluster"
             ),
-            NoLeaderCause::Unknown(name) => write!(
+            NoLeaderCause::Obstacle(Obstacle::Unknown(name)) => write!(
                 out,
                 "server {name:?} is in the gossip pool, but this server cannot reach its server \
                  port: check the firewall between them"

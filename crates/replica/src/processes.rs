@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::membership::{GONE_AFTER, Hello};
+use crate::membership::GONE_AFTER;
+use crate::message::Hello;
 
 /// The most servers to remember. Beyond it, the one that was silent for longest is forgotten.
 const SERVERS_MAX: usize = 256;

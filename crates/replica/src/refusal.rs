@@ -8,8 +8,8 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 use tribune_state::system::ServerRow;
 
-use crate::effect::Fatal;
-use crate::membership::Hello;
+use crate::fatal::Fatal;
+use crate::message::Hello;
 
 /// Why a server does not accept another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -64,7 +64,6 @@ pub enum Refusal {
         what: String,
         /// The name of the running server.
         name: String,
-        /// Its address.
         address: String,
     },
     /// An operator has removed it from the cluster.

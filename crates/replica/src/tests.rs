@@ -477,13 +477,13 @@ fn entries_that_are_not_durable_fit_into_the_ballast_and_are_all_written_later()
     assert!(UNSYNCED_BYTES_MAX as u64 <= tribune_storage::ballast::BALLAST_BYTES / 2);
     let mut rig = start(Vec::new(), HardState::default());
     flood(&mut rig, 10);
-    assert!(rig.replica.log.consensus.unsynced_bytes() <= UNSYNCED_BYTES_MAX);
+    assert!(rig.replica.state.log.consensus.unsynced_bytes() <= UNSYNCED_BYTES_MAX);
     assert!(rig.replies.is_empty());
     rig.unsynced = false;
     rig.run(vec![Input::Log(LogEvent::Appended { is_space_low: false })], true);
     assert_eq!(rig.replies.len(), 10);
     assert!(refused(&mut rig).is_empty());
-    assert_eq!(rig.replica.log.consensus.unsynced_bytes(), 0);
+    assert_eq!(rig.replica.state.log.consensus.unsynced_bytes(), 0);
 }
 
 #[test]

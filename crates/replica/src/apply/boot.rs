@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use tribune_state::codec::DataFormat;
-use tribune_state::{Restore, RestoreError, SnapshotRecord, Store, View};
+use tribune_state::{Restore, RestoreError, View};
 use tribune_storage::{
     Disk, RecoveredLog, SnapshotError, SnapshotMeta, SnapshotReader, snapshot_file,
 };
@@ -16,25 +15,10 @@ use tribune_storage::{
 use super::upgrade::upgrade;
 use crate::config::ReplicaConfig;
 use crate::consensus::members::Members;
-use crate::effect::{Fatal, SnapshotOrder};
-use crate::input::Input;
+use crate::effect::SnapshotOrder;
+use crate::fatal::Fatal;
+use crate::input::{Input, RestoredState};
 use crate::replica::Replica;
-
-/// The content of the newest snapshot; an empty state by default.
-#[derive(Debug, Default)]
-pub struct RestoredState {
-    /// The state.
-    pub store: Store,
-    /// The term of its last entry.
-    pub term: u64,
-    /// The members of the cluster after that entry.
-    pub members: Members,
-    /// The length of the snapshot's file, in bytes.
-    pub snapshot_bytes: u64,
-    /// The format of its records. Others only get a snapshot in today's format, because the version
-    /// before may not read an older one.
-    pub format: DataFormat,
-}
 
 /// Why a replica cannot start from the recovered data.
 #[derive(Debug, thiserror::Error)]
@@ -112,7 +96,7 @@ pub fn write_snapshot(
 ) -> Result<(Input, Option<SnapshotError>), SnapshotError> {
     let (index, extra) = (order.index, order.members.encode());
     let meta = SnapshotMeta { index, term: order.term, extra };
-    match snapshot_file::write(disk, &meta, Chunks { view: &order.view, records: None }) {
+    match snapshot_file::write(disk, &meta, chunks(&order.view)) {
         Ok(bytes) => Ok((Input::SnapshotSaved { index, bytes }, None)),
         Err(error) if error.is_fatal() => Err(error),
         Err(error) => {
@@ -141,17 +125,9 @@ pub fn load_snapshot(
 }
 
 /// The records of a state, combined into chunks.
-struct Chunks<'a> {
-    view: &'a View,
-    records: Option<Box<dyn Iterator<Item = SnapshotRecord> + 'a>>,
-}
-
-impl Iterator for Chunks<'_> {
-    type Item = Vec<u8>;
-
-    fn next(&mut self) -> Option<Vec<u8>> {
-        let view = self.view;
-        let records = self.records.get_or_insert_with(|| Box::new(view.records()));
+fn chunks(view: &View) -> impl Iterator<Item = Vec<u8>> {
+    let mut records = view.records();
+    std::iter::from_fn(move || {
         // The last record goes beyond the size.
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES + SNAPSHOT_CHUNK_BYTES / 8);
         for record in records.by_ref() {
@@ -161,5 +137,5 @@ impl Iterator for Chunks<'_> {
             }
         }
         (!chunk.is_empty()).then_some(chunk)
-    }
+    })
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::consensus::members::Members;
 use crate::consensus::message::{MessageKind, RaftMessage, StateHash};
-use crate::effect::Fatal;
+use crate::fatal::Fatal;
 use crate::message::{MessageBody, ServerMessage};
 
 /// The time for which the leader compares one state.

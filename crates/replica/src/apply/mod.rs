@@ -18,13 +18,9 @@ use tribune_storage::LogEntry;
 
 use self::chain_check::ChainCheck;
 use self::lock_delays::LockDelays;
+use crate::consensus::entry::KIND_COMMAND;
 use crate::consensus::message::StateHash;
-use crate::effect::Fatal;
-
-/// The kind of a log entry that contains a command. All other entries belong to consensus.
-pub(crate) const KIND_COMMAND: u8 = 1;
-/// The kind of an entry that changes the members of the cluster.
-pub(crate) const KIND_MEMBERS: u8 = 2;
+use crate::fatal::Fatal;
 
 /// The maximum number of events to collect. If there are more, every blocking query checks its
 /// answer instead. Otherwise entries that change thousands of services each could use more memory

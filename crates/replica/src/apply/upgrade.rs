@@ -8,8 +8,8 @@ use tribune_state::codec::{DataFormat, decode_entry, is_since_format_2};
 use tribune_state::format1::upgrade_entry;
 use tribune_storage::LogEntry;
 
-use super::KIND_COMMAND;
-use crate::effect::Fatal;
+use crate::consensus::entry::KIND_COMMAND;
+use crate::fatal::Fatal;
 
 /// Converts the entries of format 1 among those after the snapshot.
 ///

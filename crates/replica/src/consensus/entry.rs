@@ -4,10 +4,12 @@ use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 use tribune_storage::LogEntry;
 
-use crate::apply::{KIND_COMMAND, KIND_MEMBERS};
-
 /// The kind of an empty entry, which each leader appends first.
 const KIND_EMPTY: u8 = 0;
+/// The kind of a log entry that contains a command. All other entries belong to consensus.
+pub(crate) const KIND_COMMAND: u8 = 1;
+/// The kind of an entry that changes the members of the cluster.
+pub(crate) const KIND_MEMBERS: u8 = 2;
 
 pub(super) fn log_entry(entry: &Entry) -> LogEntry {
     let kind = match entry.get_entry_type() {

@@ -4,13 +4,10 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use serde::{Deserialize, Serialize};
 use tribune_state::codec::DataFormat;
 
-use super::Consensus;
-
 /// The members of the cluster. While its voters change, a decision needs a majority of the old
 /// voters and one of the new.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// The voters.
     pub voters: Vec<u64>,
     /// Servers that get every entry, but have no vote.
     pub learners: Vec<u64>,
@@ -51,12 +48,6 @@ pub(super) fn change_entry(changes: &[(u64, MemberChange)]) -> ConfChangeV2 {
     };
     let changes: Vec<_> = changes.iter().map(single).collect();
     ConfChangeV2 { changes: changes.into(), ..ConfChangeV2::default() }
-}
-
-/// Writes the commit index at once, not with the next entries. A server that starts without it
-/// counts on the members before the last change, and some of these may be gone.
-pub(crate) fn persist_commit(consensus: &mut Consensus) {
-    consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
 }
 
 impl Members {

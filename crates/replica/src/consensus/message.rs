@@ -17,7 +17,6 @@ use crate::message::{MessageBody, ServerMessage, SnapshotOffer};
 /// A message of consensus.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMessage {
-    /// Its kind.
     pub kind: MessageKind,
     /// The term of the sender.
     pub term: u64,

@@ -4,7 +4,7 @@
 //! Invariant: a vote or an acknowledgement leaves only after its batch is durable.
 
 mod election;
-mod entry;
+pub(crate) mod entry;
 pub(crate) mod lease;
 pub(crate) mod members;
 pub(crate) mod message;
@@ -26,7 +26,7 @@ use self::entry::{UnsyncedBytes, log_entry};
 use self::members::{MemberChange, Members};
 use self::message::{RaftMessage, SentEntries};
 use self::tail::{SnapshotSource, Tail};
-use crate::effect::Fatal;
+use crate::fatal::Fatal;
 use crate::message::{MessageBody, ServerMessage};
 
 /// The minimum number of ticks without a leader before an election.
@@ -479,4 +479,10 @@ impl Consensus {
 
 fn failed(error: raft::Error) -> Fatal {
     Fatal::Consensus(error.to_string())
+}
+
+/// Writes the commit index at once, not with the next entries. A server that starts without it
+/// counts on the members before the last change, and some of these may be gone.
+pub(crate) fn persist_commit(consensus: &mut Consensus) {
+    consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
 }

@@ -31,7 +31,7 @@ const QUERY_WAIT: Duration = Duration::from_secs(2);
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
 /// The waiting reads.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// Identifies this start of the server.
     process: u64,
@@ -65,14 +65,7 @@ impl Reads {
     /// `random` makes the numbers differ from those before a restart, to which answers may still
     /// arrive.
     pub fn new(random: u64) -> Reads {
-        Reads {
-            process: random,
-            last_number: random >> 1,
-            new: Vec::new(),
-            unconfirmed: BTreeMap::new(),
-            confirmed: BTreeMap::new(),
-            queries_bytes: 0,
-        }
+        Reads { process: random, last_number: random >> 1, ..Reads::default() }
     }
 
     /// Adds a read that waits for the quorum until `deadline`.

@@ -12,7 +12,7 @@ use tribune_state::system::{
 };
 use tribune_state::{Command, Index};
 
-use super::Replica;
+use super::state::ReplicaState;
 use crate::consensus::members::{MemberChange, Members};
 use crate::disk_health::DiskHealth;
 use crate::leader::Leader;
@@ -27,16 +27,21 @@ const VOTERS_MIN: usize = 3;
 /// A server that has left is listed for this time: 72 hours, as in Consul.
 const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
 
-fn settings(replica: &Replica) -> AutopilotSettings {
+fn settings(replica: &ReplicaState) -> AutopilotSettings {
     replica.log.view().autopilot().unwrap_or(&replica.config.autopilot).clone()
 }
 
 /// True for this server, and for others that were heard a short time ago.
-pub(super) fn runs(replica: &Replica, id: u64, now: Duration) -> bool {
+pub(super) fn runs(replica: &ReplicaState, id: u64, now: Duration) -> bool {
     id == replica.config.id || replica.membership.is_alive(id, now)
 }
 
-fn is_healthy(replica: &Replica, settings: &AutopilotSettings, id: u64, now: Duration) -> bool {
+fn is_healthy(
+    replica: &ReplicaState,
+    settings: &AutopilotSettings,
+    id: u64,
+    now: Duration,
+) -> bool {
     let is_own = id == replica.config.id;
     let heard_at = replica.membership.heard_at(id).unwrap_or_default();
     // Between two heartbeats, every follower is silent.
@@ -48,7 +53,7 @@ fn is_healthy(replica: &Replica, settings: &AutopilotSettings, id: u64, now: Dur
 }
 
 /// True if the disk of a server stores new entries, as far as that server says it.
-pub(super) fn has_good_disk(replica: &Replica, id: u64) -> bool {
+pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     if id == replica.config.id {
         return replica.log.disk.health() == DiskHealth::Good;
     }
@@ -58,7 +63,7 @@ pub(super) fn has_good_disk(replica: &Replica, id: u64) -> bool {
 
 /// Records the health of the members, and returns the learners that get their vote now.
 pub(super) fn promotions(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     members: &Members,
     now: Duration,
 ) -> Vec<(u64, MemberChange)> {
@@ -86,7 +91,7 @@ pub(super) fn promotions(
 
 /// A member that is gone for long and has a replacement: without it, the cluster still has the
 /// usual number of voters.
-pub(super) fn replaced(replica: &Replica, members: &Members, now: Duration) -> Option<u64> {
+pub(super) fn replaced(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let settings = settings(replica);
     let expected = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
     let wanted = match usize::try_from(settings.min_quorum).ok()? {
@@ -107,7 +112,7 @@ pub(super) fn replaced(replica: &Replica, members: &Members, now: Duration) -> O
 }
 
 /// The commands that raise the level, write the first settings, and forget old servers and tokens.
-pub(super) fn commands(replica: &mut Replica, members: &Members) -> Vec<Command> {
+pub(super) fn commands(replica: &mut ReplicaState, members: &Members) -> Vec<Command> {
     let mut commands = Vec::new();
     // A server that is about to become a member may support less.
     if !replica.log.consensus.is_changing_members()
@@ -149,7 +154,7 @@ pub(super) fn commands(replica: &mut Replica, members: &Members) -> Vec<Command>
 }
 
 /// The highest level that every member supports; none if one of them is not known yet.
-fn common_level(replica: &Replica, members: &Members) -> Option<Level> {
+fn common_level(replica: &ReplicaState, members: &Members) -> Option<Level> {
     let own_row = replica.membership.hello().map(|hello| &hello.server);
     let ids = members.voters.iter().chain(&members.learners);
     let levels = ids.map(|id| {
@@ -160,6 +165,6 @@ fn common_level(replica: &Replica, members: &Members) -> Option<Level> {
 }
 
 /// The level for the next entry.
-pub(super) fn level(replica: &Replica) -> Level {
+pub(super) fn level(replica: &ReplicaState) -> Level {
     replica.leadership.tasks.state.next_level(replica.log.view())
 }

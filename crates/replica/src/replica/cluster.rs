@@ -5,15 +5,16 @@ use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::system::GateSource;
 use tribune_state::{Body, NodeName, Query, Rights, View};
 
-use super::Replica;
+use super::state::ReplicaState;
 use crate::clusters::{ClusterId, ClusterTag};
 use crate::consensus::members::Members;
-use crate::effect::Fatal;
-use crate::formation::{self, Formation, NewCluster, Obstacle, WantedCluster};
+use crate::fatal::Fatal;
+use crate::formation;
+use crate::formation::{Formation, NewCluster, Obstacle, WantedCluster};
 use crate::leader::pool::PoolStatus;
 
 /// A server that looks for its cluster; none if it has one, or fixed members.
-fn formation<'a>(replica: &'a Replica, members: &Members) -> Option<Formation<'a>> {
+fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formation<'a>> {
     let own_name = &replica.membership.hello()?.server.name;
     let is_empty = *members == Members::default() && replica.log.consensus.leader() == 0;
     is_empty.then(|| Formation {
@@ -27,7 +28,7 @@ fn formation<'a>(replica: &'a Replica, members: &Members) -> Option<Formation<'a
 
 /// The cluster that a server without data wants to join. It keeps to that of its leader while it
 /// copies the data, so that no other cluster accepts it.
-pub(super) fn wanted(replica: &Replica, members: &Members) -> WantedCluster {
+pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
     if let Some(forming) = formation(replica, members) {
         return forming.wanted_cluster();
     }
@@ -36,13 +37,13 @@ pub(super) fn wanted(replica: &Replica, members: &Members) -> WantedCluster {
 }
 
 /// Why a server without data does not start a cluster now.
-pub(super) fn obstacle(replica: &Replica, members: &Members) -> Option<Obstacle> {
+pub(super) fn obstacle(replica: &ReplicaState, members: &Members) -> Option<Obstacle> {
     let membership = &replica.membership;
     formation(replica, members)?.obstacle(membership.introduced(), |name| membership.has_met(name))
 }
 
 /// What this server says of its cluster.
-pub(super) fn tag(replica: &Replica, members: &Members) -> ClusterTag {
+pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     let view = replica.log.view();
     let system = view.system();
     if !system.cluster_id.is_nil() {
@@ -61,7 +62,7 @@ pub(super) fn tag(replica: &Replica, members: &Members) -> ClusterTag {
 }
 
 /// True if nobody can miss the cluster: it has just begun, and has no data of users.
-fn may_end(replica: &Replica) -> bool {
+fn may_end(replica: &ReplicaState) -> bool {
     let (view, clock) = (replica.log.view(), &replica.clock);
     let is_young = |began_s| formation::is_young(began_s, clock.wall_ms, clock.now());
     view.connect().roots().first().is_some_and(|root| is_young(root.not_before_s))
@@ -69,7 +70,7 @@ fn may_end(replica: &Replica) -> bool {
 }
 
 /// True if this server is alone in its cluster, and the pool has a lasting one of several servers.
-fn knows_larger_cluster(replica: &Replica) -> bool {
+fn knows_larger_cluster(replica: &ReplicaState) -> bool {
     let (pool, id) =
         (replica.leadership.tasks.pool.members(), replica.log.view().system().cluster_id);
     let hello = replica.membership.hello().filter(|_| own_servers(replica) == 1);
@@ -109,7 +110,11 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
 ///
 /// # Errors
 /// If it must stop. It then joins the other cluster without its data.
-pub(super) fn give_way(replica: &Replica, members: &Members, tag: ClusterTag) -> Result<(), Fatal> {
+pub(super) fn give_way(
+    replica: &ReplicaState,
+    members: &Members,
+    tag: ClusterTag,
+) -> Result<(), Fatal> {
     let (own_id, consensus) = (replica.config.id, &replica.log.consensus);
     // Without another voter, nobody else counts on the entries of this server, or adds some.
     let is_alone = members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
@@ -131,7 +136,7 @@ pub(super) fn give_way(replica: &Replica, members: &Members, tag: ClusterTag) ->
 
 /// The number of servers in the cluster of this one. A server that was accepted while it had no
 /// data may have joined another cluster instead.
-pub(super) fn own_servers(replica: &Replica) -> usize {
+pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
     let (view, pool) = (replica.log.view(), replica.leadership.tasks.pool.members());
     let stays = |id: &&u64| {
@@ -142,7 +147,7 @@ pub(super) fn own_servers(replica: &Replica) -> usize {
 }
 
 /// The number of servers of a cluster, as far as the pool knows them. Failed ones count too.
-pub(super) fn servers_of(replica: &Replica, cluster: uuid::Uuid) -> usize {
+pub(super) fn servers_of(replica: &ReplicaState, cluster: uuid::Uuid) -> usize {
     let servers =
         replica.leadership.tasks.pool.members().values().filter(|member| member.is_server);
     let known = servers.filter(|server| server.status != PoolStatus::Left);

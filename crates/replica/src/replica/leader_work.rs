@@ -9,7 +9,8 @@ use tribune_state::stamp::Origin;
 use tribune_state::{Outcome, command, level};
 
 use super::open_requests::client_effect;
-use super::{Replica, members, transfer};
+use super::state::ReplicaState;
+use super::{members, transfer};
 use crate::effect::{Effect, RemoteQuery};
 use crate::forwarding::ClientAnswer;
 use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
@@ -19,7 +20,7 @@ use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOu
 /// Starts a request of a client of this server. If another server leads, it will get it. `origin`
 /// is that of a client agent.
 pub(super) fn request(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     request: RequestId,
     mut work: LeaderWork,
     origin: Option<Origin>,
@@ -57,7 +58,7 @@ pub(super) fn request(
 
 /// Carries out a request of a client of this server, which leads.
 pub(super) fn carry_out(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     request: RequestId,
     work: LeaderWork,
     origin: Option<Origin>,
@@ -86,7 +87,7 @@ pub(super) fn carry_out(
 }
 
 /// Carries out a request that another server got from its client.
-pub(super) fn serve(replica: &mut Replica, from: u64, request: LeaderRequest) {
+pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderRequest) {
     let consensus = &replica.log.consensus;
     if consensus.is_elected() && consensus.term() == request.term && !replica.leads() {
         return replica.requests.early.keep(replica.clock.now(), from, request);
@@ -114,18 +115,18 @@ pub(super) fn serve(replica: &mut Replica, from: u64, request: LeaderRequest) {
 
 /// Answers the query of a server that is far behind, if this one has the necessary entries.
 /// Otherwise that server asks again.
-pub(super) fn query(replica: &Replica, from: u64, request: QueryRequest) -> Option<Effect> {
+pub(super) fn query(replica: &ReplicaState, from: u64, request: QueryRequest) -> Option<Effect> {
     let can_answer = request.remaining_ms > 0 && request.at <= replica.log.apply.at();
     let (own_id, own_process) = (replica.config.id, replica.requests.forwarding.process());
     can_answer.then(|| Effect::AnswerQuery(RemoteQuery { own: own_id, own_process, from, request }))
 }
 
-fn respond(replica: &mut Replica, to: u64, response: LeaderResponse) {
+fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
     replica.outbox.send(to, MessageBody::Response(Box::new(response)));
 }
 
 /// None if the next leader has the outcome.
-fn carry_out_signal(replica: &mut Replica, signal: &Signal) -> Option<SignalOutcome> {
+fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> Option<SignalOutcome> {
     let state = &mut replica.leadership.tasks.state;
     Some(match signal {
         Signal::TransferLeadership { term, to } => return transfer::request(replica, *term, *to),
@@ -168,13 +169,13 @@ fn carry_out_signal(replica: &mut Replica, signal: &Signal) -> Option<SignalOutc
     })
 }
 
-fn write(replica: &mut Replica, write: PendingWrite) {
+fn write(replica: &mut ReplicaState, write: PendingWrite) {
     let (leader, context) = replica.leader_context();
     leader.write(context, write);
 }
 
 /// Sends the answers of writes to their clients, or to the servers that got them.
-pub(super) fn answer_writes(replica: &mut Replica, effects: &mut Vec<Effect>) {
+pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     for WriteAnswer { requester, origin, result } in replica.leadership.tasks.writes.take_answers()
     {
         match (requester, origin) {
@@ -193,7 +194,7 @@ pub(super) fn answer_writes(replica: &mut Replica, effects: &mut Vec<Effect>) {
 }
 
 /// Keeps the writes of this server's clients for the next leader.
-pub(super) fn lose_writes(replica: &mut Replica, effects: &mut Vec<Effect>) {
+pub(super) fn lose_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let deadline = replica.clock.now() + replica.config.leader_wait;
     for write in replica.leadership.tasks.writes.lose() {
         match write {

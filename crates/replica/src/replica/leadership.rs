@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::succession::Succession;
-use super::transfer::Transfer;
 use crate::consensus::lease::Lease;
 use crate::leader::Leader;
 
@@ -61,4 +60,17 @@ impl MemberHealth {
     pub fn stable_time(&self, id: u64, now: Duration) -> Option<Duration> {
         self.stable_since.get(&id).map(|since| now.saturating_sub(*since))
     }
+}
+
+/// The end of this server's leadership.
+#[derive(Debug, Default)]
+pub(super) struct Transfer {
+    /// An operator asked for it, for the server with this Raft id or any, until this time.
+    pub requested: Option<(Option<u64>, Duration)>,
+    /// The last term in which another server was to take over. That server may do so at any later
+    /// time, without waiting for the end of a lease. So the lease is not renewed in that term.
+    pub term: u64,
+    /// The term in which another server takes over because of a full disk, and until when writes
+    /// wait for that.
+    pub takeover: (u64, Duration),
 }

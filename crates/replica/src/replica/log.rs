@@ -13,16 +13,18 @@ use tribune_state::{Event, Origin, Outcome, View};
 use tribune_storage::{HardState, LogEntry};
 
 use super::snapshots::Snapshots;
-use crate::apply::boot::RestoredState;
+use crate::apply;
+use crate::apply::Apply;
 use crate::apply::compaction::Compaction;
 use crate::apply::lock_delays::LockDelays;
-use crate::apply::{self, Apply, KIND_MEMBERS};
 use crate::config::ReplicaConfig;
-use crate::consensus::members::{Members, persist_commit};
+use crate::consensus::entry::KIND_MEMBERS;
+use crate::consensus::members::Members;
 use crate::consensus::tail::SnapshotSource;
-use crate::consensus::{Consensus, ConsensusOutput, ConsensusStart};
+use crate::consensus::{Consensus, ConsensusOutput, ConsensusStart, persist_commit};
 use crate::disk_health::DiskWatch;
-use crate::effect::Fatal;
+use crate::fatal::Fatal;
+use crate::input::RestoredState;
 use crate::message::MessageBody;
 
 pub(crate) struct ReplicatedLog {

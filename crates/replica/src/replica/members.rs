@@ -8,15 +8,18 @@ use std::time::Duration;
 use tribune_state::system::{LeaveReason, LeftServer, ServerRow, SystemCommand};
 use tribune_state::{Caller, Command, View};
 
-use super::{Replica, autopilot, cluster, leader_work, no_leader};
+use super::state::ReplicaState;
+use super::{autopilot, cluster, leader_work, no_leader};
 use crate::consensus::members::{MemberChange, Members};
 use crate::disk_health::DiskHealth;
-use crate::effect::{Effect, Fatal, Notice};
+use crate::effect::{Effect, Notice};
+use crate::fatal::Fatal;
 use crate::leader::{leave, registration};
-use crate::membership::{GONE_AFTER, Hello};
-use crate::message::{MessageBody, ServerMessage};
+use crate::membership::GONE_AFTER;
+use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::processes::Rival;
-use crate::refusal::{self, Comparison, Refusal};
+use crate::refusal;
+use crate::refusal::{Comparison, Refusal};
 use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 
 /// The interval of the introductions of a server that wants to join.
@@ -29,7 +32,7 @@ const REGISTER_EVERY: Duration = Duration::from_secs(2);
 /// # Errors
 /// If this server has old data, and must stop.
 pub(super) fn receive(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     from: u64,
     hello: Hello,
     effects: &mut Vec<Effect>,
@@ -84,7 +87,7 @@ pub(super) fn receive(
 }
 
 /// Reports a server that does not belong here.
-fn refuse(replica: &mut Replica, hello: &Hello, why: Refusal, effects: &mut Vec<Effect>) {
+fn refuse(replica: &mut ReplicaState, hello: &Hello, why: Refusal, effects: &mut Vec<Effect>) {
     if replica.membership.refuse(hello, &why, replica.clock.now()) {
         let server = Box::new(hello.server.clone());
         effects.push(Effect::Notice(Notice::Refused { server, why }));
@@ -96,7 +99,7 @@ fn refuse(replica: &mut Replica, hello: &Hello, why: Refusal, effects: &mut Vec<
 /// # Errors
 /// If this server must not take part any more.
 pub(super) fn refused(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     process: u64,
     why: Refusal,
     effects: &mut Vec<Effect>,
@@ -121,7 +124,7 @@ pub(super) fn refused(
 }
 
 /// Decides about processes that had to wait, and repeats refusals that may be lost.
-fn judge(replica: &mut Replica, now: Duration, effects: &mut Vec<Effect>) {
+fn judge(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     for rival in replica.membership.processes.decide(now) {
         match rival {
             // The leader writes the new address to the state. Until then, or if the leader itself
@@ -144,7 +147,7 @@ fn judge(replica: &mut Replica, now: Duration, effects: &mut Vec<Effect>) {
 ///
 /// # Errors
 /// If the `raft` crate refuses to start a cluster.
-pub(super) fn tick(replica: &mut Replica, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
+pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     let (view, members) = (replica.log.view().clone(), replica.log.members().clone());
     let from = replica.config.id;
@@ -199,8 +202,8 @@ pub(super) fn tick(replica: &mut Replica, effects: &mut Vec<Effect>) -> Result<(
 }
 
 /// The members, as this server knows them.
-pub(super) fn status(replica: &Replica) -> Vec<MemberStatus> {
-    let Replica { log, membership, leadership, clock, .. } = replica;
+pub(super) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
+    let ReplicaState { log, membership, leadership, clock, .. } = replica;
     let (apply, consensus) = (&log.apply, &log.consensus);
     let (members, now) = (consensus.members(), clock.now());
     // The state of a new cluster does not have this server yet.
@@ -233,7 +236,7 @@ fn whole_ms(time: Duration) -> u64 {
 
 /// A new leader writes the first settings of the cluster, and then its own registration, as in
 /// Consul.
-pub(super) fn begin_leading(replica: &mut Replica, effects: &mut Vec<Effect>) {
+pub(super) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let members = replica.log.members().clone();
     change_members(replica, &members, replica.clock.now(), effects);
     if let Some(registration) = replica.config.own.clone() {
@@ -246,7 +249,7 @@ pub(super) fn begin_leading(replica: &mut Replica, effects: &mut Vec<Effect>) {
 /// The leader adds servers that introduced themselves, gives learners their vote, and removes those
 /// that leave.
 fn change_members(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     members: &Members,
     now: Duration,
     effects: &mut Vec<Effect>,
@@ -321,7 +324,7 @@ fn change_members(
 
 /// The leader reports members that do not answer any more, and that answer again.
 fn report_failures(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     view: &View,
     members: &Members,
     now: Duration,
@@ -354,7 +357,7 @@ fn report_failures(
 }
 
 /// A member that must leave now. The leader lets another one lead before it leaves itself.
-fn leaving(replica: &Replica, members: &Members, now: Duration) -> Option<u64> {
+fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let running = &replica.leadership.tasks.state.running;
     let ids = members.voters.iter().chain(&members.learners).copied();
     let mut leaving = ids.filter(|id| {
@@ -373,14 +376,17 @@ fn may_join(view: &View, hello: &Hello) -> bool {
 }
 
 /// True if an operator has removed this server from the cluster.
-pub(super) fn is_removed(replica: &Replica, id: u64) -> bool {
+pub(super) fn is_removed(replica: &ReplicaState, id: u64) -> bool {
     let left = replica.log.view().left_server(id);
     left.is_some_and(|left| left.reason == LeaveReason::Removed)
         && !replica.log.members().contains(id)
 }
 
 /// The servers that were members, and are not any more.
-fn former<'a>(replica: &'a Replica, members: &'a Members) -> impl Iterator<Item = &'a ServerRow> {
+fn former<'a>(
+    replica: &'a ReplicaState,
+    members: &'a Members,
+) -> impl Iterator<Item = &'a ServerRow> {
     let is_settled = !replica.log.consensus.is_changing_members();
     let view = replica.log.view();
     let is_new = |id| {
@@ -393,7 +399,7 @@ fn former<'a>(replica: &'a Replica, members: &'a Members) -> impl Iterator<Item 
 
 /// Registers this server in the catalog, if it is not or has changed. One that has left the cluster
 /// does not.
-fn register(replica: &mut Replica, now: Duration, effects: &mut Vec<Effect>) {
+fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let is_due = replica.membership.registered_at.is_none_or(|at| now >= at + REGISTER_EVERY);
     let is_member = replica.log.members().contains(replica.config.id);
     if !replica.log.follows() || !is_due || !is_member || replica.membership.is_leaving {

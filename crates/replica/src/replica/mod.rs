@@ -3,7 +3,7 @@
 //! A server does four things, and each has a part: it keeps the replicated log, it knows the other
 //! servers, it holds its clients' requests until the leader has answered, and it may lead. This
 //! file passes each input to its part, and puts the effects in order. The modules that take the
-//! whole `Replica` have the decisions that need several parts.
+//! whole `ReplicaState` have the decisions that need several parts.
 //! Invariant: a step publishes its state before it answers a client or tells another server.
 
 mod autopilot;
@@ -19,6 +19,7 @@ mod outbox;
 pub mod recovery;
 mod role;
 mod snapshots;
+mod state;
 mod succession;
 mod transfer;
 
@@ -33,35 +34,29 @@ use self::leadership::Leadership;
 use self::log::ReplicatedLog;
 use self::open_requests::{OpenRequests, client_effect};
 use self::outbox::Outbox;
-use crate::apply::boot::RestoredState;
+use self::state::ReplicaState;
 use crate::clock::Clock;
 use crate::config::ReplicaConfig;
 use crate::consensus::lease::Lease;
 use crate::consensus::members::Members;
 use crate::consensus::message::MessageKind;
 use crate::consensus::reads::Reads;
-use crate::effect::{Effect, Fatal, Role, StateUpdate};
+use crate::effect::{Effect, Role, StateUpdate};
+use crate::fatal::Fatal;
 use crate::forwarding::Forwarding;
-use crate::input::{Input, Proposal};
+use crate::input::{Input, Proposal, RestoredState};
+use crate::leader::Leader;
 use crate::leader::admission::Admission;
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::writes::Writes;
-use crate::leader::{Leader, LeaderContext};
-use crate::membership::{Hello, Membership};
-use crate::message::{MessageBody, ServerMessage};
+use crate::membership::Membership;
+use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::refusal::Refusal;
 use crate::request_types::LeaderWork;
 
 /// The replica of one server.
 pub struct Replica {
-    config: ReplicaConfig,
-    clock: Clock,
-    pub(crate) log: ReplicatedLog,
-    membership: Membership,
-    requests: OpenRequests,
-    leadership: Leadership,
-    role: Role,
-    outbox: Outbox,
+    pub(crate) state: ReplicaState,
     is_stopped: bool,
 }
 
@@ -85,7 +80,7 @@ impl Replica {
         let early = early_requests::EarlyRequests::default();
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
         let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
-        Ok(Replica {
+        let state = ReplicaState {
             log,
             membership: Membership::new(hello),
             requests: OpenRequests { forwarding: Forwarding::new(process), reads, early },
@@ -93,9 +88,9 @@ impl Replica {
             clock,
             role: Role::default(),
             outbox: Outbox::default(),
-            is_stopped: false,
             config,
-        })
+        };
+        Ok(Replica { state, is_stopped: false })
     }
 
     /// Starts with an empty state, for a server that keeps everything in memory.
@@ -108,22 +103,22 @@ impl Replica {
 
     /// A random id of this start of the server.
     pub fn process_id(&self) -> u64 {
-        self.requests.forwarding.process()
+        self.state.requests.forwarding.process()
     }
 
     /// The newest state.
     pub fn view(&self) -> &View {
-        self.log.view()
+        self.state.log.view()
     }
 
     /// The members of the cluster, as this server knows them.
     pub fn members(&self) -> &Members {
-        self.log.consensus.members()
+        self.state.log.consensus.members()
     }
 
     /// The maximum time to wait for inputs before the next step.
     pub fn wait_max(&self, now: Duration) -> Duration {
-        self.clock.until_tick(now)
+        self.state.clock.until_tick(now)
     }
 
     /// Processes the inputs since the last step and returns the effects, to be carried out in
@@ -139,256 +134,253 @@ impl Replica {
         if self.is_stopped {
             return effects;
         }
-        if self.clock.advance(now) {
-            self.leadership.lease.revoke();
+        if self.state.clock.advance(now) {
+            self.state.leadership.lease.revoke();
         }
-        self.clock.wall_ms = wall_ms;
-        self.leadership.tasks.writes.admission.wall_ms = wall_ms;
+        self.state.clock.wall_ms = wall_ms;
+        self.state.leadership.tasks.writes.admission.wall_ms = wall_ms;
         let mut result = Ok(());
         for input in inputs {
-            result = result.and_then(|()| self.process(input, &mut effects));
+            result = result.and_then(|()| process(&mut self.state, input, &mut effects));
         }
-        if self.clock.tick() {
-            self.tick(&mut effects);
-            result = result.and_then(|()| members::tick(self, &mut effects));
+        if self.state.clock.tick() {
+            tick(&mut self.state, &mut effects);
+            result = result.and_then(|()| members::tick(&mut self.state, &mut effects));
         }
-        if let Err(fatal) = result.and_then(|()| self.run_until_idle(&mut effects)) {
+        if let Err(fatal) = result.and_then(|()| run_until_idle(&mut self.state, &mut effects)) {
             self.is_stopped = true;
             effects.push(Effect::Stop(fatal));
         }
         effects
     }
+}
 
-    fn process(&mut self, input: Input, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
-        let now = self.clock.now();
-        match input {
-            Input::Message(message) => self.receive(message, effects)?,
-            Input::Propose(Proposal { request, command, mut write, origin }) => {
-                if !self.leads() {
-                    write.caller = self.config.acl.for_peer(self.log.view(), &write.caller);
-                }
-                let work = LeaderWork::Write(command, write);
-                leader_work::request(self, request, work, origin, effects);
+fn process(
+    replica: &mut ReplicaState,
+    input: Input,
+    effects: &mut Vec<Effect>,
+) -> Result<(), Fatal> {
+    let now = replica.clock.now();
+    match input {
+        Input::Message(message) => receive(replica, message, effects)?,
+        Input::Propose(Proposal { request, command, mut write, origin }) => {
+            if !replica.leads() {
+                write.caller = replica.config.acl.for_peer(replica.log.view(), &write.caller);
             }
-            Input::Signal { request, signal } => {
-                leader_work::request(self, request, LeaderWork::Signal(signal), None, effects);
-            }
-            Input::Read { request, query } => {
-                self.requests.reads.add(request, query, now + self.config.leader_wait);
-            }
-            Input::HandOver => self.membership.is_leaving = true,
-            Input::Pool { agents, is_complete } => {
-                self.leadership.tasks.pool.is_complete = is_complete;
-                self.leadership.tasks.pool.set_members(agents, self.role.is_leader);
-            }
-            Input::Log(event) => self.log_event(event, effects),
-            Input::SnapshotSaved { index, bytes } => {
-                let space = self.disk_space();
-                let through = snapshots::saved(&mut self.log, now, (index, bytes), space);
-                effects.extend(through.map(|through| Effect::Compact { through }));
-            }
-            Input::SnapshotFailed { is_disk_full } => {
-                let through = self.log.snapshots.compaction.failed(now, is_disk_full);
-                effects.extend(through.map(|through| Effect::Compact { through }));
-            }
-            Input::SnapshotFetched(restored) => snapshots::fetched(&mut self.log, restored),
+            let work = LeaderWork::Write(command, write);
+            leader_work::request(replica, request, work, origin, effects);
         }
-        Ok(())
-    }
-
-    fn receive(&mut self, message: ServerMessage, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
-        // An introduction says whether the process may be heard.
-        let is_introduction = matches!(&message.body, MessageBody::Hello(hello)
-            if hello.server.raft_id == message.from);
-        if !is_introduction && !self.membership.hear(&message, self.clock.now()) {
-            return Ok(());
+        Input::Signal { request, signal } => {
+            leader_work::request(replica, request, LeaderWork::Signal(signal), None, effects);
         }
-        if message.from == self.log.consensus.leader() {
-            self.role.heard_at = self.clock.driver_now();
+        Input::Read { request, query } => {
+            replica.requests.reads.add(request, query, now + replica.config.leader_wait);
         }
-        match message.body {
-            // A server that has just started does not know whose lease it would break by a vote.
-            // One without members does not know who may ask.
-            MessageBody::Raft(raft) if raft.kind.is_vote_request() && !self.may_vote() => {}
-            // The leader counts on entries that this server has acknowledged.
-            MessageBody::Raft(raft)
-                if raft.kind == MessageKind::Heartbeat
-                    && raft.commit > self.log.consensus.last_index() =>
-            {
-                return Err(Fatal::OldData);
-            }
-            MessageBody::Raft(raft)
-                if raft.kind.is_vote_request() && members::is_removed(self, message.from) =>
-            {
-                let (process, why) = (message.process, Refusal::Removed);
-                self.outbox.send(message.from, MessageBody::Refuse { process, why });
-            }
-            // Only an offer may replace the log.
-            MessageBody::Raft(raft) if raft.kind == MessageKind::Snapshot => {}
-            MessageBody::SnapshotOffer(offer) => {
-                snapshots::offered(&mut self.log, self.clock.now(), message.from, *offer, effects);
-            }
-            MessageBody::Raft(raft) => {
-                let members = self.log.consensus.members();
-                self.log.apply.chain_check.receive(message.from, &raft, members)?;
-                self.leadership.succession.receive(&raft);
-                self.log.consensus.receive(message.from, raft);
-            }
-            MessageBody::Hello(hello) => members::receive(self, message.from, *hello, effects)?,
-            MessageBody::Refuse { process, why } => {
-                members::refused(self, process, why, effects)?;
-            }
-            MessageBody::Query(request) => {
-                effects.extend(leader_work::query(self, message.from, request));
-            }
-            MessageBody::Answer(response) => self.requests.reads.receive(response, effects),
-            MessageBody::Request(request) => leader_work::serve(self, message.from, *request),
-            MessageBody::Response(response) => {
-                let applied = self.log.apply.at();
-                effects.extend(self.requests.receive(self.clock.now(), applied, *response));
-            }
+        Input::HandOver => replica.membership.is_leaving = true,
+        Input::Pool { agents, is_complete } => {
+            replica.leadership.tasks.pool.is_complete = is_complete;
+            replica.leadership.tasks.pool.set_members(agents, replica.role.is_leader);
         }
-        Ok(())
-    }
-
-    fn may_vote(&self) -> bool {
-        self.clock.now() >= self.clock.election_timeout()
-            && *self.log.consensus.members() != Members::default()
-    }
-
-    fn disk_space(&self) -> DiskSpace {
-        self.leadership.tasks.writes.disk_space()
-    }
-
-    fn leader_context(&mut self) -> (&mut Leader, LeaderContext<'_>) {
-        let ReplicatedLog { consensus, apply, .. } = &mut self.log;
-        (&mut self.leadership.tasks, LeaderContext { now: self.clock.now(), consensus, apply })
-    }
-
-    fn log_event(&mut self, event: LogEvent, effects: &mut Vec<Effect>) {
-        let disk_space = DiskSpace::from(event);
-        transfer::set_disk_space(self, disk_space);
-        if disk_space.is_short() {
-            // Drop the log up to the newest snapshot.
-            let through = self.log.snapshots.compaction.make_room();
+        Input::Log(event) => log_event(replica, event, effects),
+        Input::SnapshotSaved { index, bytes } => {
+            let space = replica.disk_space();
+            let through = snapshots::saved(&mut replica.log, now, (index, bytes), space);
             effects.extend(through.map(|through| Effect::Compact { through }));
         }
-        if matches!(event, LogEvent::Appended { .. }) {
-            self.log.consensus.persisted();
+        Input::SnapshotFailed { is_disk_full } => {
+            let through = replica.log.snapshots.compaction.failed(now, is_disk_full);
+            effects.extend(through.map(|through| Effect::Compact { through }));
         }
+        Input::SnapshotFetched(restored) => snapshots::fetched(&mut replica.log, restored),
     }
+    Ok(())
+}
 
-    fn tick(&mut self, effects: &mut Vec<Effect>) {
-        if !self.membership.is_removed {
-            self.log.consensus.tick();
-        }
-        let now = self.clock.now();
-        effects.extend(self.requests.tick(now, &self.log, &mut self.outbox));
-        self.log.disk.update(now, role::disk_health(self));
-        self.log.apply.lock_delays.expire(now);
-        if self.role.is_leader {
-            let (leader, context) = self.leader_context();
-            leader.tick(context);
-            transfer::set_disk_space(self, self.disk_space());
-            transfer::tick(self, now, effects);
-        }
+fn receive(
+    replica: &mut ReplicaState,
+    message: ServerMessage,
+    effects: &mut Vec<Effect>,
+) -> Result<(), Fatal> {
+    // An introduction says whether the process may be heard.
+    let is_introduction = matches!(&message.body, MessageBody::Hello(hello)
+        if hello.server.raft_id == message.from);
+    if !is_introduction && !replica.membership.hear(&message, replica.clock.now()) {
+        return Ok(());
     }
-
-    /// Runs consensus and applies entries until both have nothing left to do.
-    fn run_until_idle(&mut self, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
-        let now = self.clock.now();
-        snapshots::install(&mut self.log, effects)?;
-        self.log.apply.chain_check.verify(self.log.apply.hash())?;
-        if self.leads() {
-            let (leader, context) = self.leader_context();
-            leader.propose_queued(context);
-        }
-        leader_work::answer_writes(self, effects);
-        loop {
-            self.confirm_reads(now);
-            let mut output = self.log.poll(now);
-            self.leadership.succession.explain(&mut output.messages);
-            effects.extend(output.append.map(Effect::Append));
-            self.outbox.messages.extend(output.messages);
-            for (number, committed) in output.reads {
-                if self.leadership.lease.acknowledge(number) {
-                    self.role.heard_at = self.clock.driver_now();
-                } else {
-                    let through = committed.max(role::registered_through(self));
-                    self.requests.reads.confirm(now, number, through, self.role.is_stuck());
-                }
-            }
-            let is_idle = output.committed.is_empty();
-            if !is_idle {
-                self.apply_committed(&output.committed, effects)?;
-            }
-            self.requests.reads.answer_ready(self.log.apply.at(), effects);
-            let has_changed = role::update_leadership(self, effects);
-            leader_work::answer_writes(self, effects);
-            if is_idle && !has_changed {
-                break;
-            }
-        }
-        let space = self.disk_space();
-        effects.extend(snapshots::order(&mut self.log, now, &self.config, space));
-        let overdue = self.requests.forwarding.overdue(now, self.log.consensus.has_slow_disk());
-        role::publish(self, effects);
-        effects.extend(overdue.into_iter().map(client_effect));
-        self.requests.forward(now, &self.log, &mut self.outbox);
-        effects.extend(self.outbox.take((self.config.id, self.process_id())));
-        Ok(())
+    if message.from == replica.log.consensus.leader() {
+        replica.role.heard_at = replica.clock.driver_now();
     }
-
-    /// Confirms new reads and the lease. The lease also ends during a suspension.
-    fn confirm_reads(&mut self, now: Duration) {
-        let driver_now = self.clock.driver_now();
-        let leader = (self.log.consensus.leader(), self.log.consensus.term());
-        if (self.role.leader, self.role.term) != leader {
-            self.requests.reads.restart();
-        }
-        self.requests.forwarding.set_leader(now, leader, self.config.leader_wait);
-        let may_renew = self.role.is_leader && self.leadership.transfer.term != self.role.term;
-        if may_renew && self.leadership.lease.is_renewal_due(driver_now) {
-            let number = self.requests.reads.next_number();
-            self.leadership.lease.renew(number, driver_now);
-            self.log.consensus.confirm_read(number);
-        }
-        if (self.role.is_leader || self.requests.can_ask_leader(now, &self.log))
-            && let Some(number) = self.requests.reads.begin(now)
+    match message.body {
+        // A server that has just started does not know whose lease it would break by a vote.
+        // One without members does not know who may ask.
+        MessageBody::Raft(raft) if raft.kind.is_vote_request() && !replica.may_vote() => {}
+        // The leader counts on entries that this server has acknowledged.
+        MessageBody::Raft(raft)
+            if raft.kind == MessageKind::Heartbeat
+                && raft.commit > replica.log.consensus.last_index() =>
         {
-            self.log.consensus.confirm_read(number);
+            return Err(Fatal::OldData);
+        }
+        MessageBody::Raft(raft)
+            if raft.kind.is_vote_request() && members::is_removed(replica, message.from) =>
+        {
+            let (process, why) = (message.process, Refusal::Removed);
+            replica.outbox.send(message.from, MessageBody::Refuse { process, why });
+        }
+        // Only an offer may replace the log.
+        MessageBody::Raft(raft) if raft.kind == MessageKind::Snapshot => {}
+        MessageBody::SnapshotOffer(offer) => {
+            snapshots::offered(
+                &mut replica.log,
+                replica.clock.now(),
+                message.from,
+                *offer,
+                effects,
+            );
+        }
+        MessageBody::Raft(raft) => {
+            let members = replica.log.consensus.members();
+            replica.log.apply.chain_check.receive(message.from, &raft, members)?;
+            replica.leadership.succession.receive(&raft);
+            replica.log.consensus.receive(message.from, raft);
+        }
+        MessageBody::Hello(hello) => members::receive(replica, message.from, *hello, effects)?,
+        MessageBody::Refuse { process, why } => {
+            members::refused(replica, process, why, effects)?;
+        }
+        MessageBody::Query(request) => {
+            effects.extend(leader_work::query(replica, message.from, request));
+        }
+        MessageBody::Answer(response) => replica.requests.reads.receive(response, effects),
+        MessageBody::Request(request) => leader_work::serve(replica, message.from, *request),
+        MessageBody::Response(response) => {
+            let applied = replica.log.apply.at();
+            effects.extend(replica.requests.receive(replica.clock.now(), applied, *response));
         }
     }
+    Ok(())
+}
 
-    /// True if this server leads, even after the messages of this step.
-    fn leads(&self) -> bool {
-        self.role.is_leader
-            && self.log.consensus.is_elected()
-            && self.log.consensus.term() == self.role.term
+fn log_event(replica: &mut ReplicaState, event: LogEvent, effects: &mut Vec<Effect>) {
+    let disk_space = DiskSpace::from(event);
+    transfer::set_disk_space(replica, disk_space);
+    if disk_space.is_short() {
+        // Drop the log up to the newest snapshot.
+        let through = replica.log.snapshots.compaction.make_room();
+        effects.extend(through.map(|through| Effect::Compact { through }));
     }
+    if matches!(event, LogEvent::Appended { .. }) {
+        replica.log.consensus.persisted();
+    }
+}
 
-    /// Applies entries, publishes the new state, and then answers their writes.
-    fn apply_committed(
-        &mut self,
-        committed: &[LogEntry],
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), Fatal> {
-        let mut answers = Vec::new();
-        let events =
-            self.log.commit(self.clock.now(), committed, |entry, origin, outcome| match origin
-                .and_then(|origin| self.requests.forwarding.take(&origin))
+fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
+    if !replica.membership.is_removed {
+        replica.log.consensus.tick();
+    }
+    let now = replica.clock.now();
+    effects.extend(replica.requests.tick(now, &replica.log, &mut replica.outbox));
+    replica.log.disk.update(now, role::disk_health(replica));
+    replica.log.apply.lock_delays.expire(now);
+    if replica.role.is_leader {
+        let (leader, context) = replica.leader_context();
+        leader.tick(context);
+        transfer::set_disk_space(replica, replica.disk_space());
+        transfer::tick(replica, now, effects);
+    }
+}
+
+/// Runs consensus and applies entries until both have nothing left to do.
+fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
+    let now = replica.clock.now();
+    snapshots::install(&mut replica.log, effects)?;
+    replica.log.apply.chain_check.verify(replica.log.apply.hash())?;
+    if replica.leads() {
+        let (leader, context) = replica.leader_context();
+        leader.propose_queued(context);
+    }
+    leader_work::answer_writes(replica, effects);
+    loop {
+        confirm_reads(replica, now);
+        let mut output = replica.log.poll(now);
+        replica.leadership.succession.explain(&mut output.messages);
+        effects.extend(output.append.map(Effect::Append));
+        replica.outbox.messages.extend(output.messages);
+        for (number, committed) in output.reads {
+            if replica.leadership.lease.acknowledge(number) {
+                replica.role.heard_at = replica.clock.driver_now();
+            } else {
+                let through = committed.max(role::registered_through(replica));
+                replica.requests.reads.confirm(now, number, through, replica.role.is_stuck());
+            }
+        }
+        let is_idle = output.committed.is_empty();
+        if !is_idle {
+            apply_committed(replica, &output.committed, effects)?;
+        }
+        replica.requests.reads.answer_ready(replica.log.apply.at(), effects);
+        let has_changed = role::update_leadership(replica, effects);
+        leader_work::answer_writes(replica, effects);
+        if is_idle && !has_changed {
+            break;
+        }
+    }
+    let space = replica.disk_space();
+    effects.extend(snapshots::order(&mut replica.log, now, &replica.config, space));
+    let overdue = replica.requests.forwarding.overdue(now, replica.log.consensus.has_slow_disk());
+    role::publish(replica, effects);
+    effects.extend(overdue.into_iter().map(client_effect));
+    replica.requests.forward(now, &replica.log, &mut replica.outbox);
+    effects.extend(replica.outbox.take((replica.config.id, replica.requests.forwarding.process())));
+    Ok(())
+}
+
+/// Confirms new reads and the lease. The lease also ends during a suspension.
+fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
+    let driver_now = replica.clock.driver_now();
+    let leader = (replica.log.consensus.leader(), replica.log.consensus.term());
+    if (replica.role.leader, replica.role.term) != leader {
+        replica.requests.reads.restart();
+    }
+    replica.requests.forwarding.set_leader(now, leader, replica.config.leader_wait);
+    let may_renew = replica.role.is_leader && replica.leadership.transfer.term != replica.role.term;
+    if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
+        let number = replica.requests.reads.next_number();
+        replica.leadership.lease.renew(number, driver_now);
+        replica.log.consensus.confirm_read(number);
+    }
+    if (replica.role.is_leader || replica.requests.can_ask_leader(now, &replica.log))
+        && let Some(number) = replica.requests.reads.begin(now)
+    {
+        replica.log.consensus.confirm_read(number);
+    }
+}
+
+/// Applies entries, publishes the new state, and then answers their writes.
+fn apply_committed(
+    replica: &mut ReplicaState,
+    committed: &[LogEntry],
+    effects: &mut Vec<Effect>,
+) -> Result<(), Fatal> {
+    let mut answers = Vec::new();
+    let events =
+        replica.log.commit(
+            replica.clock.now(),
+            committed,
+            |entry, origin, outcome| match origin
+                .and_then(|origin| replica.requests.forwarding.take(&origin))
             {
                 Some(request) => answers.push(Effect::Reply { request, result: Ok(outcome) }),
-                None => self.leadership.tasks.writes.applied(entry, outcome),
-            })?;
-        if self.role.is_leader {
-            self.leadership.tasks.apply_events(self.clock.now(), self.log.view(), &events);
-        }
-        effects.push(Effect::Publish(StateUpdate { view: self.log.view().clone(), events }));
-        effects.append(&mut answers);
-        leader_work::answer_writes(self, effects);
-        let answered = self.requests.forwarding.applied(self.log.apply.at());
-        effects.extend(answered.into_iter().map(client_effect));
-        Ok(())
+                None => replica.leadership.tasks.writes.applied(entry, outcome),
+            },
+        )?;
+    if replica.role.is_leader {
+        replica.leadership.tasks.apply_events(replica.clock.now(), replica.log.view(), &events);
     }
+    effects.push(Effect::Publish(StateUpdate { view: replica.log.view().clone(), events }));
+    effects.append(&mut answers);
+    leader_work::answer_writes(replica, effects);
+    let answered = replica.requests.forwarding.applied(replica.log.apply.at());
+    effects.extend(answered.into_iter().map(client_effect));
+    Ok(())
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use tribune_state::system::ServerRow;
 
-use super::{Replica, autopilot};
+use super::autopilot;
+use super::state::ReplicaState;
 use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
 use crate::disk_health::DiskHealth;
@@ -15,7 +16,7 @@ use crate::no_leader::{MissingVoters, NoLeaderCause};
 
 /// Publishes the cluster of this server, and why it has no leader, if that has changed.
 pub(super) fn publish(
-    replica: &mut Replica,
+    replica: &mut ReplicaState,
     members: &Members,
     tag: ClusterTag,
     obstacle: Option<Obstacle>,
@@ -32,7 +33,7 @@ pub(super) fn publish(
     }
 }
 
-fn cause(replica: &Replica, members: &Members, obstacle: Option<Obstacle>) -> NoLeaderCause {
+fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) -> NoLeaderCause {
     // An earlier refusal does not matter to a member, unless it was removed.
     let is_refused = *members == Members::default() || replica.membership.is_removed;
     if let Some(why) = replica.membership.refused_by.as_ref().filter(|_| is_refused) {
@@ -42,7 +43,7 @@ fn cause(replica: &Replica, members: &Members, obstacle: Option<Obstacle>) -> No
         return missing(replica, members).map_or(NoLeaderCause::Electing, NoLeaderCause::Missing);
     }
     if let Some(obstacle) = obstacle {
-        return obstacle.into();
+        return NoLeaderCause::Obstacle(obstacle);
     }
     let Some(own_hello) = replica.membership.hello() else { return NoLeaderCause::Electing };
     let expected = own_hello.bootstrap_expect;
@@ -67,7 +68,7 @@ fn cause(replica: &Replica, members: &Members, obstacle: Option<Obstacle>) -> No
 
 /// Names the voters that do not answer, if the others are no majority. While the voters change, the
 /// earlier ones are needed too.
-fn missing(replica: &Replica, members: &Members) -> Option<MissingVoters> {
+fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
     let (view, now) = (replica.log.view(), replica.clock.now());
     let is_unwritable = |id: u64| match view.server(id) {
         _ if id == replica.config.id => replica.log.disk.health() == DiskHealth::Unwritable,

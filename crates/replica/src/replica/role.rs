@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::early_requests::EarlyRequests;
 use super::log::ReplicatedLog;
-use super::{Replica, leader_work, members};
+use super::state::ReplicaState;
+use super::{leader_work, members};
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Role};
 use crate::forwarding::OwnRequest;
@@ -13,9 +14,10 @@ use crate::leader::LeaderContext;
 use crate::leader::disk_space::DiskSpace;
 
 /// Publishes the role if it has changed.
-pub(super) fn publish(replica: &mut Replica, effects: &mut Vec<Effect>) {
-    let Replica { log: ReplicatedLog { apply, consensus, .. }, leadership, role: before, .. } =
-        &*replica;
+pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
+    let ReplicaState {
+        log: ReplicatedLog { apply, consensus, .. }, leadership, role: before, ..
+    } = &*replica;
     // The state before the start had nothing outside of the log, nor what a leader replaced.
     let recovered_index = apply.recovered_index.min(consensus.last_index());
     let is_registered = apply.at() >= registered_through(replica);
@@ -45,13 +47,13 @@ pub(super) fn publish(replica: &mut Replica, effects: &mut Vec<Effect>) {
 
 /// The last entry with which a new leader registered itself. Earlier states may lack its node, so
 /// that the first reads of a new cluster would find nothing.
-pub(super) fn registered_through(replica: &Replica) -> u64 {
+pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     if replica.role.is_leader { replica.leadership.tasks.state.registered_through } else { 0 }
 }
 
 /// Starts or ends the leader's tasks; true if one of them happened. They start when the leader
 /// has applied an entry of its own term.
-pub(super) fn update_leadership(replica: &mut Replica, effects: &mut Vec<Effect>) -> bool {
+pub(super) fn update_leadership(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> bool {
     let is_elected = replica.log.consensus.is_elected();
     if replica.role.is_leader && (!is_elected || replica.log.consensus.term() != replica.role.term)
     {
@@ -88,7 +90,7 @@ pub(super) fn update_leadership(replica: &mut Replica, effects: &mut Vec<Effect>
 }
 
 /// The health of the disk now.
-pub(super) fn disk_health(replica: &Replica) -> DiskHealth {
+pub(super) fn disk_health(replica: &ReplicaState) -> DiskHealth {
     match replica.disk_space() {
         DiskSpace::Unwritable => DiskHealth::Unwritable,
         DiskSpace::Exhausted => DiskHealth::Full,

@@ -7,12 +7,13 @@ use tribune_state::Event;
 
 use super::log::ReplicatedLog;
 use crate::apply::Apply;
-use crate::apply::boot::RestoredState;
 use crate::apply::compaction::Compaction;
 use crate::config::ReplicaConfig;
 use crate::consensus::message::RaftMessage;
 use crate::consensus::tail::SnapshotSource;
-use crate::effect::{Effect, Fatal, SnapshotOrder, StateUpdate};
+use crate::effect::{Effect, SnapshotOrder, StateUpdate};
+use crate::fatal::Fatal;
+use crate::input::RestoredState;
 use crate::leader::disk_space::DiskSpace;
 use crate::message::SnapshotOffer;
 

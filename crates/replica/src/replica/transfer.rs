@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use super::Replica;
 use super::autopilot::has_good_disk;
+use super::state::ReplicaState;
 use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
 use crate::request_types::{HandOver, SignalOutcome};
@@ -18,22 +18,13 @@ const TAKEOVER_MAX: Duration = Duration::from_secs(3);
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 
-/// The end of this server's leadership.
-#[derive(Debug, Default)]
-pub(super) struct Transfer {
-    /// An operator asked for it, for the server with this Raft id or any, until this time.
-    requested: Option<(Option<u64>, Duration)>,
-    /// The last term in which another server was to take over. That server may do so at any later
-    /// time, without waiting for the end of a lease. So the lease is not renewed in that term.
-    pub term: u64,
-    /// The term in which another server takes over because of a full disk, and until when writes
-    /// wait for that.
-    takeover: (u64, Duration),
-}
-
 /// An operator asks for another leader than that of `term`, or for a certain one. None if the next
 /// leader has the answer.
-pub(super) fn request(replica: &mut Replica, term: u64, to: Option<u64>) -> Option<SignalOutcome> {
+pub(super) fn request(
+    replica: &mut ReplicaState,
+    term: u64,
+    to: Option<u64>,
+) -> Option<SignalOutcome> {
     // A request comes again, also to the server that has taken over.
     if to.map_or(term < replica.role.term, |to| to == replica.config.id) {
         return Some(SignalOutcome::Done);
@@ -47,12 +38,12 @@ pub(super) fn request(replica: &mut Replica, term: u64, to: Option<u64>) -> Opti
 }
 
 /// The time after which an operator's transfer has failed.
-pub(super) fn time_max(replica: &Replica) -> Duration {
+pub(super) fn time_max(replica: &ReplicaState) -> Duration {
     replica.clock.election_timeout() * ELECTION_TIMEOUTS_MAX
 }
 
 /// The server that can take over with the least delay.
-fn successor(replica: &Replica, to: Option<u64>) -> Option<u64> {
+fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
     let may = |id| to.is_none_or(|to| to == id) && replica.membership.is_alive(id, now);
     let is_best = |id| may(id) && has_good_disk(replica, id);
@@ -65,7 +56,7 @@ fn successor(replica: &Replica, to: Option<u64>) -> Option<u64> {
 
 /// Sets the free space on the disk. Writes for which it has none are refused, unless another server
 /// is about to lead.
-pub(super) fn set_disk_space(replica: &mut Replica, space: DiskSpace) {
+pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
     let is_taken_over = replica.role.is_leader
         && space != DiskSpace::Ample
@@ -88,7 +79,7 @@ pub(super) fn set_disk_space(replica: &mut Replica, space: DiskSpace) {
 }
 
 /// To be called at each tick of a leader.
-pub(super) fn tick(replica: &mut Replica, now: Duration, effects: &mut Vec<Effect>) {
+pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     replica.leadership.transfer.requested.take_if(|(_, until)| *until <= now);
     let space = replica.disk_space();
     let reason = reason(replica, now, space);
@@ -114,7 +105,11 @@ pub(super) fn tick(replica: &mut Replica, now: Duration, effects: &mut Vec<Effec
 }
 
 /// Why another server is to lead, if it is, and which one an operator wants.
-fn reason(replica: &Replica, now: Duration, space: DiskSpace) -> Option<(HandOver, Option<u64>)> {
+fn reason(
+    replica: &ReplicaState,
+    now: Duration,
+    space: DiskSpace,
+) -> Option<(HandOver, Option<u64>)> {
     if let Some((to, _)) = replica.leadership.transfer.requested {
         return Some((HandOver::Requested, to));
     }

@@ -130,7 +130,6 @@ pub enum HandOver {
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// The server.
     pub server: ServerRow,
     /// False while it has no vote, because it has just joined.
     pub is_voter: bool,

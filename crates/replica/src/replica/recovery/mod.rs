@@ -14,7 +14,8 @@ use tribune_storage::{Disk, HardState, RecoveredLog, SnapshotError};
 use uuid::Uuid;
 
 use super::Replica;
-use crate::apply::boot::{self, BootError};
+use crate::apply::boot;
+use crate::apply::boot::BootError;
 use crate::config::ReplicaConfig;
 use crate::consensus::members::Members;
 use crate::effect::SnapshotOrder;
@@ -95,7 +96,7 @@ impl Survivor {
 
     /// The other members of the cluster by its log, sorted by name.
     pub fn others(&self) -> Vec<FormerMember> {
-        let Members { voters, learners, old_voters, .. } = self.replica.log.members();
+        let Members { voters, learners, old_voters, .. } = self.replica.members();
         let ids: BTreeSet<u64> =
             [voters, learners, old_voters].into_iter().flatten().copied().collect();
         let former = |id: u64| FormerMember {
@@ -103,7 +104,7 @@ impl Survivor {
             server: self.view().server(id).cloned(),
             is_voter: !learners.contains(&id),
         };
-        let others = ids.into_iter().filter(|id| *id != self.replica.config.id);
+        let others = ids.into_iter().filter(|id| *id != self.replica.state.config.id);
         let mut others: Vec<FormerMember> = others.map(former).collect();
         others.sort_by_key(|other| other.server.as_ref().map(|row| row.name.to_string()));
         others
@@ -133,7 +134,7 @@ impl Survivor {
     ) -> Result<(), RecoveryError> {
         self.check()?;
         let term = self.hard_state.term.max(self.last_term) + 1;
-        let mut store = self.replica.log.apply.into_store();
+        let mut store = self.replica.state.log.apply.into_store();
         store.recover(recovery_id).ok_or(RecoveryError::NoIndex)?;
         let (view, members) = (store.view(), Members::of_voters(&[new_id]));
         let order = SnapshotOrder { index: view.at().0, view, term, members };

@@ -8,6 +8,7 @@ use tribune_storage::crash_disk::{CrashDisk, Fault, TestRng};
 use tribune_storage::{Batch, LogEntry, LogEvent, Wal, WalOptions, read_log};
 
 use super::*;
+use crate::consensus::entry::KIND_COMMAND;
 use crate::{Effect, Input};
 
 const OLD_ID: u64 = 1;
@@ -40,7 +41,7 @@ fn entry(index: u64) -> LogEntry {
         }
     };
     let data = encode_entry(&Stamp::default(), &command);
-    LogEntry { index, term: 2, kind: crate::apply::KIND_COMMAND, data }
+    LogEntry { index, term: 2, kind: KIND_COMMAND, data }
 }
 
 fn key(index: u64) -> Key {
@@ -78,14 +79,14 @@ fn restart(disk: CrashDisk) -> bool {
     let config = ReplicaConfig { id, ..ReplicaConfig::default() };
     let mut replica = boot::boot(&disk, recovered, config, Duration::ZERO).unwrap();
     if !is_recovered {
-        assert_eq!((last, replica.log.consensus.members().voters.len()), (Some(LAST), 3));
+        assert_eq!((last, replica.state.log.consensus.members().voters.len()), (Some(LAST), 3));
         return false;
     }
     // It leads at once, and has all entries.
     let batch = replica.step(Duration::ZERO, 1, []);
     assert!(batch.iter().any(|effect| matches!(effect, Effect::Append(_))), "{batch:?}");
     replica.step(Duration::ZERO, 1, [Input::Log(LogEvent::Appended { is_space_low: false })]);
-    assert!(replica.role.is_leader);
+    assert!(replica.state.role.is_leader);
     assert!((5..=LAST).all(|index| replica.view().kv().get(&key(index)).is_some()));
     assert!(replica.view().at().0 > 1_000_000_000_000, "{:?}", replica.view().at());
     assert_eq!(replica.view().system().cluster_id, Uuid::from_u128(7));

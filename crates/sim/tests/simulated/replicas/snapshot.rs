@@ -1,6 +1,6 @@
 //! Snapshot files of the test's servers, in memory.
 
-use tribune_replica::*;
+use tribune_replica::{RestoredState, *};
 use tribune_state::codec::DataFormat;
 
 /// A snapshot file.
@@ -19,14 +19,14 @@ impl Snapshot {
         Snapshot { index, term, members, records: records(view) }
     }
 
-    pub fn load(&self) -> boot::RestoredState {
+    pub fn load(&self) -> RestoredState {
         let mut restore = tribune_state::Restore::default();
         restore.load(&self.records).expect("a snapshot");
         let (term, members) = (self.term, self.members.clone());
         let store = restore.finish().expect("a complete snapshot");
         let snapshot_bytes = self.records.len() as u64;
         let format = DataFormat::Two;
-        boot::RestoredState { store, term, members, snapshot_bytes, format }
+        RestoredState { store, term, members, snapshot_bytes, format }
     }
 }
 
