@@ -37,11 +37,9 @@ pub enum Effect {
 /// A node to read for an alias check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Follow {
-    /// The check.
     pub check: CheckId,
     /// The number of the check's registration.
     pub generation: u64,
-    /// The node.
     pub node: NodeName,
     /// The indexes of the last read. Wait for newer ones, for some minutes at most.
     pub after: SeenIndexes,
@@ -61,7 +59,6 @@ pub enum Change {
 pub enum Note {
     /// A check has another status, or its first result gives the reason for its status.
     CheckChanged {
-        /// The check.
         check: CheckId,
         /// Its service, empty for a check of the node.
         service: ServiceId,
@@ -72,28 +69,19 @@ pub enum Note {
     },
     /// A check changes too often and is held at its worse status from now on.
     Held {
-        /// The check.
         check: CheckId,
         /// The points of its flap damping.
         points: u32,
     },
     /// A held check has been stable for long enough and is released.
-    Released {
-        /// The check.
-        check: CheckId,
-    },
+    Released { check: CheckId },
     /// The end of the file of registrations was damaged and is ignored.
     Torn {
         /// The length of the damaged end.
         bytes: usize,
     },
     /// A check on disk is no longer valid, and is dropped.
-    NotRestored {
-        /// The check.
-        check: CheckId,
-        /// The reason.
-        why: String,
-    },
+    NotRestored { check: CheckId, why: String },
     /// A check was replaced by another one with the same id.
     CheckReplaced {
         /// The id.
@@ -105,14 +93,12 @@ pub enum Note {
     },
     /// A check was registered again with another definition.
     CheckRedefined {
-        /// The check.
         check: CheckId,
         /// The names of the fields that differ. Their values may be secrets.
         changed: Vec<String>,
     },
     /// The interval of a check is below the minimum.
     IntervalRaised {
-        /// The check.
         check: CheckId,
         /// The interval in its definition.
         configured: Duration,
@@ -120,24 +106,11 @@ pub enum Note {
         every: Duration,
     },
     /// No port is free for this check's listener: the check does not use its proxy.
-    NotExposed {
-        /// The check.
-        check: CheckId,
-    },
+    NotExposed { check: CheckId },
     /// A service was removed because this check was critical for longer than its definition allows.
-    ServiceRemoved {
-        /// The service.
-        service: ServiceId,
-        /// Its name.
-        name: ServiceName,
-        /// The check.
-        check: CheckId,
-    },
+    ServiceRemoved { service: ServiceId, name: ServiceName, check: CheckId },
     /// The catalog has a service or check that is not registered here. The agent removes it.
-    NotOurs {
-        /// Its id.
-        id: String,
-    },
+    NotOurs { id: String },
     /// Another agent that is alive has the name of this one. Nothing is written until it is gone.
     NameTaken {
         /// The address of its node.

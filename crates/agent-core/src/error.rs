@@ -20,6 +20,9 @@ pub enum RequestError {
     Stopping,
     #[error(transparent)]
     Denied(tribune_state::acl::Denial),
+    /// The change is in effect, but a restart would lose it.
+    #[error("registered, but not kept on disk: {0}")]
+    NotSaved(String),
 }
 
 impl RequestError {

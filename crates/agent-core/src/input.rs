@@ -55,7 +55,6 @@ pub enum WriteResult {
 /// The result of a probe, for the core.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeResult {
-    /// The check.
     pub check: CheckId,
     /// The number of the check's registration.
     pub generation: u64,
@@ -105,7 +104,6 @@ pub struct SeenIndexes {
 pub enum Request {
     /// Register a service and its checks.
     RegisterService {
-        /// The definition.
         definition: Box<ServiceDefinition>,
         /// True to remove the service's checks that the definition does not have.
         replace_existing_checks: bool,
@@ -162,7 +160,6 @@ pub struct Declarations {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeclaredService {
-    /// The definition.
     pub definition: ServiceDefinition,
     /// The file with line and column, for errors: `web.hcl:3:9`.
     pub source: String,
@@ -171,7 +168,6 @@ pub struct DeclaredService {
 /// An update of a TTL check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TtlUpdate {
-    /// The check.
     pub check: CheckId,
     /// The new status.
     pub status: CheckStatus,

@@ -283,7 +283,7 @@ impl AgentCore {
         let Err(why) = saved else { return };
         let on_disk = self.state.journal.saved;
         for (id, _) in self.waiting.extract_if(.., |_, waiting| waiting.saved > on_disk) {
-            let error = RequestError::Refused(format!("registered, but not kept on disk: {why}"));
+            let error = RequestError::NotSaved(why.clone());
             self.state.effects.push(Effect::Reply(id, Err(error)));
         }
     }

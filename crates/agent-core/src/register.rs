@@ -106,7 +106,9 @@ pub(crate) fn put_ready(
         put_check(state, check, origin);
     }
     if replace_existing_checks {
-        drop_others(state, &of, &ids);
+        for id in state.checks.of_service(&of).iter().filter(|id| !ids.contains(*id)) {
+            drop_check(state, id);
+        }
     }
 }
 
@@ -358,14 +360,6 @@ fn resume_ttl(state: &mut State, id: &CheckId, restored: Option<PersistedState>)
     if let Some(latest) = state.schedule.timers.get(&timer) {
         let at = Duration::from_millis(until.saturating_sub(state.settings.wall_ms_at_zero));
         state.schedule.timers.set(timer, at.max(state.now).min(latest));
-    }
-}
-
-fn drop_others(state: &mut State, service: &ServiceId, ids: &BTreeSet<CheckId>) {
-    for id in state.checks.of_service(service) {
-        if !ids.contains(&id) {
-            drop_check(state, &id);
-        }
     }
 }
 

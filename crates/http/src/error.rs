@@ -100,7 +100,7 @@ impl From<RequestError> for HttpError {
         match error {
             RequestError::Invalid(_) => HttpError::bad(text),
             RequestError::NotFound(_) => HttpError::new(StatusCode::NOT_FOUND, text),
-            RequestError::Refused(_) => HttpError::internal(text),
+            RequestError::Refused(_) | RequestError::NotSaved(_) => HttpError::internal(text),
             RequestError::Denied(why) => why.into(),
             RequestError::Stopping => ClusterError::Stopping.into(),
         }

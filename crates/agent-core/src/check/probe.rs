@@ -11,7 +11,6 @@ use tribune_state::ids::CheckId;
 /// One probe to run, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeRequest {
-    /// The check.
     pub check: CheckId,
     /// The check's registration. A result for an earlier one is dropped.
     pub generation: u64,
@@ -85,7 +84,6 @@ pub struct HttpProbe {
     pub method: String,
     /// Headers by name; `Host` names the host.
     pub headers: BTreeMap<String, Vec<String>>,
-    /// The body.
     pub body: String,
     /// True to follow redirects.
     pub follow_redirects: bool,

@@ -362,13 +362,9 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
 }
 
 fn remove_service(state: &mut State, id: &CheckId) {
-    let Some(service) = state.checks.get(id).map(|check| check.persisted.service.clone()) else {
-        return;
-    };
-    let Some(name) = state.services.get(&service).map(|registered| registered.row.service.clone())
-    else {
-        return;
-    };
+    let Some(check) = state.checks.get(id) else { return };
+    let Some(registered) = state.services.get(&check.persisted.service) else { return };
+    let (service, name) = (check.persisted.service.clone(), registered.row.service.clone());
     if register::remove_service(state, &service).is_ok() {
         let note = Note::ServiceRemoved { service, name, check: id.clone() };
         state.effects.push(Effect::Note(note));
