@@ -20,6 +20,7 @@ pub mod run;
 pub mod scenario;
 pub mod seeds;
 pub mod server;
+pub mod simulated;
 pub mod stats;
 pub mod stepped_disk;
 pub mod trace;

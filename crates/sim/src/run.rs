@@ -3,26 +3,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use crate::simulated::Simulated;
 use crate::stats::Stats;
-use crate::trace::Trace;
-use crate::violation::{RuleResult, Violation};
+use crate::violation::Violation;
 use crate::workload::{Scale, WorldName};
 use crate::{agent, feed, pool, push, server};
-
-/// A world of any kind.
-pub trait Simulated {
-    /// Runs the world to its end.
-    ///
-    /// # Errors
-    /// The first broken rule.
-    fn run(&mut self) -> RuleResult;
-    /// The virtual time.
-    fn now(&self) -> Duration;
-    fn stats(&mut self) -> &mut Stats;
-    fn trace(&mut self) -> &mut Trace;
-    /// The names and lengths of the files on its disk.
-    fn files(&self) -> Vec<(String, u64)>;
-}
 
 /// The result of a world.
 #[derive(Clone, Debug)]

@@ -1,14 +1,15 @@
 //! Choices that a run makes for its worlds, so that a rare situation happens in most of them. The
 //! seed decides everything else.
 
-use std::fmt::{self, Debug};
+use std::fmt;
+use std::fmt::Debug;
 
 use anyhow::ensure;
 use clap::builder::RangedU64ValueParser;
 
-use crate::server::setup::{CLUSTER_FAULTS, FAULTS, Fault};
-use crate::server::trouble::{TROUBLES, TroubleKind};
-use crate::workload::WorldName::{self, Datacenter, Pool, Restore, Server};
+use crate::server::faults::{CLUSTER_FAULTS, FAULTS, Fault, TROUBLES, TroubleKind};
+use crate::workload::WorldName;
+use crate::workload::WorldName::{Datacenter, Pool, Restore, Server};
 
 /// The default leaves every choice to the seed.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]

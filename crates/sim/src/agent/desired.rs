@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribune_agent_core::{Declarations, DeclaredService, Request, TtlUpdate};
 use tribune_api::agent::{CheckRegistration, ServiceDefinition};
-use tribune_state::catalog::CheckStatus;
+use tribune_state::catalog::{CheckStatus, NodeRow};
 
 /// The address of all services on the agent.
 pub const HOST: &str = "10.0.0.1";
@@ -208,3 +208,20 @@ impl Desired {
         }
     }
 }
+
+/// The agent's node.
+pub const NODE: &str = "node1";
+
+/// The row of the agent's node.
+pub fn node() -> NodeRow {
+    NodeRow {
+        id: "11111111-2222-3333-4444-555555555555".into(),
+        node: NODE.into(),
+        address: HOST.into(),
+        datacenter: "dc1".into(),
+        ..NodeRow::default()
+    }
+}
+
+/// The ports of services and targets.
+pub const PORTS: std::ops::Range<u16> = 8000..8008;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tribune_agent_core::{Effect, Input, ProbeRequest, Save};
 
 use super::invariants::{RuleResult, Violation, journal, result};
-use super::model::{self, Moment};
-use super::process::RunningProbe;
+use super::model::Moment;
+use super::process_state::RunningProbe;
 use super::world::{AgentEvent, Event, World};
-use super::{client, cluster, nemesis, targets};
+use super::{client, cluster, model, nemesis, targets};
 
 /// The usual duration of a save.
 const SAVE: Duration = Duration::from_millis(2);

@@ -9,11 +9,11 @@ use tribune_state::catalog::{
 };
 use tribune_state::{Tags, TextMap};
 
-use super::cluster::{self, Cluster};
-use super::desired::HOST;
+use super::cluster_state::Cluster;
+use super::desired::{HOST, NODE};
 use super::model::Item;
-use super::process::{self, NODE};
 use super::world::{Event, World};
+use super::{cluster, desired};
 
 /// The nodes of external writers.
 const OTHERS: [&str; 3] = ["other1", "other2", "external"];
@@ -46,11 +46,11 @@ fn next(world: &mut World) {
 /// Registers the server's own service and check on the agent's node, if they are missing.
 pub fn server(world: &mut World) {
     if world.cluster.check(SERF_HEALTH).is_none() {
-        cluster::write_external(world, register(process::node(), None, Some(SERF_HEALTH)));
+        cluster::write_external(world, register(desired::node(), None, Some(SERF_HEALTH)));
     }
     if world.setup.server && world.cluster.service(SERVER_SERVICE).is_none() {
         let server_service = Some(service(0, SERVER_SERVICE));
-        cluster::write_external(world, register(process::node(), server_service, None));
+        cluster::write_external(world, register(desired::node(), server_service, None));
     }
     world.queue.after(RECONCILE, Event::Server);
 }
@@ -73,20 +73,20 @@ pub fn step(world: &mut World) {
         }
         2..4 => {
             let row = Some(service(number, &id));
-            ("external write: service on the agent's node", register(process::node(), row, None))
+            ("external write: service on the agent's node", register(desired::node(), row, None))
         }
         4..6 => {
-            let command = register(process::node(), None, Some(&check));
+            let command = register(desired::node(), None, Some(&check));
             ("external write: check on the agent's node", command)
         }
         6..8 => match tagged(&world.cluster, number, &id) {
             Some(row) => {
-                ("external write: tags changed", register(process::node(), Some(row), None))
+                ("external write: tags changed", register(desired::node(), Some(row), None))
             }
             None => return,
         },
         8 => {
-            let mut node = process::node();
+            let mut node = desired::node();
             node.address = format!("10.9.9.{}", number % 250);
             let changed = Register { skip_node_update: false, ..bare(node) };
             ("external write: node changed", CatalogCommand::Register(Box::new(changed)))
@@ -115,7 +115,7 @@ fn tagged(cluster: &Cluster, number: u64, id: &str) -> Option<ServiceRow> {
 }
 
 fn other(node: &str) -> NodeRow {
-    NodeRow { id: String::new(), node: node.into(), address: "10.1.1.1".into(), ..process::node() }
+    NodeRow { id: String::new(), node: node.into(), address: "10.1.1.1".into(), ..desired::node() }
 }
 
 fn bare(node: NodeRow) -> Register {

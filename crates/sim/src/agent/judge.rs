@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_agent_core::{Change, Effect, Input, Note};
 use tribune_state::catalog::CheckStatus;
 
+use super::client::state::ExpectedResult;
 use super::desired::{Desired, Kind};
 use super::invariants::{RuleResult, Violation, critical_time, removal_time, result};
-use super::model::{self, Expected, Item, Moment, ProbeOutcome, shows_check, shows_service};
-use super::process::{self, RunningProbe};
+use super::model::{Expected, Item, Moment, ProbeOutcome, shows_check, shows_service};
+use super::process_state::RunningProbe;
 use super::world::World;
+use super::{model, process};
 
 /// The effect of an input on the model.
 #[derive(Debug, Default)]
@@ -32,7 +34,7 @@ pub fn apply_input(
         (Input::Request(request, _), _) => {
             let Some(op) = world.clients.op_mut(*request) else { return summary };
             let expected = world.model.requested(&op.desired, now);
-            op.arrived = Some(super::client::ExpectedResult {
+            op.arrived = Some(ExpectedResult {
                 seq: world.model.seq,
                 expected,
                 wrote: expected == Expected::Done

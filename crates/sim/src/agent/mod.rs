@@ -3,7 +3,9 @@
 
 pub mod client;
 pub mod cluster;
+pub mod cluster_state;
 pub mod desired;
+pub mod driver;
 pub mod effects;
 pub mod external_writers;
 pub mod invariants;
@@ -12,6 +14,7 @@ pub mod machine;
 pub mod model;
 pub mod nemesis;
 pub mod process;
+pub mod process_state;
 pub mod setup;
 pub mod targets;
 pub mod world;

@@ -2,26 +2,12 @@
 
 use std::time::Duration;
 
-use super::cluster::WriteBehavior;
+use super::cluster_state::WriteBehavior;
 use super::invariants::RuleResult;
-use super::process::{self, End};
-use super::setup::Fault;
+use super::process;
+use super::process::End;
+use super::setup::{Fault, LastingFault};
 use super::world::{AgentEvent, Event, World};
-
-/// A fault that lasts for a while.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastingFault {
-    /// The cluster mistreats writes.
-    WriteBehavior,
-    /// Reads of the catalog are slow.
-    Reads,
-    /// Calls of the disk fail.
-    Errors,
-    /// The disk is full.
-    Full,
-    /// The disk is slow.
-    Slow,
-}
 
 /// All lasting faults.
 const LASTING: [LastingFault; 5] = [

@@ -1,75 +1,17 @@
 //! The process of the agent. It uses events where production uses a task, a timer and a thread for
 //! saves.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribune_agent_core::{AgentCore, Input, ProbeResult, Save, Settings, read_registrations};
-use tribune_state::View;
-use tribune_state::catalog::{CheckRow, NodeRow, ServiceRow};
+use tribune_agent_core::{AgentCore, Input, Settings, read_registrations};
 
+use super::desired::node;
 use super::invariants::{RuleResult, Violation, restart};
 use super::model::Moment;
+use super::process_state::{Agent, RunningProbe};
 use super::world::{AgentEvent, Event, World};
-use super::{client, desired, effects, judge};
-
-/// The agent's node.
-pub const NODE: &str = "node1";
-
-/// A running process.
-#[derive(Debug)]
-pub struct Agent {
-    pub core: AgentCore,
-    pub wall_ms_at_zero: u64,
-    /// The published services and checks.
-    pub services: BTreeMap<String, Arc<ServiceRow>>,
-    pub checks: BTreeMap<String, Arc<CheckRow>>,
-    /// The running probes.
-    pub probes: BTreeMap<u64, RunningProbe>,
-    /// The current save, and the last change in it.
-    pub saving: Option<(Save, u64)>,
-    /// True while a write to the catalog is pending.
-    pub is_proposing: bool,
-    /// The state that a slow read will return.
-    pub reading: Option<View>,
-    /// The last outputs of each check, each with the time when it began.
-    pub said: BTreeMap<String, VecDeque<(Duration, String)>>,
-    /// The time of the next timer event.
-    timer_at: Option<Duration>,
-    timer: u64,
-}
-
-impl Agent {
-    /// Records the output of a check.
-    pub fn says(&mut self, check: &str, output: &str, now: Duration) {
-        let said = self.said.entry(check.to_owned()).or_default();
-        if said.back().is_none_or(|(_, last)| last != output) {
-            said.push_back((now, output.to_owned()));
-        }
-        if said.len() > SAID_MAX {
-            said.pop_front();
-        }
-    }
-
-    /// True if the check had this output at any time since `since`.
-    pub fn said_since(&self, check: &str, output: &str, since: Duration) -> bool {
-        let Some(said) = self.said.get(check) else { return false };
-        let ends = said.iter().skip(1).map(|(next, _)| *next).chain([Duration::MAX]);
-        said.iter().zip(ends).any(|((_, text), end)| text == output && end >= since)
-    }
-}
-
-/// The maximum number of recorded outputs per check.
-const SAID_MAX: usize = 256;
-
-/// A running probe.
-#[derive(Debug)]
-pub struct RunningProbe {
-    pub result: ProbeResult,
-    pub incarnation: u64,
-    pub began: super::machine::Mark,
-}
+use super::{client, effects, judge};
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,17 +126,6 @@ fn settings(world: &mut World, wall_ms_at_zero: u64) -> Settings {
         persist: true,
         wall_ms_at_zero,
         ..Settings::for_node(node(), seed)
-    }
-}
-
-/// The row of the agent's node.
-pub fn node() -> NodeRow {
-    NodeRow {
-        id: "11111111-2222-3333-4444-555555555555".into(),
-        node: NODE.into(),
-        address: desired::HOST.into(),
-        datacenter: "dc1".into(),
-        ..NodeRow::default()
     }
 }
 

@@ -145,3 +145,18 @@ impl Setup {
         }
     }
 }
+
+/// A fault that lasts for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastingFault {
+    /// The cluster mistreats writes.
+    WriteBehavior,
+    /// Reads of the catalog are slow.
+    Reads,
+    /// Calls of the disk fail.
+    Errors,
+    /// The disk is full.
+    Full,
+    /// The disk is slow.
+    Slow,
+}

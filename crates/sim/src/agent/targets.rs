@@ -5,10 +5,8 @@ use std::time::Duration;
 use tribune_agent_core::{ProbeRequest, ProbeResult, ProbeSpec};
 use tribune_state::catalog::CheckStatus;
 
+use super::desired::PORTS;
 use super::world::{Event, World};
-
-/// The ports of services and targets.
-pub const PORTS: std::ops::Range<u16> = 8000..8008;
 
 /// The behaviour of a target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,26 +1,20 @@
-//! One agent's world. It passes each event to the part that handles it. Storms with faults and
-//! requests alternate with calms. At the end of each calm, the catalog must have converged.
+//! The state of one agent's world, and its events.
 
 use std::time::Duration;
 
-use tribune_agent_core::{Input, RequestId, WriteResult};
-use tribune_storage::Disk as _;
+use tribune_agent_core::{RequestId, WriteResult};
 use tribune_storage::crash_disk::CrashDisk;
 
-use super::client::{self, Clients};
-use super::cluster::{self, Cluster};
-use super::invariants::{
-    RuleResult, Rules, Violation, converges, critical_time, removal_time, result,
-};
+use super::client::state::Clients;
+use super::cluster_state::Cluster;
+use super::invariants::Rules;
 use super::machine::Host;
 use super::model::Model;
-use super::process::{self, Agent, End};
-use super::setup::{Fault, Setup};
-use super::targets::{self, PORTS, Targets};
-use super::{external_writers, nemesis};
+use super::process_state::Agent;
+use super::setup::{Fault, LastingFault, Setup};
+use super::targets::Targets;
 use crate::queue::Queue;
 use crate::rng::{Rng, Stream};
-use crate::run::Simulated;
 use crate::stats::Stats;
 use crate::trace::Trace;
 
@@ -48,7 +42,7 @@ pub enum Event {
     /// A fault that waited for a save.
     InjectFault(Fault),
     /// The end of a lasting fault.
-    Heal(nemesis::LastingFault),
+    Heal(LastingFault),
     /// The next search for overdue events.
     Audit,
 }
@@ -104,46 +98,8 @@ pub struct World {
     pub trace: Trace,
 }
 
-/// How much longer than one and a half intervals the output of a check may be missing in the
-/// catalog.
-const OUTPUT_SLACK: Duration = Duration::from_secs(10);
-
-/// The maximum number and duration of waits for a pending write at the end of a calm.
-const WRITES_AWAITED_MAX: u32 = 50;
-const WRITE_AWAITED: Duration = Duration::from_millis(20);
-
-/// How often the world searches for overdue events.
-const AUDIT: Duration = Duration::from_secs(2);
-
-/// The length of a calm, in addition to the agent's intervals: enough for the longest suspension,
-/// restart, retry and late write.
-const CALM: Duration = Duration::from_secs(100);
-
-impl Simulated for World {
-    fn run(&mut self) -> RuleResult {
-        self.run_all()
-    }
-
-    fn now(&self) -> Duration {
-        self.queue.now()
-    }
-
-    fn stats(&mut self) -> &mut Stats {
-        &mut self.stats
-    }
-
-    fn trace(&mut self) -> &mut Trace {
-        &mut self.trace
-    }
-
-    fn files(&self) -> Vec<(String, u64)> {
-        let names = self.disk.list().unwrap_or_default();
-        names.into_iter().map(|name| (name.clone(), self.disk.len(&name).unwrap_or(0))).collect()
-    }
-}
-
 impl World {
-    /// Creates a world and schedules its first events.
+    /// Creates a world without events.
     pub fn new(setup: Setup) -> World {
         let seed = setup.seed;
         let disk = Rng::disk(seed, 0);
@@ -155,7 +111,7 @@ impl World {
             targets: Rng::new(seed, Stream::Targets),
             external_writers: Rng::new(seed, Stream::ExternalWriters),
         };
-        let mut world = World {
+        World {
             queue: Queue::default(),
             disk,
             host: Host::new(setup.clock_per_mille),
@@ -170,16 +126,7 @@ impl World {
             trace: Trace::default(),
             rng,
             setup,
-        };
-        external_writers::begin(&mut world);
-        world.queue.at(Duration::ZERO, Event::Start);
-        client::begin(&mut world);
-        for at in 0..PORTS.len() {
-            targets::change(&mut world, at);
         }
-        nemesis::schedule_next(&mut world);
-        world.queue.after(AUDIT, Event::Audit);
-        world
     }
 
     /// The virtual time.
@@ -198,148 +145,5 @@ impl World {
         let during = self.agent.as_ref().is_some_and(|agent| agent.is_proposing);
         self.stats.count_fault(what, during);
         self.note("fault", u64::from(during), format_args!("{what}"));
-    }
-
-    fn run_all(&mut self) -> RuleResult {
-        let (storm, sync) = (self.setup.storm, self.setup.sync_interval);
-        let calm = CALM + sync * 5 / 2 + self.setup.output_interval * 2;
-        while self.now() < self.setup.duration {
-            nemesis::enable(self);
-            self.run_until(self.now() + storm)?;
-            nemesis::disable(self);
-            self.run_until(self.now() + calm)?;
-            self.quiet()?;
-        }
-        // After a restart, the catalog must converge again.
-        process::crash(self, End::Clean, "the end")?;
-        self.run_until(self.now() + calm)?;
-        self.quiet()?;
-        let (all, during) = {
-            let disk = self.disk.state();
-            (disk.stats, disk.stats_during)
-        };
-        self.stats.disk(&all, &during);
-        Ok(())
-    }
-
-    fn run_until(&mut self, end: Duration) -> RuleResult {
-        while let Some(event) = self.queue.pop() {
-            self.happen(event)?;
-            if self.now() >= end {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks the catalog at the end of a calm.
-    fn quiet(&mut self) -> RuleResult {
-        for _ in 0..WRITES_AWAITED_MAX {
-            // If a check has just changed, wait for the write.
-            if self.agent.as_ref().is_none_or(|agent| !agent.is_proposing) {
-                break;
-            }
-            self.run_until(self.now() + WRITE_AWAITED)?;
-        }
-        let Some(agent) = &self.agent else {
-            let what = format!("no agent runs at {:?}, long after the last fault", self.now());
-            return Err(Violation { rule: "an agent recovers", what });
-        };
-        let wait = self.setup.output_interval * 3 / 2 + OUTPUT_SLACK;
-        let since = self.now().saturating_sub(wait);
-        let recent = |id: &str, output: &str| agent.said_since(id, output, since);
-        converges::quiet(agent, &self.cluster, self.setup.server, recent)?;
-        self.stats.count("checks after a calm", 1);
-        Ok(())
-    }
-
-    /// Checks that nothing is overdue.
-    fn audit(&mut self) -> RuleResult {
-        self.queue.after(AUDIT, Event::Audit);
-        let Some(now) = self.host.look(self.now()).filter(|_| self.agent.is_some()) else {
-            return Ok(());
-        };
-        for check in self.model.checks.values() {
-            result::rests(check, &now)?;
-            critical_time::overdue(check, &now)?;
-            removal_time::silent(check, &now)?;
-        }
-        Ok(())
-    }
-
-    fn happen(&mut self, event: Event) -> RuleResult {
-        match event {
-            Event::Agent(epoch, event) => {
-                if epoch != self.host.epoch {
-                    return Ok(());
-                }
-                if let Some(until) = self.host.paused_until(self.now()) {
-                    self.queue.at(until, Event::Agent(epoch, event));
-                    return Ok(());
-                }
-                self.agent_happens(event)
-            }
-            Event::Start => process::start(self),
-            Event::Apply => cluster::apply(self),
-            Event::Client(who) => {
-                client::step(self, who);
-                Ok(())
-            }
-            Event::GiveUp(request) => {
-                client::give_up(self, request);
-                Ok(())
-            }
-            Event::ExternalWrite => {
-                external_writers::step(self);
-                Ok(())
-            }
-            Event::Server => {
-                external_writers::server(self);
-                Ok(())
-            }
-            Event::Target(at) => {
-                targets::change(self, at);
-                Ok(())
-            }
-            Event::NextFault => nemesis::inject_next(self),
-            Event::InjectFault(fault) => nemesis::inject(self, fault),
-            Event::Heal(fault) => {
-                nemesis::heal(self, fault);
-                Ok(())
-            }
-            Event::Audit => self.audit(),
-        }
-    }
-
-    fn agent_happens(&mut self, event: AgentEvent) -> RuleResult {
-        match event {
-            AgentEvent::Timer(timer) => process::ring(self, timer),
-            AgentEvent::Request(request) => match client::request_of(self, request) {
-                Some(ask) => process::step(self, Input::Request(request, Box::new(ask))),
-                None => Ok(()),
-            },
-            AgentEvent::Probed(number) => process::probed(self, number),
-            AgentEvent::Reported(result) => {
-                if result == WriteResult::Failed {
-                    self.clients.write_failed();
-                }
-                if let Some(agent) = &mut self.agent {
-                    agent.is_proposing = false;
-                }
-                process::step(self, Input::Proposed(result))
-            }
-            AgentEvent::CatalogRead => {
-                let view = self.agent.as_mut().and_then(|agent| agent.reading.take());
-                match view {
-                    Some(view) => {
-                        let snapshot = cluster::snapshot(&view);
-                        process::step(self, Input::Catalog(Box::new(snapshot)))
-                    }
-                    None => Ok(()),
-                }
-            }
-            AgentEvent::Saved => process::saved(self),
-            AgentEvent::Woken(span) => process::step(self, Input::Suspended(span)),
-        }
     }
 }

@@ -18,7 +18,7 @@ use super::server::{Message, Server};
 use super::stale_read::StaleRead;
 use crate::queue::Queue;
 use crate::rng::{Rng, Stream};
-use crate::run::Simulated;
+use crate::simulated::Simulated;
 use crate::stats::Stats;
 use crate::trace::Trace;
 use crate::violation::{RuleResult, hold};

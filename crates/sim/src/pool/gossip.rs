@@ -9,8 +9,10 @@ use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Tags};
 use tribune_replica::clusters::CLUSTER;
 use tribune_replica::{Input as ReplicaInput, agents};
 
-use crate::gossip_node::{self, DATACENTER, Description, GOSSIP_PORT, Node, UPDATE_INTERVAL};
-use crate::pool::machine::{Machine, Part};
+use crate::gossip_node;
+use crate::gossip_node::{DATACENTER, Description, GOSSIP_PORT, Node, UPDATE_INTERVAL};
+use crate::pool::machine::Machine;
+use crate::pool::setup::Part;
 use crate::pool::world::{Event, ProcessEvent, World};
 use crate::pool::{process, rules};
 use crate::violation::RuleResult;

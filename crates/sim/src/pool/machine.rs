@@ -5,20 +5,8 @@ use tribune_storage::crash_disk::CrashDisk;
 use uuid::Uuid;
 
 use crate::pool::process::Process;
+use crate::pool::setup::Part;
 use crate::rng::Rng;
-
-/// The part of a machine in the pool.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    /// A server that forms the cluster with the others.
-    Server { expected: u32 },
-    /// An empty server that comes later.
-    Newcomer { expected: u32 },
-    /// A server that started a cluster of its own before it joined the pool.
-    Foreign,
-    /// A client agent.
-    Client,
-}
 
 /// A machine.
 #[derive(Debug)]

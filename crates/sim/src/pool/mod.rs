@@ -4,6 +4,7 @@
 //!
 //! Disks work, and messages arrive. The other worlds have those faults.
 
+pub mod driver;
 pub mod gossip;
 pub mod machine;
 pub mod nemesis;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::pool::machine::Part;
 use crate::pool::process;
+use crate::pool::setup::Part;
 use crate::pool::world::{Event, World};
 
 /// How long a process is away.

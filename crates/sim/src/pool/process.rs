@@ -21,7 +21,8 @@ use tribune_storage::{LogEvent, SnapshotDownload, Wal, WalOptions};
 use uuid::Uuid;
 
 use crate::gossip_node::{DATACENTER, Node};
-use crate::pool::machine::{Machine, Part};
+use crate::pool::machine::Machine;
+use crate::pool::setup::Part;
 use crate::pool::world::{Event, ProcessEvent, World};
 use crate::pool::{gossip, rules};
 use crate::violation::{RuleResult, Violation};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tribune_state::Key;
 use uuid::Uuid;
 
-use crate::pool::machine::Part;
 use crate::pool::process;
+use crate::pool::setup::Part;
 use crate::pool::world::World;
 use crate::violation::{RuleResult, hold};
 

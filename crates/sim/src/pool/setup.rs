@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::pool::machine::Part;
 use crate::rng::{Rng, Stream};
 use crate::workload::Scale;
 
@@ -64,4 +63,17 @@ impl Setup {
             moves_all: servers > 1 && rng.chance(500),
         }
     }
+}
+
+/// The part of a machine in the pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// A server that forms the cluster with the others.
+    Server { expected: u32 },
+    /// An empty server that comes later.
+    Newcomer { expected: u32 },
+    /// A server that started a cluster of its own before it joined the pool.
+    Foreign,
+    /// A client agent.
+    Client,
 }

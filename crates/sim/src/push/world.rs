@@ -24,7 +24,7 @@ use super::past::{check_at, check_diff};
 use super::safety;
 use crate::queue::Queue;
 use crate::rng::{Rng, Stream};
-use crate::run::Simulated;
+use crate::simulated::Simulated;
 use crate::stats::Stats;
 use crate::trace::Trace;
 use crate::violation::{RuleResult, hold};

@@ -1,7 +1,6 @@
 //! The gossip pool of the servers and the client agents. Each process runs the production code, and
 //! its packets and streams pass the simulated network.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Member, MemberEvent};
@@ -9,42 +8,23 @@ use tribune_replica::clusters::{CLUSTER, ClusterTag};
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{Input as ReplicaInput, agents};
 
-use crate::gossip_node::{self, DATACENTER, Description, GOSSIP_PORT, Node, UPDATE_INTERVAL};
+use crate::gossip_node;
+use crate::gossip_node::{DATACENTER, Description, Node, UPDATE_INTERVAL};
+use crate::server::addresses::{address, machine_at, name};
 use crate::server::agents::requests;
+use crate::server::event::{Event, GossipEvent};
 use crate::server::invariants::{RuleResult, pool};
-use crate::server::machine::Host;
+use crate::server::machine::{Host, Identity};
 use crate::server::network;
-use crate::server::process::config::Identity;
-use crate::server::process::replica_thread;
-use crate::server::world::{Event, World};
+use crate::server::process::inbox;
+use crate::server::setup::Machine;
+use crate::server::world::World;
 
 /// The port of servers for requests.
 const SERVER_PORT: &str = "8300";
 
 /// How long a process waits before it tries again to join a server that has not answered.
 const JOIN_AGAIN: Duration = Duration::from_secs(5);
-
-/// A machine, by its number: first the servers, then the client agents.
-pub type Machine = usize;
-
-/// An event of a process in the pool.
-#[derive(Clone, Debug)]
-pub enum GossipEvent {
-    /// A deadline may have passed.
-    Tick,
-    /// A packet arrives.
-    Packet { from: SocketAddr, bytes: Vec<u8> },
-    /// A request by TCP arrives, from a process with this epoch.
-    Request { from: Machine, epoch: u64, id: ExchangeId, bytes: Vec<u8> },
-    /// A request has its answer or has failed.
-    Reply(ExchangeId, Result<Vec<u8>, String>),
-    /// The process joins this server.
-    Join(Machine),
-    /// The process leaves the pool.
-    Leave,
-    /// The members have changed.
-    Update,
-}
 
 fn describe_machine(world: &World, machine: Machine) -> Description {
     let (name, address) = (name(world, machine), address(world, machine));
@@ -64,28 +44,6 @@ fn describe_machine(world: &World, machine: Machine) -> Description {
         }
     };
     Description { name, address, tags }
-}
-
-/// The name of a machine's node.
-pub fn name(world: &World, machine: Machine) -> String {
-    match world.servers.get(machine) {
-        Some(server) => format!("server{}", server.identity.node),
-        None => format!("agent{machine}"),
-    }
-}
-
-fn address(world: &World, machine: Machine) -> SocketAddr {
-    let (net, number) = match world.servers.get(machine) {
-        Some(server) => (0, server.identity.node),
-        None => (1, machine),
-    };
-    let [.., high, low] = number.to_be_bytes();
-    SocketAddr::from(([10, net, high, low], GOSSIP_PORT))
-}
-
-/// The machine that has an address now.
-pub fn machine_at(world: &World, to: SocketAddr) -> Option<Machine> {
-    (0..world.nodes.len()).find(|machine| address(world, *machine).ip() == to.ip())
 }
 
 /// The host of a machine.
@@ -305,6 +263,6 @@ fn update(world: &mut World, machine: Machine) -> RuleResult {
         return requests::set_servers(world, agent);
     }
     let agents = agents::agents(&members, DATACENTER);
-    replica_thread::send(world, machine, ReplicaInput::Pool { agents, is_complete });
+    inbox::send(world, machine, ReplicaInput::Pool { agents, is_complete });
     Ok(())
 }

@@ -3,9 +3,11 @@
 
 use tribune_replica::clusters::ClusterTag;
 
+use crate::server::addresses;
+use crate::server::faults::End;
 use crate::server::invariants::ServerRules;
 use crate::server::machine::Server;
-use crate::server::process::life::{self, End};
+use crate::server::process::life;
 use crate::server::world::World;
 
 /// The rate of servers that are replaced by others with a new name and address.
@@ -48,7 +50,7 @@ fn may_lose(world: &World, lost: usize) -> bool {
         let members = process.replica.members();
         let (voters, learners) = (&members.voters, &members.learners);
         let all = voters.iter().chain(learners).chain(&members.old_voters);
-        let is_gone = |id: &&u64| **id == lost_id || life::server_of(world, **id).is_none();
+        let is_gone = |id: &&u64| **id == lost_id || addresses::server_of(world, **id).is_none();
         let gone = all.filter(is_gone).count();
         gone * 2 < voters.len()
     })

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use tribune_replica::clusters::ClusterTag;
 use tribune_storage::crash_disk::CrashDisk;
 
 use crate::rng::Rng;
+use crate::server::faults::{Fault, FaultTiming};
 use crate::server::invariants::ServerRules;
 use crate::server::invariants::lock::RunningTime;
-use crate::server::nemesis::FaultTiming;
-use crate::server::process::Process;
-use crate::server::process::config::Identity;
-use crate::server::setup::Fault;
+use crate::server::process::state::Process;
+use crate::server::setup::Setup;
 
 /// A server: its machine, and the process if one is running.
 #[derive(Debug)]
@@ -196,5 +196,35 @@ impl Host {
     /// Changes the wall clock.
     pub fn wall_jump(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
+    }
+}
+
+/// The identity of a server's data directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Identity {
+    /// The Raft id. An empty directory gets a new one.
+    pub raft_id: u64,
+    /// The number in its name and its address.
+    pub node: usize,
+    /// The cluster of its data.
+    pub cluster: ClusterTag,
+    /// The number of servers that form a new cluster; 0 to wait for an existing one.
+    pub bootstrap_expect: u32,
+    /// The number of starts.
+    pub boot_count: u64,
+}
+
+impl Identity {
+    /// The identity of a new server with this number.
+    pub fn new(setup: &Setup, number: usize, rng: &mut Rng) -> Identity {
+        let joins_later = setup.bootstrap_expect == 1 && number > 0;
+        let bootstrap_expect = if joins_later { 0 } else { setup.bootstrap_expect };
+        Identity {
+            raft_id: rng.any(),
+            node: number,
+            cluster: ClusterTag::Empty,
+            bootstrap_expect,
+            boot_count: 0,
+        }
     }
 }

@@ -2,25 +2,12 @@
 
 use std::time::Duration;
 
+use crate::server::event::Event;
+use crate::server::faults::{End, Fault, FaultTiming, LastingFault, NetworkFault};
 use crate::server::machine::Server;
-use crate::server::network::{self, NetworkFault};
-use crate::server::process::life::{self, End};
-use crate::server::setup::Fault;
-use crate::server::world::{Event, World};
-use crate::server::{agents, lost_data};
-
-/// A fault that lasts for a while.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastingFault {
-    /// Calls of the disk fail.
-    Errors,
-    /// The disk is full.
-    Full,
-    /// The disk is slow.
-    Slow,
-    /// The monotonic clock has a wrong rate.
-    ClockRate,
-}
+use crate::server::process::life;
+use crate::server::world::World;
+use crate::server::{agents, lost_data, network};
 
 const LASTING_FAULTS: [LastingFault; 4] =
     [LastingFault::Errors, LastingFault::Full, LastingFault::Slow, LastingFault::ClockRate];
@@ -66,16 +53,6 @@ const CLOCK_GAP_MAX: Duration = Duration::from_secs(600);
 const WAITS_FOR_SNAPSHOT_PER_MILLE: u64 = 250;
 const WAITS_FOR_BATCH_PER_MILLE: u64 = 350;
 
-/// When a fault occurs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultTiming {
-    Anything,
-    Snapshot,
-    Batch,
-    /// The server votes for another one.
-    Vote,
-}
-
 /// The rate of faults that follow the one before soon, and the mean time between the two.
 const SOON_PER_MILLE: u32 = 300;
 const SOON: Duration = Duration::from_millis(500);
@@ -120,20 +97,6 @@ fn victim(world: &mut World) -> usize {
     let any = world.rng.nemesis.place(world.servers.len());
     let strikes_leader = world.rng.nemesis.chance(STRIKES_LEADER_PER_MILLE);
     world.leader().filter(|_| strikes_leader).unwrap_or(any)
-}
-
-/// To be called when a server starts an operation. Injects a fault that waits for it, at a random
-/// time within `length`.
-pub fn start_operation(world: &mut World, server: usize, what: FaultTiming, length: Duration) {
-    if !world.faults_enabled {
-        return;
-    }
-    let waiting = &mut world.servers[server].host.waiting;
-    if let Some(at) = waiting.iter().position(|(_, within)| *within == what) {
-        let (fault, _) = waiting.swap_remove(at);
-        let delay = world.rng.nemesis.between(Duration::ZERO, length);
-        world.queue.after(delay, Event::InjectFault(server, fault));
-    }
 }
 
 /// Injects a fault of a server, or of all.

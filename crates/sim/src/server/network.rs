@@ -1,57 +1,19 @@
 //! The network between the servers and the client agents: it delays messages, loses and repeats
 //! some, and separates machines. Every message goes through its bytes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tribune_replica::{Input, MessageBody, MessageKind, ServerMessage};
 
-use crate::rng::{Rng, Stream};
-use crate::server::gossip::Machine;
+use crate::server::addresses;
+use crate::server::event::Event;
+use crate::server::faults::{Fault, FaultTiming, NetworkFault};
 use crate::server::invariants::{RuleResult, lease, resources};
-use crate::server::nemesis::{self, FaultTiming};
-use crate::server::process::{life, replica_thread};
-use crate::server::setup::{Fault, Setup};
-use crate::server::world::{Event, World};
-
-/// A fault of the network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NetworkFault {
-    /// The machines are split into two groups.
-    Split,
-    /// The messages of one server are lost, or those to it.
-    OneWay,
-    /// Two servers cannot reach each other, but all others.
-    Link,
-    /// The leader cannot reach the others.
-    IsolatedLeader,
-    /// The same, again and again.
-    FlappingLeader,
-    /// Many messages are late, lost or repeated.
-    Bad,
-}
-
-/// The network.
-#[derive(Debug)]
-pub struct Network {
-    rng: Rng,
-    /// The mean delay of a message.
-    delay: Duration,
-    usual_delay: Duration,
-    lost_per_mille: u32,
-    repeated_per_mille: u32,
-    /// The pairs of sender and receiver whose messages are lost.
-    cut: BTreeSet<(usize, usize)>,
-    /// The bytes of the messages that have not arrived, by sender and receiver.
-    on_way_bytes: BTreeMap<(usize, usize), usize>,
-    /// The current fault, if it has had no effect yet.
-    unseen: Option<&'static str>,
-    /// The number of the current fault.
-    fault: u64,
-    /// True if the next leader is isolated directly after its election.
-    pub isolates_next_leader: bool,
-}
+use crate::server::links::Network;
+use crate::server::process::inbox;
+use crate::server::setup::Machine;
+use crate::server::world::{World, start_operation};
 
 /// How long a separation lasts, and how long each part of a flapping one.
 const LASTS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(40));
@@ -63,13 +25,8 @@ const NEW_LEADER: (Duration, Duration) = (Duration::from_secs(2), Duration::from
 /// The maximum number of changes of a flapping separation.
 const FLAPS_MAX: u64 = 20;
 
-/// The maximum mean delay of a bad network, and the rate and delay of messages that are very late.
+/// The maximum mean delay of a bad network.
 const DELAY_MAX: Duration = Duration::from_millis(150);
-const VERY_LATE_PER_MILLE: u32 = 20;
-const VERY_LATE_MAX: Duration = Duration::from_secs(3);
-
-/// After a loss, a stream sends a message again after this time.
-const RESEND_AFTER: Duration = Duration::from_millis(200);
 
 /// The number of restarts of another server while a link is cut, and the time in which they occur.
 const RESTARTS: usize = 20;
@@ -77,67 +34,6 @@ const RESTARTS_LAST: Duration = Duration::from_secs(6);
 
 /// A fault that waits for a vote begins within this time after it.
 const AFTER_VOTE: Duration = Duration::from_millis(20);
-
-impl Network {
-    pub fn new(setup: &Setup) -> Network {
-        let rng = Rng::new(setup.seed, Stream::Network);
-        Network {
-            rng,
-            delay: setup.network_delay,
-            usual_delay: setup.network_delay,
-            lost_per_mille: 0,
-            repeated_per_mille: 0,
-            cut: BTreeSet::new(),
-            on_way_bytes: BTreeMap::new(),
-            unseen: None,
-            fault: 0,
-            isolates_next_leader: false,
-        }
-    }
-
-    /// The mean delay of a message.
-    pub fn delay(&self) -> Duration {
-        self.delay
-    }
-
-    /// The delay of one message.
-    fn message_delay(&mut self) -> Duration {
-        let is_bad = self.delay > self.usual_delay;
-        let delay = self.rng.around(self.delay);
-        if is_bad && self.rng.chance(VERY_LATE_PER_MILLE) {
-            return self.rng.between(Duration::ZERO, VERY_LATE_MAX);
-        }
-        delay
-    }
-
-    /// The delay of a message on a stream. It arrives, however often the network loses it.
-    pub fn stream_delay(&mut self) -> Duration {
-        let losses = (0..).take_while(|_| self.rng.chance(self.lost_per_mille)).count();
-        self.message_delay() + RESEND_AFTER * u32::try_from(losses).unwrap_or(0)
-    }
-
-    /// True if messages arrive in both directions.
-    pub fn connects(&self, one: usize, other: usize) -> bool {
-        !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
-    }
-
-    /// Ends the current fault.
-    fn heal(&mut self) {
-        self.cut.clear();
-        self.unseen = None;
-        self.delay = self.usual_delay;
-        (self.lost_per_mille, self.repeated_per_mille) = (0, 0);
-    }
-
-    /// Loses the messages between these senders and receivers, in addition to others.
-    pub fn cut(&mut self, pairs: impl IntoIterator<Item = (Machine, Machine)>) {
-        self.cut.extend(pairs);
-    }
-
-    fn cut_both_ways(&mut self, one: usize, other: usize) {
-        self.cut.extend([(one, other), (other, one)]);
-    }
-}
 
 /// Sends the messages of a server.
 pub fn send(world: &mut World, from: usize, messages: Vec<ServerMessage>) -> RuleResult {
@@ -154,13 +50,13 @@ pub fn send(world: &mut World, from: usize, messages: Vec<ServerMessage>) -> Rul
             }
             MessageBody::Raft(raft) if raft.kind == MessageKind::VoteResponse && !raft.reject => {
                 lease::votes(world.servers[from].host.clock(world.now()))?;
-                nemesis::start_operation(world, from, FaultTiming::Vote, AFTER_VOTE);
+                start_operation(world, from, FaultTiming::Vote, AFTER_VOTE);
             }
             _ => {}
         }
         let process = world.servers[from].process.as_ref();
         let is_connected = process.is_some_and(|process| process.connections.reaches(message.to));
-        match life::server_of(world, message.to) {
+        match addresses::server_of(world, message.to) {
             Some(to) if is_connected => send_one(world, from, to, message.encode().into())?,
             _ => world.stats.count("messages without a connection", 1),
         }
@@ -230,7 +126,7 @@ pub fn deliver(world: &mut World, from: usize, to: usize, bytes: &[u8]) -> RuleR
                 process.inbox_bytes += bytes.len();
                 resources::arrived(process.inbox_bytes)?;
             }
-            replica_thread::send(world, to, Input::Message(message));
+            inbox::send(world, to, Input::Message(message));
         }
         Ok(_) => {}
         Err(error) => world.note("message", to as u64, format_args!("{error}")),

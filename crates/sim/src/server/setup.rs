@@ -6,84 +6,8 @@ use std::time::Duration;
 use tribune_storage::WalOptions;
 
 use crate::rng::{Rng, Stream};
-use crate::server::network::NetworkFault;
+use crate::server::faults::{CLUSTER_FAULTS, FAULTS, Fault};
 use crate::workload::Scale;
-
-/// A fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    /// The process is killed. The page cache remains.
-    Kill,
-    /// The machine loses power.
-    PowerLoss,
-    /// The process dies after some more disk calls.
-    KillAtCall,
-    /// The machine loses power after some more disk calls.
-    PowerLossAtCall,
-    /// The server stops normally.
-    CleanStop,
-    /// The process is suspended for a while.
-    Pause,
-    /// Reads fail for a while.
-    ReadErrors,
-    /// Writes fail for a while.
-    WriteErrors,
-    /// Syncs fail for a while.
-    SyncFailures,
-    /// The disk is full for a while.
-    FullDisk,
-    /// The disk is slow for a while.
-    SlowDisk,
-    /// The wall clock jumps forward or back.
-    WallJump,
-    /// The monotonic clock jumps forward.
-    ClockGap,
-    /// The monotonic clock runs too fast or too slowly for a while.
-    ClockRate,
-    /// The disk completes almost nothing for a while.
-    StalledDisk,
-    /// All machines lose power, or all processes are killed.
-    EndOfAll,
-    /// The process is killed directly after it has voted for another server.
-    KillAfterVote,
-    /// The data of a server is deleted. It returns with an empty directory, or another server
-    /// takes its place.
-    LostData,
-    /// A fault of the network.
-    Network(NetworkFault),
-}
-
-/// The faults that can strike a server alone.
-pub const FAULTS: [Fault; 13] = [
-    Fault::Kill,
-    Fault::PowerLoss,
-    Fault::KillAtCall,
-    Fault::PowerLossAtCall,
-    Fault::CleanStop,
-    Fault::Pause,
-    Fault::ReadErrors,
-    Fault::WriteErrors,
-    Fault::SyncFailures,
-    Fault::FullDisk,
-    Fault::SlowDisk,
-    Fault::WallJump,
-    Fault::ClockGap,
-];
-
-/// The faults of a cluster of several servers.
-pub const CLUSTER_FAULTS: [Fault; 11] = [
-    Fault::ClockRate,
-    Fault::StalledDisk,
-    Fault::EndOfAll,
-    Fault::KillAfterVote,
-    Fault::LostData,
-    Fault::Network(NetworkFault::Split),
-    Fault::Network(NetworkFault::OneWay),
-    Fault::Network(NetworkFault::Link),
-    Fault::Network(NetworkFault::IsolatedLeader),
-    Fault::Network(NetworkFault::FlappingLeader),
-    Fault::Network(NetworkFault::Bad),
-];
 
 /// The numbers of servers to choose from. Three are the most usual.
 const SERVERS: [usize; 10] = [1, 1, 2, 3, 3, 3, 3, 4, 5, 5];
@@ -205,3 +129,9 @@ impl Setup {
         setup
     }
 }
+
+/// A machine, by its number: first the servers, then the client agents.
+pub type Machine = usize;
+
+/// The node of the servers and of all sessions.
+pub const NODE: &str = "node1";

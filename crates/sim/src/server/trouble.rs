@@ -3,38 +3,10 @@
 
 use std::time::Duration;
 
+use super::faults::{End, TROUBLES, TroubleKind};
 use super::invariants::answered::Trouble;
-use super::process::life::{self, End};
+use super::process::life;
 use super::world::World;
-
-/// The troubles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TroubleKind {
-    /// The process hangs.
-    Hangs,
-    /// The machine loses its power, so that no connection ends.
-    IsOff,
-    /// The disk has no space left.
-    FullDisk,
-    /// The disk finishes nothing.
-    StalledDisk,
-    /// Nobody reaches the server.
-    Isolated,
-    /// Nobody gets what the server sends.
-    Mute,
-    /// Only another server does not get what it sends.
-    CutLink,
-}
-
-pub const TROUBLES: [TroubleKind; 7] = [
-    TroubleKind::Hangs,
-    TroubleKind::IsOff,
-    TroubleKind::FullDisk,
-    TroubleKind::StalledDisk,
-    TroubleKind::Isolated,
-    TroubleKind::Mute,
-    TroubleKind::CutLink,
-];
 
 /// A disk that finishes nothing needs this time for each call.
 const STALLED_CALL: Duration = Duration::from_secs(60);

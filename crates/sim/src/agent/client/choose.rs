@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use tribune_state::catalog::CheckStatus;
 
-use super::{Clients, spoken_for};
-use crate::agent::desired::{Desired, DesiredCheck, DesiredService, Kind, Probe};
+use super::state::Clients;
+use crate::agent::desired::{Desired, DesiredCheck, DesiredService, Kind, PORTS, Probe};
 use crate::agent::model::{Model, maintenance_id};
-use crate::agent::targets::PORTS;
 use crate::rng::Rng;
 
 /// The number of services, and of checks with their own ids.
@@ -235,4 +234,11 @@ fn port(rng: &mut Rng) -> u16 {
 
 fn pick_ms(from: &[u64], rng: &mut Rng) -> Duration {
     Duration::from_millis(rng.pick(from).copied().unwrap_or(1_000))
+}
+
+/// The TTL checks in the model.
+fn spoken_for(model: &Model) -> Vec<String> {
+    let is_ttl = |kind: &Kind| matches!(kind, Kind::Ttl(_));
+    let ids = model.checks.iter().filter(|(_, check)| is_ttl(&check.desired.kind));
+    ids.map(|(id, _)| id.clone()).collect()
 }

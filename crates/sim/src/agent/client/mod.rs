@@ -2,58 +2,17 @@
 //! checks. A client has at most one pending request, and learns only what a real client would.
 
 mod choose;
+pub mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_agent_core::{RequestError, RequestId};
 
-use super::desired::{Desired, DesiredCheck, DesiredService, Kind};
+use self::state::PendingRequest;
+use super::desired::Desired;
 use super::invariants::{RuleResult, hold, journal, read_your_writes};
 use super::model::{Expected, Item};
-use super::setup::Setup;
 use super::world::{AgentEvent, Event, World};
-
-/// A pending request.
-#[derive(Clone, Debug)]
-pub struct PendingRequest {
-    /// The client; none for the configuration files.
-    who: Option<usize>,
-    pub desired: Desired,
-    /// The expected result; none until the request has arrived.
-    pub arrived: Option<ExpectedResult>,
-    /// True if a write to the catalog has failed since the request arrived.
-    tried: bool,
-    /// True if a save has failed since the request arrived.
-    save_failed: bool,
-    given_up: bool,
-}
-
-/// The expected result of a request, and the changes that it caused.
-#[derive(Clone, Debug)]
-pub struct ExpectedResult {
-    /// The number of the change in the model.
-    pub seq: u64,
-    pub expected: Expected,
-    /// True if it changed the saved registrations.
-    pub wrote: bool,
-    /// The changed services and checks.
-    pub items: BTreeSet<Item>,
-}
-
-/// All clients and their pending requests.
-#[derive(Debug)]
-pub struct Clients {
-    waits: Vec<bool>,
-    ops: BTreeMap<RequestId, PendingRequest>,
-    next: u64,
-    versions: u64,
-    /// The last registration with each id, which a client may repeat.
-    services: BTreeMap<String, DesiredService>,
-    checks: BTreeMap<String, DesiredCheck>,
-    /// The services in the configuration files.
-    declared: Vec<DesiredService>,
-}
 
 /// The maximum time that a client waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -63,37 +22,6 @@ const WAY_MAX: Duration = Duration::from_micros(400);
 
 /// How long a client waits before it retries while no agent runs, or during a calm.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-
-/// The agent returns this text if it has carried out a request but could not save it.
-const NOT_KEPT: &str = "not kept on disk";
-
-impl Clients {
-    pub fn new(setup: &Setup, rng: &mut crate::rng::Rng) -> Clients {
-        Clients {
-            waits: vec![false; setup.clients],
-            ops: BTreeMap::new(),
-            next: 0,
-            versions: 0,
-            services: BTreeMap::new(),
-            checks: BTreeMap::new(),
-            declared: choose::declared(rng),
-        }
-    }
-
-    pub fn op_mut(&mut self, request: RequestId) -> Option<&mut PendingRequest> {
-        self.ops.get_mut(&request)
-    }
-
-    /// Records a failed write to the catalog.
-    pub fn write_failed(&mut self) {
-        self.ops.values_mut().for_each(|op| op.tried = true);
-    }
-
-    /// Records a failed save.
-    pub fn save_failed(&mut self) {
-        self.ops.values_mut().for_each(|op| op.save_failed = true);
-    }
-}
 
 /// Starts all clients.
 pub fn begin(world: &mut World) {
@@ -212,7 +140,7 @@ pub fn answered(
             }
             count(world, &op.desired);
         }
-        Err(error) if op.save_failed && error.to_string().contains(NOT_KEPT) => {
+        Err(RequestError::NotSaved(_)) if op.save_failed => {
             world.stats.count("answered as not saved", 1);
         }
         Err(error) => {
@@ -242,11 +170,4 @@ fn count(world: &mut World, desired: &Desired) {
         }
         Desired::SyncNow => world.stats.count("requested comparisons", 1),
     }
-}
-
-/// The TTL checks in the model.
-fn spoken_for(model: &super::model::Model) -> Vec<String> {
-    let is_ttl = |kind: &Kind| matches!(kind, Kind::Ttl(_));
-    let ids = model.checks.iter().filter(|(_, check)| is_ttl(&check.desired.kind));
-    ids.map(|(id, _)| id.clone()).collect()
 }

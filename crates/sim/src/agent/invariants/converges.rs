@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use tribune_state::catalog::{CheckRow, SERF_HEALTH, SERVER_SERVICE, ServiceRow};
 
 use super::{RuleResult, hold};
-use crate::agent::cluster::Cluster;
-use crate::agent::process::{self, Agent};
+use crate::agent::cluster_state::Cluster;
+use crate::agent::desired;
+use crate::agent::process_state::Agent;
 
 const RULE: &str = "the catalog converges";
 
@@ -19,7 +20,7 @@ pub fn quiet(
     recent: impl Fn(&str, &str) -> bool,
 ) -> RuleResult {
     let node = cluster.node();
-    let own_node = process::node();
+    let own_node = desired::node();
     let known =
         node.as_ref().is_some_and(|row| row.id == own_node.id && row.address == own_node.address);
     hold(RULE, known, || format!("the node is {node:?}"))?;

@@ -8,7 +8,7 @@ use tribune_state::catalog::{CheckRow, NodeRow, SERF_HEALTH, SERVER_SERVICE, Ser
 use tribune_state::ids::NodeName;
 
 use super::{RuleResult, hold};
-use crate::agent::process::NODE;
+use crate::agent::desired::NODE;
 
 const RULE: &str = "the agent changes no foreign rows";
 

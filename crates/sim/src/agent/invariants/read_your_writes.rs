@@ -2,8 +2,8 @@
 //! the agent has failed since.
 
 use super::{RuleResult, hold};
-use crate::agent::client::ExpectedResult;
-use crate::agent::cluster::Cluster;
+use crate::agent::client::state::ExpectedResult;
+use crate::agent::cluster_state::Cluster;
 use crate::agent::desired::{Desired, Kind};
 use crate::agent::model::{Item, Model};
 

@@ -1,39 +1,17 @@
 //! The machines of the client agents, and their faults.
 
+pub mod message;
 pub mod requests;
 pub mod serving;
+pub mod state;
 
 use std::time::Duration;
 
-use tribune_replica::clusters::OwnCluster;
-
-use self::requests::AgentProcess;
-use crate::server::client;
-use crate::server::gossip::{self, GossipEvent, Machine};
-use crate::server::machine::Host;
-use crate::server::world::{Event, World};
-
-/// The machine of a client agent.
-#[derive(Debug, Default)]
-pub struct AgentMachine {
-    pub host: Host,
-    pub presence: Presence,
-    /// Its cluster, which it remembers.
-    pub cluster: OwnCluster,
-    pub process: Option<Box<AgentProcess>>,
-}
-
-/// Whether an agent is there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Presence {
-    /// Its process runs.
-    Running,
-    /// Its process was killed, or has never run.
-    #[default]
-    Gone,
-    /// It has left the pool.
-    Left,
-}
+use self::state::{AgentProcess, Presence};
+use crate::server::event::{Event, GossipEvent};
+use crate::server::setup::Machine;
+use crate::server::world::World;
+use crate::server::{client, gossip};
 
 /// A fault of an agent.
 #[derive(Clone, Copy, Debug)]

@@ -4,93 +4,30 @@
 //! A connection that loses a message is broken: nothing passes it any more, and only the silence of
 //! the other side shows that.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::{
-    ConnectionId, Failure, RequestKind, SentRequest, ServerEffect, ServerRequests, Ticket,
+    ConnectionId, Failure, RequestKind, SentRequest, ServerEffect, ServerRequests,
 };
 use tribune_replica::RequestId;
 use tribune_replica::clusters::OwnCluster;
-use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_replica::requests::wait_time;
 use tribune_state::stamp::Origin;
 
-use super::serving::{AgentRequest, Call, Work};
-use crate::server::client::{self, Action, Response};
-use crate::server::gossip;
+use super::message::{AgentRequest, ServerAnswer, Work};
+use super::state::Connection;
+use crate::server::client::request::{Action, Call, Response};
+use crate::server::event::{AgentEvent, Event, ServerEvent};
+use crate::server::faults::End;
 use crate::server::invariants::lock::LockContext;
 use crate::server::invariants::{RuleResult, hold};
 use crate::server::process::answers;
-use crate::server::process::life::End;
-use crate::server::world::{Event, ServerEvent, World};
-
-/// A running process.
-#[derive(Debug)]
-pub struct AgentProcess {
-    requests: ServerRequests<RequestId>,
-    /// Identifies it in the origin of its writes.
-    process: u64,
-    connections: BTreeMap<ConnectionId, Connection>,
-    tickets: BTreeMap<RequestId, Ticket>,
-    /// The leader that the last answer named.
-    leader: u64,
-    /// The time of the next tick.
-    tick_at: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Connection {
-    server: usize,
-    /// The process of the server.
-    epoch: u64,
-    is_broken: bool,
-}
-
-/// An event in the process of a client agent.
-#[derive(Clone, Debug)]
-pub enum AgentEvent {
-    /// A deadline may have passed.
-    Tick,
-    /// A client sends a request.
-    Arrive(RequestId),
-    /// The time of a client's waiting query is over.
-    WaitOver(RequestId),
-    /// A connection is open.
-    Connected(ConnectionId),
-    /// A connection has ended, or could not be opened.
-    Closed(ConnectionId),
-    /// A server has answered the request with this number. It names the leader that it knows.
-    Answered { connection: ConnectionId, number: u64, leader: u64, answer: ServerAnswer },
-}
-
-/// The answer of a server to a client agent.
-#[derive(Clone, Debug)]
-pub enum ServerAnswer {
-    /// The server has answered the question for its status.
-    Status,
-    /// A waiting query has ended without a change.
-    Unchanged,
-    Response(Response),
-}
+use crate::server::world::World;
+use crate::server::{addresses, client};
 
 /// A server must accept a connection in this time, as in production.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-
-impl AgentProcess {
-    pub fn new(process: u64, seed: [u8; 32]) -> AgentProcess {
-        let requests = ServerRequests::new(LEADER_WAIT, seed);
-        AgentProcess {
-            requests,
-            process,
-            connections: BTreeMap::new(),
-            tickets: BTreeMap::new(),
-            leader: 0,
-            tick_at: None,
-        }
-    }
-}
 
 /// Handles an event of the process with this epoch, unless it has ended.
 ///
@@ -226,7 +163,7 @@ fn carry_out(world: &mut World, agent: usize, effect: ServerEffect<RequestId>) -
         ServerEffect::Connect(id, address) => connect(world, agent, id, address),
         ServerEffect::Close(id) => close(world, agent, id),
         ServerEffect::Send(id, request) => {
-            let work = Work::decode(world, &request);
+            let work = Work::decode(&world.clients, &request);
             call(world, agent, id, &request, work);
         }
         ServerEffect::AskStatus(id, number) => call_alone(world, agent, id, number, Work::Status),
@@ -243,7 +180,7 @@ fn carry_out(world: &mut World, agent: usize, effect: ServerEffect<RequestId>) -
 
 fn connect(world: &mut World, agent: usize, id: ConnectionId, address: SocketAddr) {
     let (now, machine) = (world.now(), world.servers.len() + agent);
-    let server = gossip::machine_at(world, address).filter(|found| *found < world.servers.len());
+    let server = addresses::machine_at(world, address).filter(|found| *found < world.servers.len());
     let reached = server.filter(|server| {
         let host = &world.servers[*server].host;
         world.network.connects(machine, *server) && host.paused_until(now).is_none()

@@ -8,10 +8,10 @@ use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQue
 use tribune_state::txn::{KvOp, MissingKv, TxnCommand, TxnOp};
 use tribune_state::{Command, Index, Key, Query, SessionId};
 
-use super::Action;
 use super::memory::Memory;
+use super::request::Action;
 use crate::rng::Rng;
-use crate::server::process::config::NODE;
+use crate::server::setup::NODE;
 use crate::server::writes::txn_number;
 
 /// The number of keys that all clients write, and of those that all clients lock.

@@ -9,7 +9,7 @@ use tribune_state::session::SessionCommand;
 use tribune_state::txn::TxnResult;
 use tribune_state::{Body, Command, Index, Key, Outcome, SessionId};
 
-use super::{Action, PendingRequest, Response};
+use super::request::{Action, PendingRequest, Response};
 use crate::rng::Rng;
 
 /// One client.

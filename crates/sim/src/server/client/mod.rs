@@ -4,93 +4,26 @@
 mod choose;
 mod memory;
 mod operator;
+pub mod request;
+pub mod state;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_replica::RequestId;
-use tribune_replica::requests::{Consistency, ServerAccess as _, Wait};
+use tribune_replica::requests::ServerAccess as _;
 use tribune_state::backup::BackupCommand;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp};
-use tribune_state::{Answer, Body, Command, Index, Outcome, Query, Rights, SessionId};
+use tribune_state::{Body, Command, Index, Query, Rights, SessionId};
 
-use self::memory::Memory;
-use crate::server::agents::requests::AgentEvent;
-use crate::server::agents::serving::{self, Call};
-use crate::server::gossip::Machine;
-use crate::server::invariants::lock::RunningTime;
+use self::request::{Action, PendingRequest, Response};
+use crate::server::agents::serving;
+use crate::server::event::{AgentEvent, Event, ServerEvent};
 use crate::server::machine::Server;
-use crate::server::setup::Setup;
-use crate::server::world::{Event, ServerEvent, World};
-
-/// A request to a server.
-#[derive(Clone, Debug)]
-pub enum Action {
-    Write(Command),
-    Read { query: Query, consistency: Consistency, wait: Option<Wait> },
-    Renew(SessionId),
-}
-
-impl Action {
-    /// True for a read that may return old data.
-    pub fn is_stale(&self) -> bool {
-        matches!(self, Action::Read { consistency: Consistency::Stale, .. })
-    }
-}
-
-/// A pending request.
-#[derive(Clone, Debug)]
-pub struct PendingRequest {
-    pub who: usize,
-    /// The server or the client agent that has it.
-    pub machine: Machine,
-    /// Set for the work of a server for a client agent.
-    pub call: Option<Call>,
-    pub action: Action,
-    /// When the client sent it.
-    pub sent: Duration,
-    /// The highest log index that any client knew when the request was sent.
-    pub floor_at: u64,
-    /// The newest version of its key that any client knew.
-    pub floor_version: Index,
-    /// The last committed entry when the request was sent.
-    pub committed_at: u64,
-    /// The last entry in the oldest state of any server at that time.
-    pub oldest_at: u64,
-    /// The running time of each server at that time.
-    pub running: Arc<[RunningTime]>,
-    /// True if the index of the answer must not be below that of the blocking query: the client
-    /// has it from a read that was not stale, and this one is not either.
-    pub must_pass_index: bool,
-    given_up: bool,
-}
-
-/// The response to a request.
-#[derive(Clone, Debug)]
-pub enum Response {
-    Wrote(Outcome),
-    Read(Answer),
-    /// True if the session exists.
-    Renewed(bool),
-    /// The request had no effect.
-    Refused,
-    /// The request may have had an effect.
-    Unknown,
-}
-
-/// All clients and their pending requests.
-#[derive(Debug)]
-pub struct Clients {
-    list: Vec<Memory>,
-    ops: BTreeMap<RequestId, PendingRequest>,
-    next: u64,
-    retired: bool,
-    /// The first client is also the operator, if the world has one.
-    operator: operator::Operator,
-}
+use crate::server::setup::Machine;
+use crate::server::world::World;
 
 /// The names under which failed operations are counted.
 const REFUSED: &str = "refused";
@@ -104,76 +37,6 @@ const WAY_MAX: Duration = Duration::from_micros(400);
 
 /// How long a client waits before it retries while no server runs.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-
-impl PendingRequest {
-    /// A request that is sent now.
-    pub fn new(world: &World, who: usize, machine: Machine, action: Action) -> PendingRequest {
-        let floor_version = match &action {
-            Action::Read { query: Query::Kv(KvQuery::Get(key)), .. }
-                if !world.setup.has_restores =>
-            {
-                world.rules.history.newest(key)
-            }
-            _ => Index(0),
-        };
-        let running = world.servers.iter().filter(|server| server.process.is_some());
-        PendingRequest {
-            who,
-            machine,
-            call: None,
-            must_pass_index: false,
-            action,
-            sent: world.now(),
-            floor_at: world.rules.acknowledged.promised(),
-            floor_version,
-            committed_at: world.oracle.model().at,
-            oldest_at: running.map(Server::published_at).min().unwrap_or(0),
-            running: world.running_times(),
-            given_up: false,
-        }
-    }
-
-    /// The same as the work of a server for a client agent.
-    pub fn passed_on(self, server: usize, call: Call) -> PendingRequest {
-        PendingRequest { machine: server, call: Some(call), given_up: false, ..self }
-    }
-}
-
-impl Clients {
-    pub fn new(setup: &Setup) -> Clients {
-        let clients = (0..setup.clients).map(|_| Memory::client());
-        let watchers = (0..setup.watchers).map(Memory::watcher);
-        let list = clients.chain(watchers).collect();
-        Clients {
-            list,
-            ops: BTreeMap::new(),
-            next: 0,
-            retired: false,
-            operator: Default::default(),
-        }
-    }
-
-    pub fn op(&self, request: RequestId) -> Option<&PendingRequest> {
-        self.ops.get(&request)
-    }
-
-    /// Adds the work of a server for a client agent.
-    pub fn add(&mut self, op: PendingRequest) -> RequestId {
-        self.next += 1;
-        self.ops.insert(RequestId(self.next), op);
-        RequestId(self.next)
-    }
-
-    /// Removes the reads of client agents that nobody waits for.
-    pub fn end_reads(
-        &mut self,
-        is_over: impl Fn(&Call) -> bool,
-    ) -> Vec<(RequestId, PendingRequest)> {
-        let is_read = |op: &PendingRequest| matches!(op.action, Action::Read { .. });
-        let ended = |op: &PendingRequest| is_read(op) && op.call.as_ref().is_some_and(&is_over);
-        self.ops.extract_if(.., |_, op| ended(op)).collect()
-    }
-}
 
 /// The requests that have no answer yet.
 pub fn pending(world: &World) -> impl Iterator<Item = &PendingRequest> {
@@ -222,7 +85,11 @@ pub fn step(world: &mut World, who: usize) {
     let number = world.clients.next + 1;
     let action = choose::action(memory, number, now, &mut world.rng.clients);
     let is_operator = who == 0 && world.setup.has_restores;
-    let action = is_operator.then(|| operator::action(world, number)).flatten().unwrap_or(action);
+    let (operator, rng) = (&mut world.clients.operator, &mut world.rng.clients);
+    let action = is_operator
+        .then(|| operator::action(operator, &world.servers, number, rng))
+        .flatten()
+        .unwrap_or(action);
     // Clients may ask any server.
     let servers = world.servers.len();
     let server = if servers == 1 { 0 } else { world.rng.clients.place(servers) };
@@ -248,7 +115,7 @@ pub fn step(world: &mut World, who: usize) {
     before_sending(world, &action);
     let watches = matches!(&action, Action::Read { wait: Some(_), .. });
     let must_pass_index = knows_index && !action.is_stale();
-    let op = PendingRequest { must_pass_index, ..PendingRequest::new(world, who, machine, action) };
+    let op = PendingRequest { must_pass_index, ..new_request(world, who, machine, action) };
     world.note("request", number, format_args!("{who} to {machine}: {:?}", op.action));
     world.clients.ops.insert(request, op);
     let way = world.rng.latency.between(Duration::ZERO, WAY_MAX);
@@ -382,4 +249,29 @@ fn count(world: &mut World, op: &PendingRequest) {
     };
     world.stats.done(what);
     world.stats.count("of them compare or lock", u64::from(contended));
+}
+
+/// A request that is sent now.
+pub fn new_request(world: &World, who: usize, machine: Machine, action: Action) -> PendingRequest {
+    let floor_version = match &action {
+        Action::Read { query: Query::Kv(KvQuery::Get(key)), .. } if !world.setup.has_restores => {
+            world.rules.history.newest(key)
+        }
+        _ => Index(0),
+    };
+    let running = world.servers.iter().filter(|server| server.process.is_some());
+    PendingRequest {
+        who,
+        machine,
+        call: None,
+        must_pass_index: false,
+        action,
+        sent: world.now(),
+        floor_at: world.rules.acknowledged.promised(),
+        floor_version,
+        committed_at: world.oracle.model().at,
+        oldest_at: running.map(Server::published_at).min().unwrap_or(0),
+        running: world.running_times(),
+        given_up: false,
+    }
 }

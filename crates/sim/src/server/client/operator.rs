@@ -9,8 +9,9 @@ use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::level::LEVEL_BACKUP;
 use tribune_state::{Command, Index, Outcome};
 
-use super::{Action, Response};
-use crate::server::world::World;
+use super::request::{Action, Response};
+use crate::rng::Rng;
+use crate::server::machine::Server;
 
 /// The rates at which it begins a restore, and at which it gives one up.
 const BEGINS_PER_MILLE: u32 = 50;
@@ -37,13 +38,17 @@ impl Operator {
 }
 
 /// The next request of the operator, if it has one. `id` is unique.
-pub(super) fn action(world: &mut World, id: u64) -> Option<Action> {
-    let (operator, rng) = (&mut world.clients.operator, &mut world.rng.clients);
+pub(super) fn action(
+    operator: &mut Operator,
+    servers: &[Server],
+    id: u64,
+    rng: &mut Rng,
+) -> Option<Action> {
     if rng.chance(STOPS_PER_MILLE) {
         operator.commands.clear();
     }
     if operator.commands.is_empty() && rng.chance(BEGINS_PER_MILLE) {
-        let view = rng.pick(&world.servers)?.process.as_ref()?.access.view();
+        let view = rng.pick(servers)?.process.as_ref()?.access.view();
         // Before its first session, the cluster may lack the node that sessions need.
         view.sessions().iter().next().filter(|_| view.system().level >= LEVEL_BACKUP)?;
         let mut rows = Vec::new();

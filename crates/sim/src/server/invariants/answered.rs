@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::{RuleResult, hold};
-use crate::server::client::{Action, PendingRequest, Response};
-use crate::server::gossip::Machine;
+use crate::server::client::request::{Action, PendingRequest, Response};
+use crate::server::setup::Machine;
 
 const RULE: &str = "a request ends soon while most servers work";
 

@@ -8,9 +8,9 @@ use tribune_state::View;
 use tribune_state::catalog::{CheckStatus, SERF_HEALTH};
 
 use super::{RuleResult, hold};
-use crate::server::agents::Presence;
-use crate::server::gossip::{self, Machine};
-use crate::server::process::config::NODE;
+use crate::server::addresses;
+use crate::server::agents::state::Presence;
+use crate::server::setup::{Machine, NODE};
 use crate::server::world::World;
 
 const RULE: &str = "the catalog agrees with the pool";
@@ -28,10 +28,10 @@ pub fn failed(world: &World, observer: Machine, name: &str) -> RuleResult {
     let is_calm = !world.faults_enabled
         && now >= world.setup.duration + SETTLED_AFTER
         && world.rules.answered.is_calm(now, SETTLED_AFTER);
-    let mut others = (0..world.nodes.len()).filter(|other| gossip::name(world, *other) == name);
+    let mut others = (0..world.nodes.len()).filter(|other| addresses::name(world, *other) == name);
     let is_false = is_calm && runs_long(observer) && others.any(runs_long);
     hold("no agent fails without a fault", !is_false, || {
-        format!("{} takes {name} for failed", gossip::name(world, observer))
+        format!("{} takes {name} for failed", addresses::name(world, observer))
     })
 }
 
@@ -45,7 +45,7 @@ pub fn quiet(world: &World, view: &View) -> RuleResult {
         None => Presence::Running,
     };
     let known: Vec<(String, Presence)> = (0..world.nodes.len())
-        .map(|machine| (gossip::name(world, machine), presence(machine)))
+        .map(|machine| (addresses::name(world, machine), presence(machine)))
         .collect();
     let health = |name: &str| view.catalog().check(&name.into(), &SERF_HEALTH.into());
     for (name, presence) in &known {

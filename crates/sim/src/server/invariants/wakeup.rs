@@ -11,7 +11,7 @@ use tribune_state::kv::KvQuery;
 use tribune_state::{Index, Key, Query, Rights, View};
 
 use super::{RuleResult, hold};
-use crate::server::client::PendingRequest;
+use crate::server::client::request::PendingRequest;
 use crate::server::model::Change;
 
 /// The waiting queries, and the changes since the last announcement.

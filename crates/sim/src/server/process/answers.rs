@@ -7,7 +7,8 @@ use tribune_replica::{RequestId, SignalOutcome};
 use tribune_state::kv::{KvBody, KvCommand};
 use tribune_state::{Answer, Body, Command, Outcome, Query, Refusal, SessionId};
 
-use crate::server::client::{self, Action, Response};
+use crate::server::client;
+use crate::server::client::request::{Action, Response};
 use crate::server::invariants::{RuleResult, history, hold};
 use crate::server::machine::Server;
 use crate::server::world::World;

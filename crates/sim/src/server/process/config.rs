@@ -1,6 +1,5 @@
 //! The identity of a server, and the configuration of its replica, which is that of production.
 
-use tribune_replica::clusters::ClusterTag;
 use tribune_replica::requests::local::LEADER_WAIT;
 use tribune_replica::{Hello, ReplicaConfig};
 use tribune_state::catalog::{NodeRow, Register};
@@ -10,46 +9,13 @@ use tribune_state::system::ServerRow;
 use tribune_state::{Index, Secret};
 use uuid::Uuid;
 
-use crate::rng::Rng;
 use crate::server::invariants::access;
-use crate::server::setup::Setup;
+use crate::server::machine::Identity;
+use crate::server::setup::NODE;
 use crate::server::world::World;
-
-/// The node of the servers and of all sessions.
-pub const NODE: &str = "node1";
 
 /// The bytes of entries after which a snapshot is due.
 const SNAPSHOT_BYTES: u64 = 4 << 20;
-
-/// The identity of a server's data directory.
-#[derive(Clone, Copy, Debug)]
-pub struct Identity {
-    /// The Raft id. An empty directory gets a new one.
-    pub raft_id: u64,
-    /// The number in its name and its address.
-    pub node: usize,
-    /// The cluster of its data.
-    pub cluster: ClusterTag,
-    /// The number of servers that form a new cluster; 0 to wait for an existing one.
-    pub bootstrap_expect: u32,
-    /// The number of starts.
-    pub boot_count: u64,
-}
-
-impl Identity {
-    /// The identity of a new server with this number.
-    pub fn new(setup: &Setup, number: usize, rng: &mut Rng) -> Identity {
-        let joins_later = setup.bootstrap_expect == 1 && number > 0;
-        let bootstrap_expect = if joins_later { 0 } else { setup.bootstrap_expect };
-        Identity {
-            raft_id: rng.any(),
-            node: number,
-            cluster: ClusterTag::Empty,
-            bootstrap_expect,
-            boot_count: 0,
-        }
-    }
-}
 
 /// The configuration of a server's replica for its next start.
 pub fn of_replica(world: &mut World, server: usize) -> ReplicaConfig {

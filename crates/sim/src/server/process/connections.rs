@@ -2,33 +2,15 @@
 //! configuration and the servers that its core lists. A new connection introduces both servers to
 //! each other. Messages to servers without a connection are dropped.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_replica::ServerMessage;
 
+use crate::server::event::ServerEvent;
 use crate::server::invariants::RuleResult;
 use crate::server::network;
-use crate::server::world::{ServerEvent, World};
-
-/// The connections of a process.
-#[derive(Debug, Default)]
-pub struct Connections {
-    /// The first message on each new connection.
-    introduction: Option<ServerMessage>,
-    /// The Raft ids of the servers that the core lists.
-    listed: BTreeSet<u64>,
-    /// The open connections by machine.
-    open: BTreeMap<usize, Connection>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Connection {
-    /// The Raft id of the other server.
-    raft_id: u64,
-    /// Its process.
-    epoch: u64,
-}
+use crate::server::process::state::{Connection, Connections};
+use crate::server::world::World;
 
 /// The mean time between two attempts to connect, while a connection is missing and otherwise.
 const DIAL: Duration = Duration::from_millis(50);
@@ -36,28 +18,6 @@ const DIAL_LATER: Duration = Duration::from_secs(1);
 
 /// The rate of attempts that find a connection broken, while no messages pass.
 const BREAKS_PER_MILLE: u32 = 300;
-
-impl Connections {
-    /// The core has a new introduction.
-    pub fn introduce(&mut self, message: ServerMessage) {
-        self.introduction = Some(message);
-    }
-
-    /// The core lists these servers. The connections to those that it has forgotten end, so that
-    /// new ones introduce both servers again.
-    pub fn keep(&mut self, servers: &[(u64, String)]) {
-        let listed: BTreeSet<u64> = servers.iter().map(|(id, _)| *id).collect();
-        let is_forgotten = |id| self.listed.contains(&id) && !listed.contains(&id);
-        self.open.retain(|_, connection| !is_forgotten(connection.raft_id));
-        self.listed = listed;
-    }
-
-    /// True if a message to the server with this Raft id can be sent.
-    pub fn reaches(&self, raft_id: u64) -> bool {
-        self.listed.contains(&raft_id)
-            || self.open.values().any(|connection| connection.raft_id == raft_id)
-    }
-}
 
 /// Dials another machine, if the connection to it is missing.
 pub fn dial(world: &mut World, server: usize) -> RuleResult {

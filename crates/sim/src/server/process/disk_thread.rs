@@ -1,17 +1,17 @@
 //! The disk's thread. It runs one job at a time, each with a latency.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use tribune_replica::Input;
 use tribune_storage::crash_disk::CrashDisk;
-use tribune_storage::{AppendError, LogJob, LogOutput, LogWriter, SegmentPlan, Wal};
+use tribune_storage::{AppendError, LogJob, LogOutput, LogWriter};
 
-use super::replica_thread;
+use super::inbox;
+use crate::server::event::ServerEvent;
+use crate::server::faults::{End, FaultTiming};
 use crate::server::invariants::{RuleResult, Violation};
-use crate::server::nemesis::{self, FaultTiming};
-use crate::server::process::life::{self, End};
-use crate::server::world::{ServerEvent, World};
+use crate::server::process::life;
+use crate::server::world::{World, start_operation};
 
 /// The usual duration of a sync.
 const SYNC_USUAL: Duration = Duration::from_micros(400);
@@ -24,52 +24,6 @@ const SYNC_SLOW: Duration = Duration::from_millis(300);
 
 /// The longest call of a slow disk. The disk recovers with its current call.
 const CALL_MAX: Duration = Duration::from_secs(60);
-
-/// The number of disk calls in a job: a few as a rule, more if it changes files.
-const CALLS_OF_JOB: [u64; 4] = [3, 3, 3, 12];
-
-/// The disk's thread and its log.
-#[derive(Debug)]
-pub struct DiskThread {
-    writer: LogWriter<CrashDisk>,
-    jobs: VecDeque<LogJob>,
-    /// The segment that another thread prefills.
-    prefill: Option<SegmentPlan>,
-    /// The number of jobs and time-outs so far. A time-out is valid only if the number has not
-    /// changed.
-    round: u64,
-}
-
-impl DiskThread {
-    pub fn new(wal: Wal<CrashDisk>) -> DiskThread {
-        let (writer, jobs) = (LogWriter::new(wal), VecDeque::new());
-        DiskThread { writer, jobs, prefill: None, round: 0 }
-    }
-
-    /// True while a job is running.
-    pub fn busy(&self) -> bool {
-        !self.jobs.is_empty()
-    }
-
-    /// The process dies during the job, after some of its calls.
-    pub fn interrupt(&mut self) {
-        if let Some(job) = self.jobs.pop_front() {
-            // The disk fails after some calls, so the job cannot complete.
-            let _ = self.writer.run(job, Duration::ZERO, &mut |_| {});
-        }
-    }
-
-    /// Closes the log when the process stops.
-    pub fn close(&mut self) {
-        let _ = self.writer.close();
-    }
-}
-
-/// The number of disk calls before a crash during a job.
-pub fn calls_before_crash(world: &mut World) -> u32 {
-    let calls = world.rng.nemesis.pick(&CALLS_OF_JOB).copied().unwrap_or(1);
-    u32::try_from(world.rng.nemesis.below(calls)).unwrap_or(0)
-}
 
 /// Sends a job to the thread.
 pub fn send(world: &mut World, server: usize, job: LogJob) {
@@ -88,7 +42,7 @@ fn begin(world: &mut World, server: usize) {
     if latency >= SYNC_SLOW {
         world.count_fault_of(server, "slow disk");
     }
-    nemesis::start_operation(world, server, FaultTiming::Batch, latency);
+    start_operation(world, server, FaultTiming::Batch, latency);
     world.server_after(server, latency, ServerEvent::DiskDone);
 }
 
@@ -136,12 +90,12 @@ fn drive(
     process.disk.round += 1;
     let (round, wait) = (process.disk.round, process.disk.writer.wait_max());
     let handle = world.servers[server].disk.clone();
-    if replica_thread::has_died(world, server, &handle) {
+    if life::has_died(world, server, &handle) {
         return Ok(());
     }
     for output in outputs {
         match output {
-            LogOutput::Event(event) => replica_thread::send(world, server, Input::Log(event)),
+            LogOutput::Event(event) => inbox::send(world, server, Input::Log(event)),
             LogOutput::Prefill(plan) => {
                 let latency = world.servers[server].host.slow_disk.unwrap_or(PREFILL_USUAL);
                 if let Some(process) = &mut world.servers[server].process {

@@ -7,23 +7,12 @@ use tribune_replica::{Input, boot};
 use tribune_storage::snapshot_file::read_part;
 use tribune_storage::{SnapshotDownload, SnapshotError, SnapshotPart};
 
-use super::{disk_thread, replica_thread};
+use super::state::RunningDownload;
+use super::{disk_thread, inbox, life};
+use crate::server::event::ServerEvent;
 use crate::server::invariants::RuleResult;
 use crate::server::machine::Server;
-use crate::server::world::{ServerEvent, World};
-
-/// A snapshot that is being copied.
-#[derive(Debug)]
-pub struct RunningDownload {
-    /// The server that has it.
-    pub from: usize,
-    pub index: u64,
-    pub term: u64,
-    /// The file, once its first part is here.
-    begun: Option<SnapshotDownload>,
-    /// The failed attempts since the last part.
-    attempts: u32,
-}
+use crate::server::world::World;
 
 /// The maximum length of a part. It is short, so that faults strike between two parts.
 const PART_BYTES_MAX: usize = 8 << 10;
@@ -90,7 +79,7 @@ fn request(
     let offset = begun.as_ref().map_or(0, SnapshotDownload::offset);
     let part = read_part(disk, *index, *term, offset, PART_BYTES_MAX);
     let disk = disk.clone();
-    if replica_thread::has_died(world, *from, &disk) { None } else { Some(part) }
+    if life::has_died(world, *from, &disk) { None } else { Some(part) }
 }
 
 /// Writes a part. The last one completes the file.
@@ -133,7 +122,7 @@ fn add(
     if let Some(restored) = loaded {
         world.stats.count("snapshots copied", 1);
         world.note("download", download.index, format_args!("on {server} ends"));
-        replica_thread::send(world, server, Input::SnapshotFetched(Some(Box::new(restored))));
+        inbox::send(world, server, Input::SnapshotFetched(Some(Box::new(restored))));
     } else {
         end(world, server, download, "cannot be written");
     }
@@ -142,7 +131,7 @@ fn add(
 
 fn has_died(world: &mut World, server: usize) -> RuleResult {
     let disk = world.servers[server].disk.clone();
-    replica_thread::has_died(world, server, &disk);
+    life::has_died(world, server, &disk);
     Ok(())
 }
 
@@ -154,5 +143,5 @@ fn end(world: &mut World, server: usize, download: RunningDownload, why: &str) {
         // The next copy removes the file if this call cannot.
         let _ = begun.cancel(&mut world.servers[server].disk);
     }
-    replica_thread::send(world, server, Input::SnapshotFetched(None));
+    inbox::send(world, server, Input::SnapshotFetched(None));
 }

@@ -8,64 +8,22 @@ pub mod config;
 mod connections;
 pub mod disk_thread;
 mod download;
+pub mod inbox;
 pub mod life;
 mod publish;
 pub mod replica_thread;
 pub mod requests;
 mod snapshot;
+pub mod start;
+pub mod state;
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use tribune_replica::requests::ServerAccess as _;
 
-use tribune_replica::requests::local::LocalServer;
-use tribune_replica::requests::{ReadRequest, ServerAccess as _};
-use tribune_replica::{Input, Replica, RequestId};
-
-use self::connections::Connections;
-use self::disk_thread::DiskThread;
-use self::download::RunningDownload;
-use self::snapshot::RunningSnapshot;
 use crate::server::agents::serving;
+use crate::server::event::ServerEvent;
 use crate::server::invariants::{RuleResult, Violation, history, hold, members, pool};
 use crate::server::machine::Server;
-use crate::server::world::{ServerEvent, World};
-
-/// A running process.
-pub struct Process {
-    pub replica: Replica,
-    pub disk: DiskThread,
-    pub snapshot: Option<RunningSnapshot>,
-    pub download: Option<RunningDownload>,
-    /// The server that the last snapshot was copied from.
-    pub copied_from: Option<usize>,
-    /// The data that requests use.
-    pub access: LocalServer<RequestId>,
-    /// The pending reads.
-    pub reads: BTreeMap<RequestId, ReadRequest>,
-    /// The requests that wait for a role.
-    pub waiting_for_role: Vec<RequestId>,
-    pub connections: Connections,
-    /// The inputs for the next step of the replica, and the bytes of the messages among them.
-    pub inbox: Vec<Input>,
-    pub inbox_bytes: usize,
-    /// The time of the next step.
-    pub step_at: Option<Duration>,
-    /// The time of the last step on the clock of the process.
-    pub stepped_at: Option<Duration>,
-}
-
-impl std::fmt::Debug for Process {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Process").field("role", &self.access.role).finish_non_exhaustive()
-    }
-}
-
-impl Process {
-    /// The last entry of the published state.
-    pub fn published_at(&self) -> u64 {
-        self.access.view().at().0
-    }
-}
+use crate::server::world::World;
 
 /// Handles an event of the process.
 pub fn happen(world: &mut World, server: usize, event: ServerEvent) -> RuleResult {
@@ -78,7 +36,8 @@ pub fn happen(world: &mut World, server: usize, event: ServerEvent) -> RuleResul
     }
     match event {
         ServerEvent::Arrive(request) => requests::arrive(world, server, request),
-        ServerEvent::OfAgent(request) => serving::serve(world, server, *request),
+        ServerEvent::OfAgent(request) => serving::accept(world, server, *request)
+            .map_or(Ok(()), |request| requests::arrive(world, server, request)),
         ServerEvent::Step => replica_thread::step(world, server),
         ServerEvent::Dial => connections::dial(world, server),
         ServerEvent::DiskDone => disk_thread::done(world, server),

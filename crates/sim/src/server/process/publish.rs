@@ -7,10 +7,11 @@ use tribune_replica::{StateUpdate, requests as core};
 use tribune_state::Event;
 
 use super::requests;
+use crate::server::event::ServerEvent;
 use crate::server::invariants::{RuleResult, Violation};
 use crate::server::model::Change;
 use crate::server::oracle::CommittedEntry;
-use crate::server::world::{ServerEvent, World};
+use crate::server::world::World;
 
 /// The maximum delay of an announcement.
 const NOTICE_MAX: Duration = Duration::from_micros(200);

@@ -4,36 +4,13 @@ use std::time::Duration;
 
 use tribune_replica::{Effect, INPUTS_PER_STEP_MAX, Input};
 use tribune_storage::LogJob;
-use tribune_storage::crash_disk::CrashDisk;
 
+use super::inbox::{schedule, send};
 use super::{answers, disk_thread, download, publish, requests, snapshot};
 use crate::server::invariants::{RuleResult, access};
 use crate::server::machine::Server;
-use crate::server::process::life::{self, End};
-use crate::server::world::{ServerEvent, World};
-use crate::server::{gossip, network};
-
-/// The maximum time until the thread handles a new input.
-const WAKE_MAX: Duration = Duration::from_micros(60);
-
-/// Sends an input to the thread.
-pub fn send(world: &mut World, server: usize, input: Input) {
-    if let Some(process) = &mut world.servers[server].process {
-        process.inbox.push(input);
-    }
-    let delay = world.rng.latency.between(Duration::ZERO, WAKE_MAX);
-    schedule(world, server, delay);
-}
-
-/// Schedules the next step, unless an earlier one is already scheduled.
-pub fn schedule(world: &mut World, server: usize, delay: Duration) {
-    let at = world.now() + delay;
-    let Some(process) = &mut world.servers[server].process else { return };
-    if process.step_at.is_none_or(|step| step > at) {
-        process.step_at = Some(at);
-        world.server_after(server, delay, ServerEvent::Step);
-    }
-}
+use crate::server::world::World;
+use crate::server::{addresses, gossip, network};
 
 /// Runs one step.
 pub fn step(world: &mut World, server: usize) -> RuleResult {
@@ -95,7 +72,7 @@ fn carry_out(world: &mut World, server: usize, effect: Effect) -> RuleResult {
         Effect::Cluster(cluster) => gossip::set_cluster(world, server, cluster)?,
         Effect::NoLeader(_) => {}
         Effect::Notice(notice) => world.note("notice", server as u64, format_args!("{notice:?}")),
-        Effect::FetchSnapshot { from, index, term } => match life::server_of(world, from) {
+        Effect::FetchSnapshot { from, index, term } => match addresses::server_of(world, from) {
             Some(from) => download::start(world, server, from, index, term),
             None => send(world, server, Input::SnapshotFetched(None)),
         },
@@ -126,15 +103,4 @@ fn carry_out(world: &mut World, server: usize, effect: Effect) -> RuleResult {
         }
     }
     Ok(())
-}
-
-/// True if the process has died at a call of the disk. Also ends the process then.
-pub fn has_died(world: &mut World, server: usize, disk: &CrashDisk) -> bool {
-    let dead = disk.state().faults.dead;
-    if dead {
-        let end =
-            if world.servers[server].host.dies_with_power { End::PowerLoss } else { End::Kill };
-        life::crash(world, server, end, "at a call");
-    }
-    dead
 }

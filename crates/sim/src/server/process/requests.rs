@@ -12,13 +12,14 @@ use tribune_state::kv::KvCommand;
 use tribune_state::txn::{KvOp, TxnOp};
 use tribune_state::{Command, Key, SessionId};
 
-use super::{answers, replica_thread};
-use crate::server::client::{self, Action, Response};
-use crate::server::gossip;
+use super::{answers, inbox};
+use crate::server::client::request::{Action, Response};
+use crate::server::event::ServerEvent;
 use crate::server::invariants::lock::LockContext;
 use crate::server::invariants::{RuleResult, access, lease};
 use crate::server::model::ModelAt;
-use crate::server::world::{ServerEvent, World};
+use crate::server::world::World;
+use crate::server::{client, gossip};
 
 /// The maximum delay between the first check of a blocking query and its registration.
 const PARKING_MAX: Duration = Duration::from_micros(300);
@@ -86,7 +87,7 @@ pub fn advance(
             Ok(())
         }
         ReadStep::Confirm(query) => {
-            replica_thread::send(world, server, Input::Read { request, query });
+            inbox::send(world, server, Input::Read { request, query });
             Ok(())
         }
         ReadStep::Park => {
@@ -193,7 +194,7 @@ fn send(world: &mut World, server: usize, request: RequestId) {
             if let Some(call) = op.call {
                 let (write, origin) = (access::write(world.setup.seed), Some(call.origin));
                 let proposal = Proposal { request, command, write, origin };
-                return replica_thread::send(world, server, Input::Propose(proposal));
+                return inbox::send(world, server, Input::Propose(proposal));
             }
             let known = world.oracle.model().past.at(world.servers[server].published_at());
             let held =
@@ -210,7 +211,7 @@ fn send(world: &mut World, server: usize, request: RequestId) {
         Action::Renew(id) => Input::Signal { request, signal: Signal::SessionRenew(*id) },
         Action::Read { .. } => return,
     };
-    replica_thread::send(world, server, input);
+    inbox::send(world, server, input);
 }
 
 /// The sessions that hold the keys that a command locks.

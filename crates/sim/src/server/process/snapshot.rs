@@ -3,29 +3,20 @@
 use std::time::Duration;
 
 use tribune_replica::{Input, SnapshotOrder, boot};
-use tribune_storage::SnapshotError;
 
-use super::{disk_thread, replica_thread};
+use super::state::RunningSnapshot;
+use super::{disk_thread, inbox, life};
+use crate::server::event::ServerEvent;
+use crate::server::faults::FaultTiming;
 use crate::server::invariants::{RuleResult, Violation};
-use crate::server::nemesis::{self, FaultTiming};
-use crate::server::world::{ServerEvent, World};
-use crate::stepped_disk::{SteppedDisk, SteppedThread, ThreadEvent};
+use crate::server::world::{World, start_operation};
+use crate::stepped_disk::{SteppedDisk, ThreadEvent};
 
 /// The usual number of disk calls for a snapshot.
 const CALLS_USUAL: u32 = 8;
 
 /// The speed at which a snapshot is written, in addition to the latency of each call.
 const BYTES_PER_MILLISECOND: usize = 100_000;
-
-/// The result of the thread.
-type Written = Result<(Input, Option<SnapshotError>), SnapshotError>;
-
-/// A snapshot that is being written.
-#[derive(Debug)]
-pub struct RunningSnapshot {
-    thread: SteppedThread<Written>,
-    index: u64,
-}
 
 /// Starts to write a snapshot.
 pub fn start(world: &mut World, server: usize, order: SnapshotOrder) {
@@ -40,12 +31,10 @@ pub fn start(world: &mut World, server: usize, order: SnapshotOrder) {
                 world.servers[server].disk.state().is_writing_file = true;
             }
             let length = world.setup.snapshot_call * CALLS_USUAL;
-            nemesis::start_operation(world, server, FaultTiming::Snapshot, length);
+            start_operation(world, server, FaultTiming::Snapshot, length);
             world.server_after(server, Duration::ZERO, ServerEvent::Snapshot);
         }
-        Err(_) => {
-            replica_thread::send(world, server, Input::SnapshotFailed { is_disk_full: false })
-        }
+        Err(_) => inbox::send(world, server, Input::SnapshotFailed { is_disk_full: false }),
     }
 }
 
@@ -59,7 +48,7 @@ pub fn step(world: &mut World, server: usize) -> RuleResult {
     let index = snapshot.index;
     let event = snapshot.thread.next();
     let handle = world.servers[server].disk.clone();
-    if replica_thread::has_died(world, server, &handle) {
+    if life::has_died(world, server, &handle) {
         return Ok(());
     }
     match event {
@@ -103,5 +92,5 @@ fn end(world: &mut World, server: usize, index: u64, input: Input) {
     if let Some(process) = &mut world.servers[server].process {
         process.snapshot = None;
     }
-    replica_thread::send(world, server, input);
+    inbox::send(world, server, input);
 }
