@@ -12,8 +12,11 @@ use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use tribune_state::backup::{INDEX_MAX, RESTORE_BYTES_MAX};
 
-use crate::{VERSION, consul, invalid};
+use crate::consul;
+use crate::error::invalid;
 
+/// The version of our archives. Consul refuses it, instead of reading rows that it does not know.
+pub(crate) const VERSION: u64 = 1001;
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";

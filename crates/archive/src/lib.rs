@@ -9,6 +9,7 @@
 mod consul;
 mod container;
 mod contents;
+mod error;
 mod json;
 #[cfg(test)]
 mod tests;
@@ -19,8 +20,10 @@ pub use tribune_state::backup::Row;
 use tribune_state::backup::RowDecoder;
 
 pub use self::consul::write::convert as convert_for_consul;
+use self::container::VERSION;
 pub use self::container::{ArchiveWriter, Meta};
 pub use self::contents::{Contents, Count};
+use self::error::invalid;
 pub use self::json::to_json;
 
 /// A file is synced after so many bytes. One sync at the end would hold up the log of a server on
@@ -28,8 +31,6 @@ pub use self::json::to_json;
 pub const SYNC_BYTES: u64 = 1 << 20;
 /// The first bytes of the rows of our archives.
 const MAGIC: &[u8] = b"TRIBUNE\n";
-/// The version of our archives. Consul refuses it, instead of reading rows that it does not know.
-const VERSION: u64 = 1001;
 
 /// Begins one of our archives. The caller writes so many bytes of rows, and then finishes it.
 ///
@@ -108,8 +109,4 @@ pub fn record_name(row: &Row) -> &'static str {
         Row::Autopilot(_) => "Autopilot",
         Row::FeatureGates(_) => "FeatureGates",
     }
-}
-
-fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
 }

@@ -14,7 +14,8 @@ use tribune_state::acl::{AclKind, AclRow};
 
 use super::msgpack::{Decoder, put, put_bytes};
 use super::rows::{decode, require};
-use crate::{Row, invalid};
+use crate::Row;
+use crate::error::invalid;
 
 /// The index row that says that the first management token exists.
 pub(super) const BOOTSTRAP: &str = "acl-token-bootstrap";

@@ -7,7 +7,7 @@ use rmp::{Marker, encode};
 use serde_json::{Map, Value};
 use tribune_state::backup::ROW_BYTES_MAX;
 
-use crate::invalid;
+use crate::error::invalid;
 
 /// Deeper than any configuration of a proxy.
 const DEPTH_MAX: usize = 64;

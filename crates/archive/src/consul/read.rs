@@ -14,7 +14,8 @@ use super::{
     AUTOPILOT, CONFIG_ENTRY, COORDINATES, INDEX, KEY, NO_LEGACY, NO_PEERING, RECORD_TYPES,
     REGISTER, SESSION, acl, rows,
 };
-use crate::{Contents, Row, invalid};
+use crate::error::invalid;
+use crate::{Contents, Row};
 
 /// The types of Consul Enterprise begin here.
 const ENTERPRISE: u8 = 64;

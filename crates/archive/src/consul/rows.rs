@@ -21,7 +21,8 @@ use tribune_state::{Index, SessionId, Tenancy};
 use uuid::Uuid;
 
 use super::msgpack::Decoder;
-use crate::{Row, invalid};
+use crate::Row;
+use crate::error::invalid;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -12,7 +12,8 @@ use tribune_state::kv::KvRow;
 
 use super::msgpack::{put, put_bytes};
 use super::{AUTOPILOT, COORDINATES, INDEX, KEY, REGISTER, SESSION, VERSION, acl};
-use crate::{ArchiveWriter, Meta, Row, invalid, to_json};
+use crate::error::invalid;
+use crate::{ArchiveWriter, Meta, Row, to_json};
 
 /// Writes an archive that Consul restores. It reads the input twice, since the size comes first.
 ///

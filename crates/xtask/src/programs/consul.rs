@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tribune_testkit::{Agent, AgentCommand, command, http, wait_until};
 
-use super::stage::Stage;
-use super::{Absent, acl};
+use super::acl;
+use super::stage::{Absent, Stage};
 use crate::workspace;
 
 const PACKAGE: &str = "pool/main/c/consul/consul_1.8.7+dfsg1-2+b3_amd64.deb";

@@ -12,9 +12,9 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 use tribune_testkit::{Agent, http, wait_until_equal};
 
+use super::page;
 use super::sample::{REGISTER, Sample};
-use super::stage::Stage;
-use super::{Absent, page, seconds};
+use super::stage::{Absent, Stage, seconds};
 use crate::workspace;
 
 /// HAProxy must be installed as a package of the system.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::Absent;
+use super::stage::Absent;
 use crate::workspace;
 
 /// What to fetch and compile.

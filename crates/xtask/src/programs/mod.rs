@@ -23,9 +23,9 @@ mod template;
 mod third_party;
 mod traefik;
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -33,7 +33,7 @@ use clap::Args;
 pub use self::golang::{
     ENVIRONMENT as GO_ENVIRONMENT, command as go, fetch as fetch_go, run as run_go,
 };
-use self::stage::Stage;
+use self::stage::{Absent, Stage, seconds};
 use self::third_party::ThirdParty;
 use crate::{isolate, workspace};
 
@@ -96,16 +96,6 @@ pub fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// The context of an error that explains why a program is not available on this machine.
-#[derive(Debug)]
-struct Absent;
-
-impl fmt::Display for Absent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it cannot be had here")
-    }
-}
-
 /// Fetches, builds and tests one program.
 fn one(program: &ThirdParty, tribune: &Path, only_prepare: bool) -> Result<String> {
     let folder = folder(program.name);
@@ -135,10 +125,6 @@ fn inside(name: &str, tribune: &Path) -> Result<()> {
 
 fn folder(name: &str) -> PathBuf {
     workspace::target().join("programs").join(name)
-}
-
-fn seconds(duration: Duration) -> String {
-    format!("{:.1} s", duration.as_secs_f64())
 }
 
 /// The longest takes a minute.

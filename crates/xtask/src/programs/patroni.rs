@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tribune_testkit::{Agent, Process, command, wait_until_equal};
 
-use super::stage::Stage;
-use super::{Absent, acl, python, seconds};
+use super::stage::{Absent, Stage, seconds};
+use super::{acl, python};
 use crate::workspace;
 
 /// PostgreSQL must be installed as a package of the system.

@@ -7,9 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::Absent;
 use super::known::{self, TestResult};
-use super::stage::Stage;
+use super::stage::{Absent, Stage};
 use crate::workspace;
 
 pub fn prepare(folder: &Path) -> Result<()> {

@@ -11,8 +11,8 @@ use tribune_testkit::{http, wait_until_equal};
 
 use super::golang::{self, GoProgram};
 use super::sample::Sample;
-use super::stage::Stage;
-use super::{acl, page, seconds};
+use super::stage::{Stage, seconds};
+use super::{acl, page};
 
 /// The newest version that the toolchain can build.
 const VMAGENT: GoProgram = GoProgram {

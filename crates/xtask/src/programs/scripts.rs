@@ -8,9 +8,9 @@ use tribune_testkit::wait_until_equal;
 
 use super::golang::{self, GoProgram};
 use super::java::JavaProgram;
+use super::python;
 use super::sample::Sample;
-use super::stage::{Stage, last_value};
-use super::{Absent, python};
+use super::stage::{Absent, Stage, last_value};
 use crate::workspace;
 
 pub fn prepare_node(folder: &Path) -> Result<()> {

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use tribune_testkit::{wait_until, wait_until_equal};
 
+use super::acl;
 use super::java::JavaProgram;
-use super::stage::{Stage, last_value};
-use super::{acl, seconds};
+use super::stage::{Stage, last_value, seconds};
 
 const SPRING: JavaProgram = JavaProgram {
     project: include_str!("../../programs/spring.xml"),

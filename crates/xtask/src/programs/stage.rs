@@ -1,8 +1,9 @@
 //! The environment of a tested program: a new agent on its default ports, in separate namespaces.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
+use std::{fmt, fs};
 
 use anyhow::{Context, Result};
 use tribune_testkit::{Agent, AgentCommand, Process};
@@ -54,4 +55,18 @@ impl Stage {
 pub fn last_value(log: &str, start: &str) -> String {
     let last = log.lines().rev().find_map(|line| line.strip_prefix(start));
     last.unwrap_or("nothing yet").trim().to_owned()
+}
+
+/// The context of an error that explains why a program is not available on this machine.
+#[derive(Debug)]
+pub struct Absent;
+
+impl fmt::Display for Absent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it cannot be had here")
+    }
+}
+
+pub fn seconds(duration: Duration) -> String {
+    format!("{:.1} s", duration.as_secs_f64())
 }

@@ -9,8 +9,8 @@ use tribune_testkit::wait_until_equal;
 
 use super::golang::{self, GoProgram};
 use super::sample::Sample;
-use super::stage::Stage;
-use super::{acl, page, seconds};
+use super::stage::{Stage, seconds};
+use super::{acl, page};
 
 const CONSUL_TEMPLATE: GoProgram = GoProgram {
     package: "github.com/hashicorp/consul-template",

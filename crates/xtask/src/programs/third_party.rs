@@ -16,7 +16,7 @@ pub struct ThirdParty {
     pub what: &'static str,
     /// True if the build takes too long to run for every change.
     pub is_heavy: bool,
-    /// Fetches and builds the program in a folder of its own. The error is [`super::Absent`] if
+    /// Fetches and builds the program in a folder of its own. The error is `Absent` if
     /// that is not possible on this machine.
     pub prepare: fn(&Path) -> Result<()>,
     /// Tests the program and describes the result.

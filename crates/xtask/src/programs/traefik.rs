@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use tribune_testkit::http::{self, Answer};
 use tribune_testkit::wait_until_equal;
 
+use super::acl;
 use super::sample::Sample;
-use super::stage::Stage;
-use super::{Absent, acl, seconds};
+use super::stage::{Absent, Stage, seconds};
 use crate::workspace;
 
 /// Takes the program from conda-forge, since it takes long to build.
