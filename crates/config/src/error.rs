@@ -22,7 +22,7 @@ pub enum ConfigError {
 }
 
 /// Everything that is wrong with a configuration, in the order of reading.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, thiserror::Error)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 
 /// The errors and warnings of a configuration. The agent starts despite warnings.
@@ -91,8 +91,6 @@ impl fmt::Display for ConfigErrors {
         out.write_str(&parts.join("\n"))
     }
 }
-
-impl std::error::Error for ConfigErrors {}
 
 /// The list that Go programs print: a count, then a line for each.
 pub fn error_list(texts: &[String]) -> String {

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use tribune_agent_core::REGISTRATIONS_FILE;
 use tribune_api::flags::{FlagError, parse_bool, scan};
 
-use super::settings::{self, Settings};
+use super::settings::Settings;
 use super::sources::has_format;
 use super::table::{self, Guard, KeyType, Row};
 
@@ -91,16 +91,15 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
         }
         _ => {
             let Some(row) = row_of(name) else { return Err(FlagError::Unknown(flag)) };
-            match settings::parse(row.kind, &value) {
+            let (key, origin) = (row.key, format!("-{name}"));
+            match table::parse(row.kind, &value) {
                 Ok(Some(list @ (Json::Array(_) | Json::Object(_)))) => {
-                    parsed.list_flags.set_from(row.key, list, format!("-{name}"));
+                    parsed.list_flags.set_from(key, list, origin)
                 }
-                Ok(Some(setting)) => {
-                    parsed.value_flags.set_from(row.key, setting, format!("-{name}"));
-                }
+                Ok(Some(setting)) => parsed.value_flags.set_from(key, setting, origin),
                 // A script may have lost the value, and without one everybody gets in.
-                Ok(None) if row.key == "bind_addr" => {
-                    parsed.value_flags.set_from(row.key, value.into(), format!("-{name}"));
+                Ok(None) if key == "bind_addr" => {
+                    parsed.value_flags.set_from(key, value.into(), origin)
                 }
                 Ok(None)
                     if row.guard == Guard::Obeyed
@@ -110,9 +109,7 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
                     return Err(FlagError::Value { flag, value, why });
                 }
                 Ok(None) => {}
-                Err(_) if row.kind == KeyType::Bool => {
-                    return Err(FlagError::Bool { flag, value });
-                }
+                Err(_) if row.kind == KeyType::Bool => return Err(FlagError::Bool { flag, value }),
                 Err(why) => return Err(FlagError::Value { flag, value, why }),
             }
         }

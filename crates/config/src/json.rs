@@ -27,7 +27,7 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
         }
         Err((error, offset)) => (error.to_string(), offset),
     };
-    Err(SyntaxError { position: positions.position(offset), message })
+    Err(positions.position(offset).error(message))
 }
 
 /// Finds the positions of offsets, which must not decrease.

@@ -10,6 +10,7 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+mod build;
 mod definitions;
 pub mod environment;
 pub mod error;
@@ -117,7 +118,7 @@ pub fn reload(
     let mut loaded = load_for(args, host)?;
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
-    loaded.config = RuntimeConfig::build(&loaded.settings, host, &mut findings);
+    loaded.config = build::build(&loaded.settings, host, &mut findings);
     // The warnings are known already.
     findings.finish()?;
     Ok(Reloaded { loaded, need_restart })
@@ -132,7 +133,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     findings.warnings.extend(settings.resolve_aliases());
     rules::hardened::require(&mut settings, &mut findings);
     network::expand_joins(&mut settings, host, &mut findings);
-    let config = RuntimeConfig::build(&settings, host, &mut findings);
+    let config = build::build(&settings, host, &mut findings);
     let warnings = findings.finish()?;
     let unused = settings.rows().filter(|(row, value)| !row.used && row.asks_for_change(value));
     let unused = unused.map(|(row, _)| row.key.to_owned()).collect();

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use tribune_state::acl::{Access, AclRow, Details, Resource, Rule};
 
+use crate::hcl;
 use crate::value::{Data, Member, Position, Value};
-use crate::{hcl, json};
 
 const TWICE: &str = "is set twice, and only the last one counts";
 
@@ -51,9 +51,7 @@ pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
 /// With the text for the client.
 pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
-    let root =
-        if text.trim_start().starts_with('{') { json::parse(text) } else { hcl::parse(text) };
-    let root = root.map_err(|error| unreadable(error.position, &error.message))?;
+    let root = hcl::parse(text).map_err(|error| unreadable(error.position, &error.message))?;
     let mut policy = ParsedPolicy::default();
     for Member { key, value, .. } in members(&root)? {
         let key = key.to_lowercase();

@@ -138,9 +138,7 @@ impl Sources<'_> {
                 self.findings.warn(format!("{name}: {error}"));
                 self.text(&name, &String::from_utf8_lossy(&bytes), format);
             }
-            (Err(error), _) => {
-                self.findings.source(format!("failed to parse {name}: {error}"));
-            }
+            (Err(error), _) => self.findings.source(format!("failed to parse {name}: {error}")),
         }
     }
 
@@ -160,7 +158,7 @@ impl Sources<'_> {
                 self.yield_sample(Path::new(name), &mut own);
                 self.settings.merge(own);
             }
-            Err(SyntaxError { position, message }) => {
+            Err(SyntaxError { position, message, .. }) => {
                 let reason = match format {
                     Format::Json => format!("{message}, at {position}"),
                     Format::Hcl => format!("At {position}: {message}"),

@@ -13,6 +13,10 @@ pub struct Position {
 
 impl Position {
     pub const START: Position = Position { line: 1, column: 1 };
+
+    pub fn error(self, message: impl Into<String>) -> SyntaxError {
+        SyntaxError { position: self, message: message.into(), shows_value: false }
+    }
 }
 
 impl fmt::Display for Position {
@@ -37,9 +41,7 @@ impl Value {
             Data::Float(number) => (*number).into(),
             Data::Text(text) => text.clone().into(),
             Data::List(items) => items.iter().map(Value::to_json).collect(),
-            Data::Object(members) => serde_json::Value::Object(
-                members.iter().map(|m| (m.key.clone(), m.value.to_json())).collect(),
-            ),
+            Data::Object(members) => members.iter().map(|m| (&m.key, m.value.to_json())).collect(),
         }
     }
 }
@@ -83,6 +85,8 @@ impl Data {
 pub struct SyntaxError {
     pub position: Position,
     pub message: String,
+    /// True if the message quotes a value, which may be a secret.
+    pub shows_value: bool,
 }
 
 /// The limit of a file, which is read into memory whole.
@@ -90,6 +94,11 @@ pub const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Nesting of lists and objects. Real files stay below 10; the parsers recurse once per level.
 pub const DEPTH_MAX: usize = 64;
+
+/// The byte that a backslash and this character stand for in Go.
+pub(crate) fn unescape(name: char) -> Option<u8> {
+    b"\x07\x08\t\n\x0b\x0c\r\\\"".get("abtnvfr\\\"".find(name)?).copied()
+}
 
 /// A cursor over text that keeps the position of the next character.
 pub struct Cursor<'a> {
@@ -130,15 +139,9 @@ impl<'a> Cursor<'a> {
     pub fn eat(&mut self, text: &str) -> bool {
         let found = self.rest.starts_with(text);
         if found {
-            self.skip(text.chars().count());
+            text.chars().for_each(|_| _ = self.advance());
         }
         found
-    }
-
-    pub fn skip(&mut self, count: usize) {
-        for _ in 0..count {
-            self.advance();
-        }
     }
 
     /// Takes characters while the condition holds.
@@ -151,7 +154,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub fn error(&self, message: impl Into<String>) -> SyntaxError {
-        SyntaxError { position: self.position, message: message.into() }
+        self.position.error(message)
     }
 }
 

@@ -7,8 +7,9 @@ use std::net::IpAddr;
 use std::{fmt, fs};
 
 use nix::ifaddrs::getifaddrs;
-use nix::net::if_::{InterfaceFlags, if_nametoindex};
-use nix::sys::socket::{SockaddrLike as _, SockaddrStorage};
+pub use nix::net::if_::InterfaceFlags;
+use nix::net::if_::if_nametoindex;
+use nix::sys::socket::SockaddrStorage;
 
 /// An address of an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub struct Interface {
     pub index: u32,
     /// Empty if it has none.
     pub hardware_address: String,
-    pub flags: Vec<InterfaceFlag>,
+    pub flags: InterfaceFlags,
     /// Whether the default route for IPv4 leads through it to a gateway.
     pub has_default_route: bool,
     /// Whether it has the default route of a machine without such a gateway: to a tunnel, or for
@@ -34,19 +35,21 @@ pub struct Interface {
     pub has_other_default_route: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InterfaceFlag {
-    Up,
-    Broadcast,
-    Loopback,
-    PointToPoint,
-    Multicast,
-}
-
 impl InterfaceAddress {
     /// The bits of an address of this family.
     pub fn prefix_bits_max(&self) -> u8 {
         if self.address.is_ipv4() { 32 } else { 128 }
+    }
+
+    /// The bits that follow a prefix in an address of this family.
+    pub(crate) fn host_mask(&self, prefix_bits: u8) -> u128 {
+        !u128::MAX.unbounded_shl(self.prefix_bits_max().saturating_sub(prefix_bits).into())
+    }
+
+    /// The address of this family that ends with these bits.
+    pub(crate) fn with_bits(&self, bits: u128) -> IpAddr {
+        let all @ [.., a, b, c, d] = bits.to_be_bytes();
+        if self.address.is_ipv4() { [a, b, c, d].into() } else { all.into() }
     }
 
     /// As in `10.1.2.3/24`; without the prefix if it is the whole address.
@@ -67,20 +70,20 @@ impl fmt::Display for InterfaceAddress {
 }
 
 impl Interface {
-    pub fn has(&self, flag: InterfaceFlag) -> bool {
-        self.flags.contains(&flag)
+    pub fn has(&self, flag: InterfaceFlags) -> bool {
+        self.flags.contains(flag)
     }
 
     /// The names of its flags, with bars between.
     pub fn flags(&self) -> String {
-        let name = |flag: &InterfaceFlag| match flag {
-            InterfaceFlag::Up => "up",
-            InterfaceFlag::Broadcast => "broadcast",
-            InterfaceFlag::Loopback => "loopback",
-            InterfaceFlag::PointToPoint => "pointtopoint",
-            InterfaceFlag::Multicast => "multicast",
-        };
-        self.flags.iter().map(name).collect::<Vec<&str>>().join("|")
+        let names = [
+            (InterfaceFlags::IFF_UP, "up"),
+            (InterfaceFlags::IFF_BROADCAST, "broadcast"),
+            (InterfaceFlags::IFF_LOOPBACK, "loopback"),
+            (InterfaceFlags::IFF_POINTOPOINT, "pointtopoint"),
+            (InterfaceFlags::IFF_MULTICAST, "multicast"),
+        ];
+        Vec::from_iter(names.iter().filter(|(flag, _)| self.has(*flag)).map(|it| it.1)).join("|")
     }
 }
 
@@ -99,7 +102,7 @@ pub fn read() -> Vec<InterfaceAddress> {
             name: name.to_owned(),
             index: if_nametoindex(name).unwrap_or_default(),
             hardware_address: String::new(),
-            flags: flags(entry.flags),
+            flags: entry.flags,
             has_default_route: default_route.as_deref() == Some(name),
             has_other_default_route: other.as_deref() == Some(name),
         });
@@ -109,7 +112,8 @@ pub fn read() -> Vec<InterfaceAddress> {
             let octets = octets.iter().flatten().map(|octet| format!("{octet:02x}"));
             interface.hardware_address = octets.collect::<Vec<String>>().join(":");
         } else if let Some(address) = entry.address.as_ref().and_then(ip) {
-            let prefix_bits = entry.netmask.as_ref().and_then(ip).map_or(0, ones);
+            let mask = entry.netmask.as_ref().and_then(ip).map_or(0, to_bits);
+            let prefix_bits = u8::try_from(mask.count_ones()).unwrap_or(u8::MAX);
             found.push((name.to_owned(), address, prefix_bits));
         }
     }
@@ -123,30 +127,15 @@ pub fn read() -> Vec<InterfaceAddress> {
 }
 
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    match address.family()? {
-        nix::sys::socket::AddressFamily::Inet => Some(address.as_sockaddr_in()?.ip().into()),
-        nix::sys::socket::AddressFamily::Inet6 => Some(address.as_sockaddr_in6()?.ip().into()),
-        _ => None,
+    let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
+    v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+}
+
+pub fn to_bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(v4) => v4.to_bits().into(),
+        IpAddr::V6(v6) => v6.to_bits(),
     }
-}
-
-fn ones(mask: IpAddr) -> u8 {
-    let ones = match mask {
-        IpAddr::V4(mask) => mask.to_bits().count_ones(),
-        IpAddr::V6(mask) => mask.to_bits().count_ones(),
-    };
-    u8::try_from(ones).unwrap_or(u8::MAX)
-}
-
-fn flags(flags: InterfaceFlags) -> Vec<InterfaceFlag> {
-    let known = [
-        (InterfaceFlags::IFF_UP, InterfaceFlag::Up),
-        (InterfaceFlags::IFF_BROADCAST, InterfaceFlag::Broadcast),
-        (InterfaceFlags::IFF_LOOPBACK, InterfaceFlag::Loopback),
-        (InterfaceFlags::IFF_POINTOPOINT, InterfaceFlag::PointToPoint),
-        (InterfaceFlags::IFF_MULTICAST, InterfaceFlag::Multicast),
-    ];
-    known.into_iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, flag)| flag).collect()
 }
 
 /// A route that refuses packets.
@@ -190,14 +179,14 @@ pub mod testing {
         let (ip, prefix_bits) = address.split_once('/').unwrap_or((address, ""));
         let address: IpAddr = ip.parse().unwrap();
         let flags = match address.is_loopback() {
-            true => vec![InterfaceFlag::Up, InterfaceFlag::Loopback],
-            false => vec![InterfaceFlag::Up, InterfaceFlag::Broadcast, InterfaceFlag::Multicast],
+            true => InterfaceFlags::IFF_LOOPBACK,
+            false => InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST,
         };
         let interface = Interface {
             name: name.to_owned(),
             index: 1,
             hardware_address: String::new(),
-            flags,
+            flags: flags | InterfaceFlags::IFF_UP,
             has_default_route: false,
             has_other_default_route: false,
         };
@@ -240,7 +229,9 @@ mod tests {
         let loopback =
             found.iter().find(|entry| entry.address == std::net::Ipv4Addr::LOCALHOST).unwrap();
         assert_eq!((loopback.interface.name.as_str(), loopback.prefix_bits), ("lo", 8));
-        assert!(loopback.interface.has(InterfaceFlag::Loopback) && loopback.interface.index > 0);
+        assert!(
+            loopback.interface.has(InterfaceFlags::IFF_LOOPBACK) && loopback.interface.index > 0
+        );
         let is_sorted = found.is_sorted_by_key(|address| address.interface.index);
         assert!(is_sorted, "{found:?}");
     }

@@ -11,7 +11,8 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 use std::{fs, io};
 
-pub use self::interfaces::{Interface, InterfaceAddress, InterfaceFlag};
+pub(crate) use self::interfaces::to_bits;
+pub use self::interfaces::{Interface, InterfaceAddress, InterfaceFlags};
 use super::value::FILE_BYTES_MAX;
 
 pub trait Environment {

@@ -4,7 +4,7 @@
 //! Invariant: never panics and never recurses deeper than DEPTH_MAX.
 
 use super::json;
-use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value};
+use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value, unescape};
 use crate::error::shortened;
 
 /// An error shows only so much of a value without quotes: it may be a secret.
@@ -29,10 +29,8 @@ fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxErro
     let is_secret = |(key, _): &(String, _)| {
         ["token", "tokens", "encrypt"].iter().any(|end| key.to_lowercase().ends_with(end))
     };
-    let shows_value = ["IDENT ", "illegal number"].iter().any(|part| error.message.contains(part))
-        && !error.message.starts_with("expected");
-    match shows_value && keys.iter().any(is_secret) {
-        true => SyntaxError { message: "a secret needs double quotes".to_owned(), ..error },
+    match error.shows_value && keys.iter().any(is_secret) {
+        true => error.position.error("a secret needs double quotes"),
         false => error,
     }
 }
@@ -132,11 +130,9 @@ impl Parser<'_> {
                     "IDENT true" => Data::Bool(true),
                     "IDENT false" => Data::Bool(false),
                     _ => {
-                        let message = format!(
-                            "Unknown token: {position} {}",
-                            shortened(found, SHOWN_CHARS_MAX)
-                        );
-                        return Err(SyntaxError { position, message });
+                        let found = shortened(found, SHOWN_CHARS_MAX);
+                        let error = position.error(format!("Unknown token: {position} {found}"));
+                        return Err(SyntaxError { shows_value: is_word, ..error });
                     }
                 }
             }
@@ -218,15 +214,7 @@ impl Parser<'_> {
             Some('x') => self.coded(16, 2),
             Some('u') => self.coded(16, 4),
             Some('U') => self.coded(16, 8),
-            Some('a') => Some('\u{7}'),
-            Some('b') => Some('\u{8}'),
-            Some('f') => Some('\u{c}'),
-            Some('n') => Some('\n'),
-            Some('r') => Some('\r'),
-            Some('t') => Some('\t'),
-            Some('v') => Some('\u{b}'),
-            Some(c @ ('\\' | '"')) => Some(c),
-            _ => None,
+            other => other.and_then(unescape).map(char::from),
         };
         character.ok_or(illegal)
     }
@@ -290,10 +278,8 @@ impl Parser<'_> {
             }
             None => None,
         };
-        number.ok_or_else(|| SyntaxError {
-            position,
-            message: format!("illegal number {:?}", shortened(text.to_string(), SHOWN_CHARS_MAX)),
-        })
+        let message = || format!("illegal number {:?}", shortened(text, SHOWN_CHARS_MAX));
+        number.ok_or_else(|| SyntaxError { position, message: message(), shows_value: true })
     }
 
     fn skip_blanks(&mut self) -> Result<(), SyntaxError> {
@@ -303,12 +289,9 @@ impl Parser<'_> {
                 self.cursor.take_while(|c| c != '\n' && c != '\r');
             } else if self.cursor.rest().starts_with("/*") {
                 let start = self.cursor.position();
-                self.cursor.skip(2);
+                self.cursor.eat("/*");
                 while !self.cursor.eat("*/") {
-                    if self.cursor.advance().is_none() {
-                        let message = "comment not terminated".to_owned();
-                        return Err(SyntaxError { position: start, message });
-                    }
+                    self.cursor.advance().ok_or_else(|| start.error("comment not terminated"))?;
                 }
             } else {
                 return Ok(());

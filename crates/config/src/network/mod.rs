@@ -6,9 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use super::environment::{InterfaceAddress, InterfaceFlag};
+use super::environment::{Environment, InterfaceAddress, InterfaceFlags};
 use super::error::Findings;
-use super::runtime::Host;
 use super::settings::Settings;
 use super::templates::blocks::is_global;
 use super::templates::{self, Expanded};
@@ -59,6 +58,16 @@ pub struct UnixSockets {
     pub user: Option<String>,
     pub group: Option<String>,
     pub mode: Option<u32>,
+}
+
+/// The machine that reads a configuration, which may be for another machine.
+#[derive(Clone, Copy)]
+pub struct Host<'a> {
+    pub environment: &'a dyn Environment,
+    /// True if the agent runs on this machine.
+    pub is_local: bool,
+    /// The addresses of the agent if it runs already. A reload keeps them.
+    pub running: Option<&'a NetworkConfig>,
 }
 
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> NetworkConfig {
@@ -365,11 +374,8 @@ impl<'a> Reader<'a> {
             self.findings.value(format!("unix_sockets.mode: invalid mode: {mode}"));
         }
         let text = |key| Some(self.settings.get(key)).filter(|text: &String| !text.is_empty());
-        UnixSockets {
-            user: text("unix_sockets.user"),
-            group: text("unix_sockets.group"),
-            mode: bits,
-        }
+        let [user, group] = ["unix_sockets.user", "unix_sockets.group"].map(text);
+        UnixSockets { user, group, mode: bits }
     }
 }
 
@@ -385,11 +391,12 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
     addresses.sort_by_key(|address| {
         let interface = &address.interface;
         let has_default = interface.has_default_route || interface.has_other_default_route;
-        (!interface.has(InterfaceFlag::Up), !has_default)
+        (!interface.has(InterfaceFlags::IFF_UP), !has_default)
     });
-    let reachable = addresses.iter().map(|found| found.address).filter(|address| {
-        address.is_ipv4() == bind.is_ipv4() && (is_private(*address) || is_public(*address))
-    });
+    let reachable = addresses
+        .iter()
+        .map(|found| found.address)
+        .filter(|address| address.is_ipv4() == bind.is_ipv4() && is_global(*address));
     let (wanted, others): (Vec<IpAddr>, Vec<IpAddr>) =
         reachable.partition(|address| is_private(*address) == bind.is_ipv4());
     let chosen = wanted.iter().chain(&others).next().copied().unwrap_or(loopback);
@@ -415,10 +422,6 @@ fn is_private(address: IpAddr) -> bool {
         }
         IpAddr::V6(v6) => v6.is_unique_local(),
     }
-}
-
-fn is_public(address: IpAddr) -> bool {
-    !is_private(address) && is_global(address)
 }
 
 /// The port of DNS servers.

@@ -1,5 +1,6 @@
 //! Templates and empty texts in every setting that takes addresses.
 
+use crate::environment::InterfaceFlags;
 use crate::environment::testing::{Sandbox, on};
 use crate::{Loaded, load, parse_agent_args};
 
@@ -11,7 +12,7 @@ fn check(hcl: &str, flags: &[&str]) -> Result<Loaded, String> {
     let mut machine = Sandbox::new(&[("c.hcl", hcl)]);
     machine.addresses =
         vec![on("lo", "127.0.0.1/8"), on("eth0", "10.1.2.3/24"), on("wg0", "10.9.0.5")];
-    machine.addresses[2].interface.flags.clear();
+    machine.addresses[2].interface.flags = InterfaceFlags::empty();
     load(&parse_agent_args(&line).unwrap(), &machine).map_err(|errors| errors.to_string())
 }
 

@@ -50,18 +50,26 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
             }
             Ok(sink) => sinks.push(sink),
             // Another file or a flag may set the data directory.
-            Err(None) if !settings.is_dev() => {}
-            Err(why) => {
-                let why = why.unwrap_or("it needs a path".to_owned());
-                findings.rule(format!("audit.sink {name:?}: {why}"));
-            }
+            Err(SinkError::NoPath) if !settings.is_dev() => {}
+            Err(why) => findings.rule(format!("audit.sink {name:?}: {why}")),
         }
     }
     AuditConfig { sinks, has_reads: settings.get("audit.reads") }
 }
 
-/// The error is none if there is no path.
-fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, Option<String>> {
+#[derive(Debug, thiserror::Error)]
+enum SinkError {
+    #[error("it needs a path")]
+    NoPath,
+    #[error("write it as sink \"NAME\" {{ path = \"FILE\" }}")]
+    NotABlock,
+    #[error("invalid config key {0}")]
+    UnknownKey(String),
+    #[error("{0} cannot be {1}. Must be {2}")]
+    Value(String, String, &'static str),
+}
+
+fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, SinkError> {
     let mut sink = AuditSink {
         path: PathBuf::new(),
         mode: 0o600,
@@ -72,23 +80,21 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, Option<Stri
     };
     // In JSON, a block may be a list of one object.
     let keys = keys.get(0).unwrap_or(keys).as_object();
-    for (key, value) in keys.ok_or("write it as sink \"NAME\" { path = \"FILE\" }".to_owned())? {
+    for (key, value) in keys.ok_or(SinkError::NotABlock)? {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let must_be = |what: &str| format!("{key} cannot be {value}. Must be {what}");
+        let must_be = |what| SinkError::Value(key.clone(), value.to_string(), what);
         match (key.to_lowercase().as_str(), text.as_str()) {
             ("name", _) | ("type", "file") | ("format", "json") => {}
-            ("type", _) => return Err(must_be("\"file\"").into()),
-            ("format", _) => return Err(must_be("\"json\"").into()),
+            ("type", _) => return Err(must_be("\"file\"")),
+            ("format", _) => return Err(must_be("\"json\"")),
             ("path", _) if value.is_string() && !text.is_empty() && !text.ends_with('/') => {
                 path = Some(text.into())
             }
-            ("path", _) => return Err(must_be("the name of a file").into()),
+            ("path", _) => return Err(must_be("the name of a file")),
             ("delivery_guarantee", "best-effort" | "enforced") => {
                 sink.is_enforced = text == "enforced"
             }
-            ("delivery_guarantee", _) => {
-                return Err(must_be("\"best-effort\" or \"enforced\"").into());
-            }
+            ("delivery_guarantee", _) => return Err(must_be("\"best-effort\" or \"enforced\"")),
             ("mode", _) => {
                 let mode = u32::from_str_radix(&text, 8)
                     .ok()
@@ -105,8 +111,8 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, Option<Stri
             ("rotate_max_files", _) => {
                 sink.rotate_files_max = text.parse().map_err(|_| must_be("a whole number"))?;
             }
-            _ => return Err(format!("invalid config key {key}").into()),
+            _ => return Err(SinkError::UnknownKey(key.clone())),
         }
     }
-    Ok(AuditSink { path: path.ok_or(None)?, ..sink })
+    Ok(AuditSink { path: path.ok_or(SinkError::NoPath)?, ..sink })
 }

@@ -7,16 +7,9 @@ use serde_json::{Map, Value as Json};
 use tribune_api::duration::GoDuration;
 
 use crate::error::Findings;
-use crate::runtime::RuntimeConfig;
+use crate::runtime::{CaConfig, RuntimeConfig};
 use crate::settings::Settings;
 use crate::tls::{self, rpc_key};
-
-/// How long the certificates of the built-in CA are valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CaConfig {
-    pub leaf_ttl: Duration,
-    pub root_ttl: Duration,
-}
 
 /// Source: Consul 2.1 documentation, "Built-in CA".
 const DEFAULTS: CaConfig =

@@ -30,7 +30,7 @@ use super::runtime::{
     DnsConfig, FlapConfig, Host, LimitsConfig, ListenAddress, NodeConfig, RuntimeConfig, UiConfig,
 };
 use super::settings::Settings;
-use super::settings::values::LogLevel;
+use super::table::values::LogLevel;
 use super::table::{Guard, KeyType, Row};
 use super::tls::TlsListener;
 use super::{local_services, tls};
@@ -413,15 +413,12 @@ fn entries(entries: &[Json], findings: &mut Findings) {
     for (at, entry) in entries.iter().enumerate() {
         let mut members = entry.as_object().into_iter().flatten();
         let kind = members.find(|(key, _)| key.eq_ignore_ascii_case("kind"));
-        match kind.and_then(|(_, kind)| kind.as_str()) {
-            Some(kind) if ENTRY_KINDS.contains(&kind) => {}
-            Some(kind) => findings
-                .rule(format!("config_entries.bootstrap[{at}]: invalid config entry kind: {kind}")),
-            None => findings.rule(format!(
-                "config_entries.bootstrap[{at}]: Payload does not contain a kind/Kind key at the \
-                 top level"
-            )),
-        }
+        let why = match kind.and_then(|(_, kind)| kind.as_str()) {
+            Some(kind) if ENTRY_KINDS.contains(&kind) => continue,
+            Some(kind) => &format!("invalid config entry kind: {kind}"),
+            None => "Payload does not contain a kind/Kind key at the top level",
+        };
+        findings.rule(format!("config_entries.bootstrap[{at}]: {why}"));
     }
 }
 

@@ -15,7 +15,8 @@ use super::value::{Data, Member, Position, Value};
 
 /// Adds the settings of one file to `settings`, and its mistakes to `findings`.
 pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Findings) {
-    let complaints = Complaints::of(file, findings.unknown_keys);
+    let earlier = findings.unknown_keys;
+    let complaints = Complaints { file: file.into(), earlier, ..Complaints::default() };
     let mut reader = Reader { settings, complaints };
     match &root.data {
         Data::Object(members) => reader.members("", "", members),
@@ -132,10 +133,6 @@ pub struct Complaints {
 }
 
 impl Complaints {
-    fn of(file: &str, earlier: usize) -> Complaints {
-        Complaints { file: file.to_owned(), earlier, ..Complaints::default() }
-    }
-
     /// The mistakes in order, unknown keys first.
     #[cfg(test)]
     pub fn texts(&self) -> Vec<String> {

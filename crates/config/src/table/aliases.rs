@@ -1,7 +1,7 @@
 //! Rows: names that keys had in earlier versions. A value under an old name counts if the new name
 //! has none, and causes a warning.
 
-use super::*;
+use super::row::{KeyType, Row, keys};
 
 pub const ALIASES: &[Row] = keys! {
     "acl.disabled_ttl" Duration "" idle("acl.enabled decides") : "has no effect";

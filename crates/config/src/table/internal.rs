@@ -1,7 +1,7 @@
 //! Rows: keys that files may have but users should not set. Test helpers set some; others are those
 //! of the Enterprise edition, which have no effect here.
 
-use super::*;
+use super::row::{KeyType, Row, keys};
 
 pub const INTERNAL: &[Row] = keys! {
     "version" Text "" : "ignored: the version is built in";

@@ -1,6 +1,7 @@
 //! Rows: the node, its addresses, and the agents that it joins.
 
-use super::*;
+use super::row::{KeyType, Row, keys, settings};
+use super::values;
 
 settings! { NodeConfig "The identity of the node."
     name "node_name" Text "" flag("node") : "name of the node; the name of the host if empty";

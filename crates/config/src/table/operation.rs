@@ -1,6 +1,7 @@
 //! Rows: how the agent runs: server or client, disk, Raft, logs, telemetry.
 
-use super::*;
+use super::row::{KeyType, Row, keys, settings};
+use super::values;
 
 settings! { RoleConfig "What the agent is in its cluster, and how it starts and ends."
     server "server" Bool "false" dev("true") flag("server") : "be a server";

@@ -1,6 +1,7 @@
 //! Rows: access control, TLS, the mesh's certificates and peers.
 
-use super::*;
+use super::row::{KeyType, Row, keys, settings};
+use super::values;
 
 const NO_AUTO_CONFIG: &str = "this release has no auto_config, and clients would start without the \
     keys and certificates of their servers. Remove it, and write the settings into their files";

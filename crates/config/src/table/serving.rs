@@ -1,6 +1,7 @@
 //! Rows: HTTP, DNS, limits, the UI, services and checks.
 
-use super::*;
+use super::row::{KeyType, Row, keys, settings};
+use super::values;
 
 settings! { DnsConfig "How DNS answers."
     domain "domain" Text "consul." flag("domain") : "DNS domain of the agent";

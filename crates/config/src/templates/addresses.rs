@@ -2,16 +2,14 @@
 //! Source: go-sockaddr 1.0 documentation, package template; the results equal those of Consul 1.8.7
 //! on the same interfaces.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
 use super::blocks::{is_forwardable, is_private};
 use super::evaluate::{VALUE_BYTES_MAX, too_large};
 use super::functions::Machine;
 use super::order::sorted;
-use super::properties::{mask_v4, mask_v6, property};
+use super::properties::property;
 use super::select::select;
 use super::value::Value;
-use crate::environment::{InterfaceAddress, InterfaceFlag};
+use crate::environment::{InterfaceAddress, InterfaceFlags, to_bits};
 
 type Addresses = Vec<InterfaceAddress>;
 
@@ -37,11 +35,8 @@ pub fn call(
             let found = select("name", pattern, machine, true);
             text(found.and_then(|found| sorted(found, "type,size")).map(|found| all(&found)))
         }
-        ("include", [Text(property), Text(value), Addresses(addresses)]) => {
-            list(select(property, value, addresses, true))
-        }
-        ("exclude", [Text(property), Text(value), Addresses(addresses)]) => {
-            list(select(property, value, addresses, false))
+        ("include" | "exclude", [Text(property), Text(value), Addresses(addresses)]) => {
+            list(select(property, value, addresses, name == "include"))
         }
         ("sort", [Text(keys), Addresses(addresses)]) => list(sorted(addresses.clone(), keys)),
         ("unique", [Text(property), Addresses(addresses)]) => list(unique(property, addresses)),
@@ -76,7 +71,7 @@ fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, String>> {
     // list has every address.
     let of = |wants_private: bool, for_one: bool| {
         let found = machine.iter().filter(|address| {
-            let is_up = address.interface.has(InterfaceFlag::Up);
+            let is_up = address.interface.has(InterfaceFlags::IFF_UP);
             is_private(address) == wants_private && is_forwardable(address) && (is_up || !for_one)
         });
         let keys = if for_one { "default,type,size" } else { "type,size" };
@@ -97,14 +92,11 @@ fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, String>> {
 
 /// The addresses on the interface of the default route: that to a gateway for IPv4 if there is one.
 fn default_interfaces(machine: Machine<'_>) -> Addresses {
-    let on = |is_default: fn(&InterfaceAddress) -> bool| -> Addresses {
-        machine.iter().filter(|address| is_default(address)).cloned().collect()
+    let has_gateway = machine.iter().any(|address| address.interface.has_default_route);
+    let is_default = |InterfaceAddress { interface, .. }: &&InterfaceAddress| {
+        if has_gateway { interface.has_default_route } else { interface.has_other_default_route }
     };
-    let found = [
-        on(|address| address.interface.has_default_route),
-        on(|address| address.interface.has_other_default_route),
-    ];
-    found.into_iter().find(|found| !found.is_empty()).unwrap_or_default()
+    machine.iter().filter(is_default).cloned().collect()
 }
 
 fn first(found: &[InterfaceAddress]) -> String {
@@ -147,10 +139,7 @@ fn math(property: &str, value: &str, entry: &InterfaceAddress) -> Result<Interfa
         let bits = value.parse::<u8>().ok().filter(|bits| *bits <= entry.prefix_bits_max());
         let bits =
             bits.ok_or_else(|| format!("{value:?} is not the length of a prefix, such as 24"))?;
-        result.address = match entry.address {
-            IpAddr::V4(v4) => Ipv4Addr::from_bits(v4.to_bits() & mask_v4(bits)).into(),
-            IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & mask_v6(bits)).into(),
-        };
+        result.address = entry.with_bits(to_bits(entry.address) & !entry.host_mask(bits));
         result.prefix_bits = entry.prefix_bits.min(bits);
         return Ok(result);
     }
@@ -165,21 +154,8 @@ fn math(property: &str, value: &str, entry: &InterfaceAddress) -> Result<Interfa
     })?;
     // What overflows wraps round.
     let added = i128::from(number).cast_unsigned();
-    let within = lower == "network";
-    result.address = match entry.address {
-        IpAddr::V4(v4) => {
-            let (bits, mask) = (u128::from(v4.to_bits()), u128::from(mask_v4(entry.prefix_bits)));
-            let sum =
-                if within { (bits & mask) | (added & !mask) } else { bits.wrapping_add(added) };
-            let sum = u32::try_from(sum & u128::from(u32::MAX)).unwrap_or_default();
-            Ipv4Addr::from_bits(sum).into()
-        }
-        IpAddr::V6(v6) => {
-            let (bits, mask) = (v6.to_bits(), mask_v6(entry.prefix_bits));
-            let sum =
-                if within { (bits & mask) | (added & !mask) } else { bits.wrapping_add(added) };
-            Ipv6Addr::from_bits(sum).into()
-        }
-    };
-    Ok(result)
+    let (bits, hosts) = (to_bits(entry.address), entry.host_mask(entry.prefix_bits));
+    let within = (bits & !hosts) | (added & hosts);
+    let sum = if lower == "network" { within } else { bits.wrapping_add(added) };
+    Ok(InterfaceAddress { address: entry.with_bits(sum), ..result })
 }

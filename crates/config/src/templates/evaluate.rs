@@ -197,31 +197,22 @@ impl Run<'_> {
         last: Option<Value>,
     ) -> Result<Value, String> {
         let Command { first, arguments } = command;
-        if let (Base::Function(name), []) = (&first.base, first.fields.as_slice()) {
-            // These two stop at the argument that decides.
-            let stops_at = match name.as_str() {
-                "and" => Some(false),
-                "or" => Some(true),
-                _ => None,
-            };
-            let mut values = Vec::new();
-            for argument in arguments {
-                let value = self.operand(argument, dot, Vec::new())?;
-                if stops_at == Some(value.is_true()) {
-                    return Ok(value);
-                }
-                values.push(value);
-            }
-            values.extend(last);
-            let result = functions::call(name, values, self.machine)?;
-            return self.counted(result);
-        }
+        let function = match &first.base {
+            Base::Function(name) if first.fields.is_empty() => Some(name.as_str()),
+            _ => None,
+        };
         let mut values = Vec::new();
         for argument in arguments {
-            values.push(self.operand(argument, dot, Vec::new())?);
+            let value = self.operand(argument, dot, Vec::new())?;
+            // These two stop at the argument that decides.
+            if matches!((function, value.is_true()), (Some("and"), false) | (Some("or"), true)) {
+                return Ok(value);
+            }
+            values.push(value);
         }
         values.extend(last);
-        self.operand(first, dot, values)
+        let Some(name) = function else { return self.operand(first, dot, values) };
+        self.counted(functions::call(name, values, self.machine)?)
     }
 
     /// The value of an operand, whose last field may be a method with arguments.
@@ -248,12 +239,8 @@ impl Run<'_> {
         };
         value = self.counted(value)?;
         let Some((method, fields)) = operand.fields.split_last() else {
-            return match arguments.is_empty() {
-                true => Ok(value),
-                false => {
-                    Err(format!("{:?} is not a function: it takes no arguments", value.to_string()))
-                }
-            };
+            let misuse = |text| format!("{text:?} is not a function: it takes no arguments");
+            return if arguments.is_empty() { Ok(value) } else { Err(misuse(value.to_string())) };
         };
         for field in fields {
             value = functions::field(&value, field, &[])?;

@@ -57,17 +57,15 @@ pub fn is_known(name: &str) -> bool {
 
 pub fn unknown(name: &str) -> String {
     let similar = FUNCTIONS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-    match similar {
-        Some((known, _)) => format!("the function {name:?} is not known: write {known:?}"),
-        None => {
-            // Those that find addresses have capitals.
-            let is_source = name.starts_with(char::is_uppercase);
-            let known = FUNCTIONS.iter().map(|(known, _)| *known);
-            let known = known.filter(|known| known.starts_with("Get") == is_source);
-            let known: Vec<&str> = known.collect();
-            format!("the function {name:?} is not known; there are {}", known.join(", "))
-        }
+    if let Some((known, _)) = similar {
+        return format!("the function {name:?} is not known: write {known:?}");
     }
+    // Those that find addresses have capitals.
+    let is_source = name.starts_with(char::is_uppercase);
+    let known = FUNCTIONS.iter().map(|(known, _)| *known);
+    let known = known.filter(|known| known.starts_with("Get") == is_source);
+    let known: Vec<&str> = known.collect();
+    format!("the function {name:?} is not known; there are {}", known.join(", "))
 }
 
 /// # Errors

@@ -3,6 +3,7 @@
 //! Source: Go 1.22 documentation, package text/template.
 
 use super::value::Value;
+use crate::value::unescape;
 
 /// A part of a template.
 #[derive(Debug, PartialEq)]
@@ -27,17 +28,12 @@ pub enum TokenKind {
     Field(String),
     /// `$name`, or `$` alone, with the dollar sign.
     Variable(String),
-    Dot,
     Literal(Value),
-    Open,
-    Close,
-    Bar,
-    Comma,
-    /// `:=`
-    Declare,
-    /// `=`
-    Assign,
+    /// A dot alone, or one of [`SIGNS`].
+    Sign(&'static str),
 }
+
+const SIGNS: [&str; 6] = ["(", ")", "|", ",", ":=", "="];
 
 /// The pieces of a template, without comments and without the white space that actions trim.
 ///
@@ -100,18 +96,14 @@ fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), String> {
 
 /// The first token of a text, and the text after it.
 fn token(text: &str) -> Result<(TokenKind, &str), String> {
-    if let Some(after) = text.strip_prefix(":=") {
-        return Ok((TokenKind::Declare, after));
+    let sign = |sign| Some((TokenKind::Sign(sign), text.strip_prefix(sign)?));
+    if let Some(found) = SIGNS.into_iter().find_map(sign) {
+        return Ok(found);
     }
     let mut after = text.chars();
     let first = after.next().ok_or("\"{{\" has no \"}}\"")?;
     let after = after.as_str();
     Ok(match first {
-        '|' => (TokenKind::Bar, after),
-        '(' => (TokenKind::Open, after),
-        ')' => (TokenKind::Close, after),
-        ',' => (TokenKind::Comma, after),
-        '=' => (TokenKind::Assign, after),
         '"' => quoted(after)?,
         '`' => {
             let (raw, after) = after.split_once('`').ok_or("a \"`\" has no second one")?;
@@ -122,7 +114,7 @@ fn token(text: &str) -> Result<(TokenKind, &str), String> {
             (TokenKind::Variable(format!("${name}")), after)
         }
         '.' => match split_while(after, is_of_word) {
-            ("", after) => (TokenKind::Dot, after),
+            ("", after) => (TokenKind::Sign("."), after),
             (name, after) => (TokenKind::Field(name.to_owned()), after),
         },
         '+' | '-' | '0'..='9' => number(text)?,
@@ -144,7 +136,7 @@ fn is_of_word(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
+pub fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     let end = text.find(|character| !belongs(character)).unwrap_or(text.len());
     text.split_at_checked(end).unwrap_or((text, ""))
 }
@@ -194,20 +186,7 @@ fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), St
     };
     let unknown = || format!("\"\\{kind}\" is not a known escape; write a backslash as \"\\\\\"");
     if length == 0 {
-        let named = [
-            ('a', 7),
-            ('b', 8),
-            ('t', b'\t'),
-            ('n', b'\n'),
-            ('v', 11),
-            ('f', 12),
-            ('r', b'\r'),
-            ('\\', b'\\'),
-            ('\'', b'\''),
-            ('"', b'"'),
-        ];
-        let (_, byte) = named.into_iter().find(|(name, _)| *name == kind).ok_or_else(unknown)?;
-        bytes.push(byte);
+        bytes.push(if kind == '\'' { b'\'' } else { unescape(kind).ok_or_else(unknown)? });
         return Ok(());
     }
     let mut digits: String = rest.by_ref().take(length).collect();

@@ -16,7 +16,7 @@ mod properties;
 mod select;
 mod value;
 
-use super::environment::{InterfaceAddress, InterfaceFlag};
+use super::environment::{InterfaceAddress, InterfaceFlags};
 
 /// The longest text with a template.
 const TEMPLATE_BYTES_MAX: usize = 64 << 10;
@@ -58,7 +58,7 @@ const NOTHING: char = '\0';
 /// Says that a template, or a part of it, finds no address, and what there is to find.
 pub fn finds_nothing(what: &str, text: &str, machine: &[InterfaceAddress]) -> String {
     let shown = machine.iter().take(SHOWN_MAX).map(|address| {
-        let state = if address.interface.has(InterfaceFlag::Up) { "" } else { " (down)" };
+        let state = if address.interface.has(InterfaceFlags::IFF_UP) { "" } else { " (down)" };
         format!("{} {}{state}", address.interface.name, address.with_prefix())
     });
     let mut shown: Vec<String> = shown.collect();

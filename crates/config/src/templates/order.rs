@@ -1,7 +1,6 @@
 //! Puts addresses in order: `sort`.
 
 use std::cmp::Ordering;
-use std::net::IpAddr;
 
 use super::blocks::is_private;
 use crate::environment::InterfaceAddress;
@@ -50,11 +49,9 @@ type Order = fn(&InterfaceAddress, &InterfaceAddress) -> Ordering;
 
 fn order(key: &str) -> Result<Order, String> {
     Ok(match key {
-        "address" => |a, b| match (a.address, b.address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => a.cmp(&b),
-            (IpAddr::V6(a), IpAddr::V6(b)) => a.cmp(&b),
-            _ => Ordering::Equal,
-        },
+        "address" => {
+            |a, b| if is_same_type(a, b) { a.address.cmp(&b.address) } else { Ordering::Equal }
+        }
         // Larger networks first.
         "size" => |a, b| match is_same_type(a, b) {
             true => a.prefix_bits.cmp(&b.prefix_bits),
@@ -63,11 +60,7 @@ fn order(key: &str) -> Result<Order, String> {
         "type" => |a, b| a.address.is_ipv6().cmp(&b.address.is_ipv6()),
         "name" => |a, b| a.interface.name.cmp(&b.interface.name),
         "default" => |a, b| b.interface.has_default_route.cmp(&a.interface.has_default_route),
-        "private" => |a, b| match (is_private(a), is_private(b) && is_same_type(a, b)) {
-            (true, false) => Ordering::Less,
-            (false, true) => Ordering::Greater,
-            _ => Ordering::Equal,
-        },
+        "private" => |a, b| (is_private(b) && is_same_type(a, b)).cmp(&is_private(a)),
         // An interface's address has none.
         "port" => |_, _| Ordering::Equal,
         _ => {

@@ -123,37 +123,40 @@ impl Parser {
                 Piece::Action(tokens) => Tokens { rest: tokens.into_iter().peekable(), depth: 0 },
             };
             match tokens.keyword() {
-                Some(Keyword::End) => break Ending::End,
-                Some(Keyword::Else) => break Ending::Else(tokens),
-                Some(Keyword::Branch(kind)) => {
-                    nodes.push(Node::Branch(self.branch(kind, tokens)?));
-                }
-                Some(Keyword::Define) => {
+                Some("end") => break Ending::End,
+                Some("else") => break Ending::Else(tokens),
+                Some(word @ ("if" | "with" | "range")) => nodes.push(self.branch(word, tokens)?),
+                Some("define") => {
                     let name = tokens.name()?;
                     tokens.end()?;
                     self.define(name)?;
                 }
-                Some(Keyword::Block) => {
+                Some("block") => {
                     let (name, value) = (tokens.name()?, tokens.whole_pipeline()?);
                     self.define(name.clone())?;
                     nodes.push(Node::Template(name, Some(value)));
                 }
-                Some(Keyword::Template) => {
+                Some("template") => {
                     let name = tokens.name()?;
                     let is_alone = tokens.rest.peek().is_none();
                     let value = if is_alone { None } else { Some(tokens.whole_pipeline()?) };
                     nodes.push(Node::Template(name, value));
                 }
-                Some(Keyword::Break) => nodes.push(Node::Break),
-                Some(Keyword::Continue) => nodes.push(Node::Continue),
-                None => nodes.push(Node::Print(tokens.whole_pipeline()?)),
+                Some("break") => nodes.push(Node::Break),
+                Some("continue") => nodes.push(Node::Continue),
+                _ => nodes.push(Node::Print(tokens.whole_pipeline()?)),
             }
         };
         self.depth -= 1;
         Ok((nodes, ending))
     }
 
-    fn branch(&mut self, kind: BranchKind, tokens: Tokens) -> Result<Branch, String> {
+    fn branch(&mut self, keyword: &str, tokens: Tokens) -> Result<Node, String> {
+        let kind = match keyword {
+            "if" => BranchKind::If,
+            "with" => BranchKind::With,
+            _ => BranchKind::Range,
+        };
         let condition = tokens.whole_pipeline()?;
         let (nodes, ending) = self.nodes()?;
         let otherwise = match ending {
@@ -161,17 +164,17 @@ impl Parser {
             Ending::Else(mut tokens) => match (tokens.rest.peek().is_some(), tokens.keyword()) {
                 (false, _) => self.until_end()?,
                 // The branch within ends both.
-                (true, Some(Keyword::Branch(kind))) if kind != BranchKind::Range => {
+                (true, Some(word @ ("if" | "with"))) => {
                     self.depth += 1;
-                    let within = self.branch(kind, tokens)?;
+                    let within = self.branch(word, tokens)?;
                     self.depth -= 1;
-                    vec![Node::Branch(within)]
+                    vec![within]
                 }
                 _ => return Err("only \"if\" and \"with\" may follow \"else\"".to_owned()),
             },
             Ending::Text => return Err(NO_END.to_owned()),
         };
-        Ok(Branch { kind, condition, nodes, otherwise })
+        Ok(Node::Branch(Branch { kind, condition, nodes, otherwise }))
     }
 
     fn define(&mut self, name: String) -> Result<(), String> {
@@ -191,17 +194,8 @@ impl Parser {
 
 const NO_END: &str = "a block has no \"{{ end }}\"";
 
-/// The first word of an action that is more than a pipeline.
-enum Keyword {
-    End,
-    Else,
-    Branch(BranchKind),
-    Define,
-    Block,
-    Template,
-    Break,
-    Continue,
-}
+const KEYWORDS: [&str; 10] =
+    ["end", "else", "if", "with", "range", "define", "block", "template", "break", "continue"];
 
 /// The tokens of an action that are still to be parsed.
 struct Tokens {
@@ -212,21 +206,9 @@ struct Tokens {
 
 impl Tokens {
     /// Takes the first word if it is a keyword.
-    fn keyword(&mut self) -> Option<Keyword> {
+    fn keyword(&mut self) -> Option<&'static str> {
         let TokenKind::Word(word) = &self.rest.peek()?.kind else { return None };
-        let keyword = match word.as_str() {
-            "end" => Keyword::End,
-            "else" => Keyword::Else,
-            "if" => Keyword::Branch(BranchKind::If),
-            "with" => Keyword::Branch(BranchKind::With),
-            "range" => Keyword::Branch(BranchKind::Range),
-            "define" => Keyword::Define,
-            "block" => Keyword::Block,
-            "template" => Keyword::Template,
-            "break" => Keyword::Break,
-            "continue" => Keyword::Continue,
-            _ => return None,
-        };
+        let keyword = KEYWORDS.into_iter().find(|keyword| *keyword == word.as_str())?;
         self.rest.next();
         Some(keyword)
     }
@@ -254,7 +236,7 @@ impl Tokens {
 
     /// A pipeline up to the end or a closing parenthesis.
     fn pipeline(&mut self) -> Result<Pipeline, String> {
-        let (variables, declares) = self.variables()?;
+        let (variables, declares) = self.variables();
         let mut commands = Vec::new();
         loop {
             let first = self.operand()?;
@@ -264,36 +246,34 @@ impl Tokens {
                 arguments.push(argument);
             }
             commands.push(Command { first, arguments });
-            if self.rest.next_if(|token| token.kind == TokenKind::Bar).is_none() {
+            if self.rest.next_if(|token| token.kind == TokenKind::Sign("|")).is_none() {
                 return Ok(Pipeline { variables, declares, commands });
             }
         }
     }
 
     /// The variables before `:=` or `=`, and whether they are new.
-    fn variables(&mut self) -> Result<(Vec<String>, bool), String> {
+    fn variables(&mut self) -> (Vec<String>, bool) {
         let mut ahead = self.rest.clone();
         let mut variables = Vec::new();
         while let Some(Token { kind: TokenKind::Variable(name), .. }) = ahead.next() {
             variables.push(name);
             match ahead.next().map(|token| token.kind) {
-                Some(TokenKind::Comma) => {}
-                Some(sign @ (TokenKind::Declare | TokenKind::Assign)) if variables.len() <= 2 => {
+                Some(TokenKind::Sign(",")) => {}
+                Some(TokenKind::Sign(sign @ (":=" | "="))) if variables.len() <= 2 => {
                     self.rest = ahead;
-                    return Ok((variables, sign == TokenKind::Declare));
+                    return (variables, sign == ":=");
                 }
                 _ => break,
             }
         }
-        Ok((Vec::new(), false))
+        (Vec::new(), false)
     }
 
     /// None if something else follows.
     fn operand(&mut self) -> Result<Option<Operand>, String> {
-        let is_operand = |token: &Token| {
-            use TokenKind::{Assign, Bar, Close, Comma, Declare};
-            !matches!(token.kind, Assign | Bar | Close | Comma | Declare)
-        };
+        let is_operand =
+            |token: &Token| !matches!(token.kind, TokenKind::Sign(")" | "|" | "," | ":=" | "="));
         let Some(token) = self.rest.next_if(is_operand) else { return Ok(None) };
         let mut fields = Vec::new();
         let base = match token.kind {
@@ -305,13 +285,13 @@ impl Tokens {
             }
             TokenKind::Word(name) if functions::is_known(&name) => Base::Function(name),
             TokenKind::Word(name) => return Err(functions::unknown(&name)),
-            TokenKind::Open => {
+            TokenKind::Sign("(") => {
                 self.depth += 1;
                 if self.depth > DEPTH_MAX {
                     return Err(format!("more than {DEPTH_MAX} parentheses are open"));
                 }
                 let pipeline = self.pipeline()?;
-                let closing = self.rest.next_if(|token| token.kind == TokenKind::Close);
+                let closing = self.rest.next_if(|token| token.kind == TokenKind::Sign(")"));
                 closing.ok_or("a parenthesis is not closed")?;
                 self.depth -= 1;
                 Base::Pipeline(Box::new(pipeline))
@@ -331,13 +311,7 @@ fn shown(token: &TokenKind) -> String {
     match token {
         TokenKind::Word(text) | TokenKind::Variable(text) => format!("{text:?}"),
         TokenKind::Field(name) => format!("\".{name}\""),
-        TokenKind::Dot => "\".\"".to_owned(),
+        TokenKind::Sign(sign) => format!("{sign:?}"),
         TokenKind::Literal(value) => format!("{:?}", value.to_string()),
-        TokenKind::Open => "\"(\"".to_owned(),
-        TokenKind::Close => "\")\"".to_owned(),
-        TokenKind::Bar => "\"|\"".to_owned(),
-        TokenKind::Comma => "\",\"".to_owned(),
-        TokenKind::Declare => "\":=\"".to_owned(),
-        TokenKind::Assign => "\"=\"".to_owned(),
     }
 }

@@ -1,6 +1,7 @@
 //! `print` and `printf`, as Go's package fmt has them: a value that does not fit its verb shows so
 //! in the text. Only what serves text, numbers and addresses is known.
 
+use super::lexer::split_while;
 use super::value::Value;
 
 /// The values in one text, with a space between two that are both no text.
@@ -19,12 +20,11 @@ pub fn print(values: &[Value]) -> String {
 }
 
 /// What a `%` asks for.
-#[derive(Default)]
-struct Directive {
+struct Directive<'a> {
     /// `+-# 0`, each at most once.
-    flags: Vec<char>,
+    flags: &'a str,
     width: usize,
-    precision: Option<usize>,
+    precision: usize,
 }
 
 /// The widest field.
@@ -57,61 +57,49 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, String> {
 }
 
 /// The flags, width and precision before a verb, and the text from the verb on.
-fn parse(text: &str) -> Result<(Directive, &str), String> {
-    let mut directive = Directive::default();
-    let mut rest = text;
-    while let Some(flag) = rest.chars().next().filter(|flag| "+-# 0".contains(*flag)) {
-        directive.flags.push(flag);
-        rest = rest.strip_prefix(flag).unwrap_or_default();
-    }
-    let number;
-    (number, rest) = leading_number(rest)?;
-    directive.width = number.unwrap_or_default();
-    if let Some(after) = rest.strip_prefix('.') {
-        let number;
-        (number, rest) = leading_number(after)?;
-        directive.precision = Some(number.unwrap_or_default());
-    }
-    Ok((directive, rest))
+fn parse(text: &str) -> Result<(Directive<'_>, &str), String> {
+    let (flags, rest) = split_while(text, |flag| "+-# 0".contains(flag));
+    let (width, rest) = leading_number(rest)?;
+    let (precision, rest) =
+        rest.strip_prefix('.').map_or(Ok((usize::MAX, rest)), leading_number)?;
+    Ok((Directive { flags, width, precision }, rest))
 }
 
-fn leading_number(text: &str) -> Result<(Option<usize>, &str), String> {
-    let end = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
-    let (digits, rest) = text.split_at_checked(end).unwrap_or(("", text));
+fn leading_number(text: &str) -> Result<(usize, &str), String> {
+    let (digits, rest) = split_while(text, |character| character.is_ascii_digit());
     if digits.is_empty() {
-        return Ok((None, rest));
+        return Ok((0, rest));
     }
     let number = digits.parse().ok().filter(|number| *number <= WIDTH_MAX);
     let number = number.ok_or_else(|| format!("a width of {digits} is more than {WIDTH_MAX}"))?;
-    Ok((Some(number), rest))
+    Ok((number, rest))
 }
 
-impl Directive {
+impl Directive<'_> {
     fn apply(&self, verb: char, value: &Value) -> String {
-        let has = |flag: char| self.flags.contains(&flag);
+        let has = |flag: char| self.flags.contains(flag);
+        let sign = if matches!(value, Value::Integer(..0)) { "-" } else { "" };
         let shown = match (verb, value) {
             ('T', value) => value.type_name().to_owned(),
-            ('d', Value::Integer(_)) | ('v', Value::Integer(_)) | ('t', Value::Bool(_)) => {
-                value.to_string()
-            }
+            ('d' | 'v', Value::Integer(_)) | ('t', Value::Bool(_)) => value.to_string(),
             ('x', Value::Integer(number)) => {
-                based(*number, &format!("{:x}", number.unsigned_abs()))
+                format!("{sign}{:x}", number.unsigned_abs())
             }
             ('X', Value::Integer(number)) => {
-                based(*number, &format!("{:X}", number.unsigned_abs()))
+                format!("{sign}{:X}", number.unsigned_abs())
             }
             ('o', Value::Integer(number)) => {
-                based(*number, &format!("{:o}", number.unsigned_abs()))
+                format!("{sign}{:o}", number.unsigned_abs())
             }
             ('b', Value::Integer(number)) => {
-                based(*number, &format!("{:b}", number.unsigned_abs()))
+                format!("{sign}{:b}", number.unsigned_abs())
             }
             ('x', Value::Text(text)) => text.bytes().map(|byte| format!("{byte:02x}")).collect(),
             ('X', Value::Text(text)) => text.bytes().map(|byte| format!("{byte:02X}")).collect(),
             ('q', Value::Text(text)) => format!("{text:?}"),
             ('s', Value::Text(_) | Value::Address(_) | Value::Addresses(_)) | ('v', _) => {
                 let text = value.to_string();
-                text.chars().take(self.precision.unwrap_or(usize::MAX)).collect()
+                text.chars().take(self.precision).collect()
             }
             (verb, value) => return format!("%!{verb}({}={value})", value.type_name()),
         };
@@ -134,8 +122,4 @@ impl Directive {
         }
         " ".repeat(missing) + &shown
     }
-}
-
-fn based(number: i64, digits: &str) -> String {
-    if number < 0 { format!("-{digits}") } else { digits.to_owned() }
 }

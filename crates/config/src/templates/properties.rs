@@ -1,30 +1,11 @@
 //! The properties of an address: what `attr` and `join` print.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-use crate::environment::InterfaceAddress;
+use crate::environment::{InterfaceAddress, to_bits};
 
-const NAMES: &[&str] = &[
-    "name",
-    "flags",
-    "address",
-    "host",
-    "port",
-    "type",
-    "string",
-    "network",
-    "netmask",
-    "mask_bits",
-    "size",
-    "first_usable",
-    "last_usable",
-    "broadcast",
-    "octets",
-    "hex",
-    "binary",
-    "uint32",
-    "uint128",
-];
+const NAMES: &str = "name, flags, address, host, port, type, string, network, netmask, mask_bits, \
+    size, first_usable, last_usable, broadcast, octets, hex, binary, uint32, uint128";
 
 /// A property by its name, in any case.
 ///
@@ -49,19 +30,14 @@ pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, String> 
         ("binary", IpAddr::V6(v6)) => format!("{:0128b}", v6.to_bits()),
         ("uint32", IpAddr::V4(v4)) => v4.to_bits().to_string(),
         ("uint128", IpAddr::V6(v6)) => v6.to_bits().to_string(),
-        (range, IpAddr::V4(v4)) => {
-            of_range_v4(range, v4, entry.prefix_bits).ok_or(unknown(name))?
-        }
-        (range, IpAddr::V6(v6)) => {
-            of_range_v6(range, v6, entry.prefix_bits).ok_or(unknown(name))?
-        }
+        (range, _) => of_network(range, entry).ok_or_else(|| unknown(name))?,
     })
 }
 
 fn unknown(name: &str) -> String {
-    match NAMES.contains(&name.to_lowercase().as_str()) {
+    match NAMES.split(", ").any(|known| known == name.to_lowercase()) {
         true => format!("{name:?} is a property of addresses of the other family"),
-        false => format!("addresses have no property {name:?}, but {}", NAMES.join(", ")),
+        false => format!("addresses have no property {name:?}, but {NAMES}"),
     }
 }
 
@@ -70,44 +46,24 @@ fn octets(octets: &[u8]) -> String {
     texts.join(" ")
 }
 
-/// A property of the network. Its first and last address are not usable for hosts, except in
-/// networks of one or two.
-fn of_range_v4(name: &str, address: Ipv4Addr, prefix_bits: u8) -> Option<String> {
-    let mask = mask_v4(prefix_bits);
-    let (first, last) = (address.to_bits() & mask, address.to_bits() | !mask);
-    let reserved = u32::from(prefix_bits < 31);
+/// A property of the network. In IPv4, its first and last address are not usable for hosts, except
+/// in networks of one or two.
+fn of_network(name: &str, entry: &InterfaceAddress) -> Option<String> {
+    let (hosts, is_ipv4) = (entry.host_mask(entry.prefix_bits), entry.address.is_ipv4());
+    let (first, last) = (to_bits(entry.address) & !hosts, to_bits(entry.address) | hosts);
+    let reserved = u128::from(is_ipv4 && entry.prefix_bits < 31);
     let bits = match name {
-        "size" => return Some((u64::from(!mask) + 1).to_string()),
-        "netmask" => mask,
+        // 2^128 is one more than fits.
+        "size" if hosts == u128::MAX => {
+            return Some("340282366920938463463374607431768211456".into());
+        }
+        "size" => return Some((hosts + 1).to_string()),
+        "netmask" => !hosts,
         "network" => first,
-        "broadcast" => last,
+        "broadcast" if is_ipv4 => last,
         "first_usable" => first + reserved,
         "last_usable" => last - reserved,
         _ => return None,
     };
-    Some(Ipv4Addr::from_bits(bits).to_string())
-}
-
-fn of_range_v6(name: &str, address: Ipv6Addr, prefix_bits: u8) -> Option<String> {
-    let mask = mask_v6(prefix_bits);
-    let bits = match name {
-        "size" => {
-            let size = (!mask).checked_add(1).map(|size| size.to_string());
-            // 2^128 is one more than fits.
-            return Some(size.unwrap_or("340282366920938463463374607431768211456".to_owned()));
-        }
-        "netmask" => mask,
-        "network" | "first_usable" => address.to_bits() & mask,
-        "last_usable" => address.to_bits() | !mask,
-        _ => return None,
-    };
-    Some(Ipv6Addr::from_bits(bits).to_string())
-}
-
-pub fn mask_v4(prefix_bits: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(prefix_bits.min(32))).unwrap_or(0)
-}
-
-pub fn mask_v6(prefix_bits: u8) -> u128 {
-    u128::MAX.checked_shl(128 - u32::from(prefix_bits.min(128))).unwrap_or(0)
+    Some(entry.with_bits(bits).to_string())
 }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use regex::RegexBuilder;
 
 use super::blocks;
-use crate::environment::{InterfaceAddress, InterfaceFlag};
+use crate::environment::{InterfaceAddress, InterfaceFlags};
 
 type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
 
@@ -66,11 +66,11 @@ fn flags(values: &str) -> Result<Test, String> {
 
 fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, String> {
     Ok(match name.to_lowercase().as_str() {
-        "up" => |entry| entry.interface.has(InterfaceFlag::Up),
-        "broadcast" => |entry| entry.interface.has(InterfaceFlag::Broadcast),
-        "loopback" => |entry| entry.interface.has(InterfaceFlag::Loopback),
-        "point-to-point" => |entry| entry.interface.has(InterfaceFlag::PointToPoint),
-        "multicast" => |entry| entry.interface.has(InterfaceFlag::Multicast),
+        "up" => |entry| entry.interface.has(InterfaceFlags::IFF_UP),
+        "broadcast" => |entry| entry.interface.has(InterfaceFlags::IFF_BROADCAST),
+        "loopback" => |entry| entry.interface.has(InterfaceFlags::IFF_LOOPBACK),
+        "point-to-point" => |entry| entry.interface.has(InterfaceFlags::IFF_POINTOPOINT),
+        "multicast" => |entry| entry.interface.has(InterfaceFlags::IFF_MULTICAST),
         // Consul takes it as true for every address, whatever its interface does.
         "down" => |_| true,
         "forwardable" => blocks::is_forwardable,

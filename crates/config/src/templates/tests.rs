@@ -32,7 +32,7 @@ fn machine() -> Vec<InterfaceAddress> {
     let complete = |(name, address)| {
         let mut entry = on(name, address);
         entry.interface.has_default_route = name == "eth0";
-        entry.interface.flags.retain(|flag| name != "docker0" || *flag != InterfaceFlag::Up);
+        entry.interface.flags.set(InterfaceFlags::IFF_UP, name != "docker0");
         entry
     };
     addresses.into_iter().map(complete).collect()

@@ -3,29 +3,30 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+pub use std::time::Duration;
 
 use ipnet::IpNet;
 use serde_json::Value as Json;
 use tribune_api::duration::GoDuration;
 
-/// The type of a field of each kind in the table.
-pub(crate) mod types {
-    use super::{BTreeMap, IpNet, LogLevel, PathBuf};
+// The type of a field of each kind in the table.
 
-    pub type Bool = bool;
-    pub type Int = i64;
-    pub type Count = u32;
-    pub type Float = f64;
-    pub type Bytes = usize;
-    pub type Text = String;
-    pub type Path = Option<PathBuf>;
-    pub type Level = LogLevel;
-    pub type Duration = super::Duration;
-    pub type List = Vec<String>;
-    pub type Cidrs = Vec<IpNet>;
-    pub type Map = BTreeMap<String, String>;
-    pub type Durations = BTreeMap<String, super::Duration>;
+pub type Bool = bool;
+pub type Int = i64;
+pub type Count = u32;
+pub type Float = f64;
+pub type Bytes = usize;
+pub type Text = String;
+pub type Path = Option<PathBuf>;
+pub type Level = LogLevel;
+pub type List = Vec<String>;
+pub type Cidrs = Vec<IpNet>;
+pub type Map = BTreeMap<String, String>;
+pub type Durations = BTreeMap<String, Duration>;
+
+/// The field for a setting; empty, zero or false for null.
+pub fn read<T: FromSetting + Default>(value: &Json) -> T {
+    T::from_setting(value).unwrap_or_default()
 }
 
 /// A type that fields have.
@@ -66,12 +67,8 @@ impl<T: FromSetting> FromSetting for Vec<T> {
 
 impl<T: FromSetting> FromSetting for BTreeMap<String, T> {
     fn from_setting(value: &Json) -> Option<BTreeMap<String, T>> {
-        let members = value.as_object()?.iter();
-        Some(
-            members
-                .filter_map(|(key, value)| Some((key.clone(), T::from_setting(value)?)))
-                .collect(),
-        )
+        let member = |(key, value): (&String, _)| Some((key.clone(), T::from_setting(value)?));
+        Some(value.as_object()?.iter().filter_map(member).collect())
     }
 }
 

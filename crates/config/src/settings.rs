@@ -2,17 +2,13 @@
 //! other value replaces the earlier one. It reads no files and checks only the types of values.
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
-pub(crate) mod values;
-
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde_json::{Value as Json, json};
-use tribune_api::duration;
-use tribune_api::flags::parse_bool;
+use serde_json::Value as Json;
 
-use self::values::FromSetting;
-use super::table::{self, KeyType, Row};
+use super::table::values::FromSetting;
+use super::table::{self, Row, parse};
 
 /// The settings of one source or of all.
 #[derive(Clone, Default, PartialEq)]
@@ -149,38 +145,10 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// The value of a flag or a default; None for an empty text, list or map.
-///
-/// # Errors
-/// The text is not a value of that kind. The error is that of Go's flags.
-pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, String> {
-    Ok(Some(match kind {
-        KeyType::Bool => parse_bool(text).ok_or(PARSE_ERROR)?.into(),
-        KeyType::Int | KeyType::Count | KeyType::Bytes => {
-            text.parse::<i64>().map_err(|_| PARSE_ERROR)?.into()
-        }
-        KeyType::Float => text.parse::<f64>().map_err(|_| PARSE_ERROR)?.into(),
-        _ if text.is_empty() => return Ok(None),
-        KeyType::Duration => {
-            duration::parse(text).map_err(|error| error.to_string())?;
-            text.into()
-        }
-        KeyType::Text | KeyType::Path | KeyType::Level | KeyType::Secret => text.into(),
-        KeyType::List | KeyType::Cidrs => json!([text]),
-        KeyType::Map | KeyType::Durations => {
-            let (name, value) = text.split_once(':').unwrap_or((text, ""));
-            json!({ name: value })
-        }
-        KeyType::Object | KeyType::Objects | KeyType::Services | KeyType::Checks => {
-            return Err("cannot be given as text".to_owned());
-        }
-    }))
-}
-
-const PARSE_ERROR: &str = "parse error";
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn settings(values: Json) -> Settings {

@@ -1,0 +1,74 @@
+//! Builds a [`RuntimeConfig`] from the merged settings.
+//! Invariant: if the findings have no error, the configuration satisfies every rule.
+
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+use tribune_agent_core::Declarations;
+use tribune_api::decode::{Unknown, from_value};
+use tribune_state::Secret;
+
+use super::error::Findings;
+use super::runtime::{Host, RuntimeConfig};
+use super::settings::Settings;
+use super::tls::{RpcTls, TlsListener};
+use super::{network, rules, table, tls};
+
+/// Builds the configuration and checks every rule, so that one run reports all mistakes.
+pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> RuntimeConfig {
+    rules::values(settings, findings);
+    let rpc_tls = RpcTls::read(settings, findings);
+    let value = |key: &str| settings.get(key);
+    let mut config = RuntimeConfig {
+        dev: settings.is_dev(),
+        node: table::NodeConfig::read(value),
+        role: table::RoleConfig::read(value),
+        autopilot: table::AutopilotConfig::read(value),
+        backup: table::BackupConfig::read(value),
+        feature_gates: rules::feature_gates::read(settings, findings),
+        network: network::build(settings, host, findings),
+        join: table::JoinConfig::read(value),
+        ca: rules::certificates::lifetimes(settings, findings),
+        audit: rules::audit::read(settings, findings),
+        encrypt: Secret::new(rules::encryption_key(settings, findings)),
+        http: table::HttpConfig::read(value),
+        dns: table::DnsConfig::read(value),
+        limits: table::LimitsConfig::read(value),
+        checks: table::ChecksConfig::read(value),
+        flap: table::FlapConfig::read(value),
+        security: table::SecurityConfig::read(value),
+        ui: table::UiConfig::read(value),
+        log: table::LogConfig::read(value),
+        telemetry: table::TelemetryConfig::read(value),
+        https: TlsListener::read(settings, "https", findings),
+        check_tls: tls::of_checks(settings, &rpc_tls),
+        rpc_tls,
+        declared: Secret::new(Declarations {
+            services: definitions(settings, findings, "service", "services"),
+            checks: definitions(settings, findings, "check", "checks"),
+        }),
+        watches: Secret::new(settings.get("watches")),
+        load_balancers: rules::load_balancers(settings, findings),
+        syncs: rules::sync::read(settings, findings),
+        settings: settings.clone(),
+    };
+    rules::complete(&mut config, settings, host, findings);
+    config
+}
+
+/// The services or checks of files, under the singular and the plural key. Reports values of a
+/// wrong type; `rules` reports definitions that the agent refuses.
+fn definitions<T>(settings: &Settings, findings: &mut Findings, one: &str, several: &str) -> Vec<T>
+where
+    T: DeserializeOwned + Default,
+{
+    let mut definitions = Vec::new();
+    for json in [one, several].into_iter().flat_map(|key| settings.get::<Vec<Json>>(key)) {
+        let definition = json.get("definition").unwrap_or(&json);
+        let name = definition.get("Name").and_then(Json::as_str).unwrap_or_default().to_owned();
+        match from_value(json, Unknown::Refuse) {
+            Ok(definition) => definitions.push(definition),
+            Err(error) => findings.rule(format!("{one} {name:?}: {error}")),
+        }
+    }
+    definitions
+}
