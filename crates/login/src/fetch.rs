@@ -26,10 +26,11 @@ const CODES: [&str; 6] = [
 ];
 
 #[derive(Debug, thiserror::Error)]
-#[error("it answers {status}{}", code.map(|it| format!(" ({it})")).unwrap_or_default())]
-pub(super) struct Refusal {
-    pub status: StatusCode,
-    pub code: Option<&'static str>,
+pub(super) enum FetchError {
+    #[error("it answers {status}{}", code.map(|it| format!(" ({it})")).unwrap_or_default())]
+    Refused { status: StatusCode, code: Option<&'static str> },
+    #[error("{0}")]
+    Failed(Failure),
 }
 
 pub(super) struct Endpoint {
@@ -69,7 +70,7 @@ impl Endpoint {
     }
 
     /// Logs an error, and returns its text for the caller.
-    pub fn report(&self, error: &Failure) -> String {
+    pub fn report(&self, error: &FetchError) -> String {
         let place = format!("{}{}", self.authority(), self.url.path());
         tracing::warn!(place, %error, "the provider of an auth method fails");
         format!("the provider at {place} fails: {error}")
@@ -79,36 +80,40 @@ impl Endpoint {
         self.url.authority().map_or("", |host| host.as_str())
     }
 
-    /// The error is a [`Refusal`] if the provider has answered with one.
     pub async fn send(
         &self,
         authorization: Option<&str>,
         body: Option<(&str, String)>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, FetchError> {
         let mut request = Request::get(self.url.clone()).header(ACCEPT, TYPES);
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         let request = match body {
             Some((kind, body)) => {
-                request.method("POST").header(CONTENT_TYPE, kind).body(body.into())?
+                request.method("POST").header(CONTENT_TYPE, kind).body(body.into())
             }
-            None => request.body(Default::default())?,
+            None => request.body(Default::default()),
         };
-        let answer = outside::send(request, &self.trusted, LIMITS).await?;
+        let request = request.map_err(failed)?;
+        let answer = outside::send(request, &self.trusted, LIMITS).await.map_err(failed)?;
         let json =
             serde_json::from_str(&tribune_api::text::read(answer.body()).unwrap_or_default());
         if !answer.status().is_success() {
             let code = json
                 .ok()
                 .and_then(|json| CODES.into_iter().find(|it| *it == text(&json, "/error")));
-            return Err(Refusal { status: answer.status(), code }.into());
+            return Err(FetchError::Refused { status: answer.status(), code });
         }
-        Ok(json.map_err(|_| "its answer is not JSON")?)
+        json.map_err(|_| failed("its answer is not JSON"))
     }
 }
 
 /// The text at a JSON pointer; empty if there is none.
 pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+fn failed(error: impl Into<Failure>) -> FetchError {
+    FetchError::Failed(error.into())
 }

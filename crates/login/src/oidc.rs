@@ -16,7 +16,7 @@ use tribune_host::unix_time;
 use tribune_state::acl::Credential;
 
 use super::binding::Claims;
-use super::fetch::{Endpoint, Refusal, text};
+use super::fetch::{Endpoint, FetchError, text};
 use super::keys::{decode, encode};
 use super::provider::{Providers, RENEW_AFTER};
 use super::{Identity, Method, jwt};
@@ -98,7 +98,7 @@ pub(super) async fn finish(
         let more = match endpoint.send(Some(&bearer), None).await {
             // AD FS and Entra ID refuse an access token that is for the application itself.
             // But a missing claim could pass a rule that excludes somebody.
-            Err(why) if why.is::<Refusal>() && Claims::mapped(method, &claims)?.has_all(method) => {
+            Err(FetchError::Refused { .. }) if Claims::mapped(method, &claims)?.has_all(method) => {
                 Value::Null
             }
             more => more.map_err(|why| endpoint.report(&why))?,
@@ -144,11 +144,12 @@ async fn redeem(
     };
     let ways = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
     let is_basic = ways.is_empty() || ways.contains(&"client_secret_basic".into());
-    let is_about_client = |it: &Refusal| {
-        matches!(it.status.as_u16(), 400 | 401 | 403) && it.code != Some("invalid_grant")
-    };
     let tokens = match send(is_basic).await {
-        Err(why) if why.downcast_ref().is_some_and(is_about_client) => send(!is_basic).await,
+        Err(FetchError::Refused { status, code })
+            if matches!(status.as_u16(), 400 | 401 | 403) && code != Some("invalid_grant") =>
+        {
+            send(!is_basic).await
+        }
         tokens => tokens,
     };
     tokens.map_err(|why| endpoint.report(&why))
