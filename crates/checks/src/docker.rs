@@ -66,14 +66,6 @@ pub(super) async fn probe(
     prober: &SocketProber,
     bytes_max: usize,
 ) -> Result<ProbeOutcome, String> {
-    run(probe, prober, bytes_max).await.map_err(|why| format!("docker: {why}"))
-}
-
-async fn run(
-    probe: &DockerProbe,
-    prober: &SocketProber,
-    bytes_max: usize,
-) -> Result<ProbeOutcome, String> {
     let mark = format!("{MARK}={:016x}", RandomState::new().hash_one(()));
     let exec = Exec::create(prober, &probe.container, &probe.args, &[&mark]).await?;
     let mut run = Run { prober: prober.clone(), probe: probe.clone(), exec, mark: Some(mark) };

@@ -49,17 +49,16 @@ async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, S
     };
     let stream = prober.connect(&probe.address, probe.tls.as_ref(), true).await;
     let connected = client::handshake(stream.map_err(unavailable)?).await;
-    let (sender, connection) = connected.map_err(|error| broken(&error))?;
+    let (sender, connection) = connected.map_err(broken)?;
     drive(connection, exchange(sender, probe)).await
 }
 
 async fn exchange(sender: SendRequest<Bytes>, probe: &GrpcProbe) -> Result<&'static str, String> {
-    let mut sender = sender.ready().await.map_err(|error| broken(&error))?;
-    let (response, mut body) =
-        sender.send_request(request(probe)?, false).map_err(|error| broken(&error))?;
+    let mut sender = sender.ready().await.map_err(broken)?;
+    let (response, mut body) = sender.send_request(request(probe)?, false).map_err(broken)?;
     let question = Bytes::from(health::question(&probe.service));
-    body.send_data(question, true).map_err(|error| broken(&error))?;
-    let response = response.await.map_err(|error| broken(&error))?;
+    body.send_data(question, true).map_err(broken)?;
+    let response = response.await.map_err(broken)?;
     judge(response).await
 }
 
@@ -89,7 +88,7 @@ async fn judge(response: Response<RecvStream>) -> Result<&'static str, String> {
     let mut stream = response.into_body();
     let mut answer = Vec::new();
     while let Some(data) = stream.data().await {
-        let data = data.map_err(|error| broken(&error))?;
+        let data = data.map_err(broken)?;
         // An error here is also the error of the next read.
         let _ = stream.flow_control().release_capacity(data.len());
         answer.extend_from_slice(&data);
@@ -97,7 +96,7 @@ async fn judge(response: Response<RecvStream>) -> Result<&'static str, String> {
             return Err(health::error(8, "received message larger than max"));
         }
     }
-    let trailers = stream.trailers().await.map_err(|error| broken(&error))?;
+    let trailers = stream.trailers().await.map_err(broken)?;
     refused(&trailers.unwrap_or_default())?;
     health::answer(&answer)
 }
@@ -115,6 +114,6 @@ fn refused(headers: &HeaderMap) -> Result<(), String> {
     }
 }
 
-fn broken(error: &h2::Error) -> String {
+fn broken(error: h2::Error) -> String {
     health::error(14, &format!("connection error: {error}"))
 }

@@ -28,10 +28,7 @@ pub(super) fn question(service: &str) -> Vec<u8> {
         message.extend_from_slice(service.as_bytes());
     }
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    let mut framed = vec![0];
-    framed.extend_from_slice(&length.to_be_bytes());
-    framed.extend(message);
-    framed
+    [&[0], &length.to_be_bytes()[..], &message].concat()
 }
 
 /// The name of the status in a framed answer.

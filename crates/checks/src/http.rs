@@ -36,22 +36,11 @@ const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(super) const OVERDUE: &str =
     "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
 
-/// Runs the probe.
-pub(super) async fn probe(
-    probe: &HttpProbe,
-    prober: &SocketProber,
-    body: BodyLimits,
-) -> Result<ProbeOutcome, String> {
-    run(probe, prober, body).await.map_err(|why| failure(probe, &why))
-}
-
 /// An error in the format of Go's client: the method with a capital letter, and the URL.
 pub(super) fn failure(probe: &HttpProbe, why: &str) -> String {
     let mut letters = probe.method.chars();
-    let method: String = letters
-        .next()
-        .map(|first| first.to_uppercase().chain(letters.flat_map(char::to_lowercase)).collect())
-        .unwrap_or_default();
+    let mut method: String = letters.by_ref().take(1).flat_map(char::to_uppercase).collect();
+    method.extend(letters.flat_map(char::to_lowercase));
     format!("{method} \"{}\": {why}", url::printed(&probe.url))
 }
 
@@ -64,7 +53,8 @@ pub(super) struct BodyLimits {
     pub end: Instant,
 }
 
-async fn run(
+/// Runs the probe. [`failure`] completes its error.
+pub(super) async fn probe(
     probe: &HttpProbe,
     prober: &SocketProber,
     limits: BodyLimits,

@@ -20,6 +20,7 @@ mod url;
 use std::future::Future;
 use std::sync::Arc;
 
+use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout_at};
@@ -80,7 +81,8 @@ impl SocketProber {
             ProbeSpec::Http(probe) => {
                 let body = http::BodyLimits { bytes_max, end };
                 let overdue = critical(http::failure(probe, http::OVERDUE));
-                (&probe.url, overdue, Box::pin(http::probe(probe, self, body)))
+                let failed = |why: String| http::failure(probe, &why);
+                (&probe.url, overdue, Box::pin(http::probe(probe, self, body).map_err(failed)))
             }
             ProbeSpec::Tcp(probe) => {
                 let overdue = critical(format!("dial tcp {}: i/o timeout", probe.address));
@@ -102,6 +104,7 @@ impl SocketProber {
             ProbeSpec::Script(args) => ("", timed_out(), Box::pin(script::probe(args, bytes_max))),
             ProbeSpec::Docker(probe) => {
                 let probing = docker::probe(probe, self, bytes_max);
+                let probing = probing.map_err(|why| format!("docker: {why}"));
                 (&self.engine.address, timed_out(), Box::pin(probing))
             }
         };

@@ -96,10 +96,7 @@ impl Resolver {
         Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
     }
 
-    fn asking<F>(system: F) -> Resolver
-    where
-        F: Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
-    {
+    fn asking(system: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static) -> Self {
         Resolver {
             questions: Arc::default(),
             threads: Arc::new(Semaphore::new(LOOKUPS_MAX)),

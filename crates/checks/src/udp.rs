@@ -1,7 +1,7 @@
 //! One UDP check: an empty datagram. Silence and any answer pass; a refusal is critical.
 //! Source: Consul 2.1 documentation, "Define health checks"; transcripts/agent/runs.txt.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
@@ -33,10 +33,7 @@ pub(super) fn success(address: &str) -> ProbeOutcome {
 }
 
 async fn exchange(to: SocketAddr) -> Result<(), String> {
-    let any = match to {
-        SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-    };
+    let any = if to.is_ipv4() { IpAddr::from([0; 4]) } else { Ipv6Addr::UNSPECIFIED.into() };
     let dialled = |error| format!("dial udp {to}: {}", io_text(&error));
     let socket = UdpSocket::bind((any, 0)).await.map_err(dialled)?;
     socket.connect(to).await.map_err(dialled)?;

@@ -156,10 +156,7 @@ fn split_scheme(text: &str) -> (&str, &str) {
 /// A path with its query for a request line, with dots resolved and without a fragment.
 fn request_path(text: &str) -> String {
     let (text, _) = text.split_once('#').unwrap_or((text, ""));
-    let (path, query) = match text.split_once('?') {
-        Some((path, query)) => (path, Some(query)),
-        None => (text, None),
-    };
+    let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/').skip(usize::from(path.starts_with('/'))) {
         match part {
@@ -173,13 +170,7 @@ fn request_path(text: &str) -> String {
     if path.ends_with("/.") || path.ends_with("/..") {
         parts.push("");
     }
-    let mut out = String::from("/");
-    out.push_str(&utf8_percent_encode(&parts.join("/"), UNSAFE).to_string());
-    if let Some(query) = query {
-        out.push('?');
-        out.push_str(&utf8_percent_encode(query, UNSAFE).to_string());
-    }
-    out
+    printed(&format!("/{}{query}", parts.join("/")))
 }
 
 #[cfg(test)]

@@ -32,11 +32,7 @@ pub(super) struct Rotation {
 
 #[derive(Debug)]
 pub(super) struct LogFile {
-    folder: PathBuf,
-    /// The name without its ending.
-    stem: String,
-    /// The ending with its point, or empty.
-    ending: String,
+    path: PathBuf,
     rotation: Rotation,
     file: File,
     /// True for the standard output, a pipe or a device. These are never rotated.
@@ -59,17 +55,8 @@ impl LogFile {
         let is_stream = is_standard || path.metadata().is_ok_and(|found| !found.is_file());
         let (file, bytes) =
             standard.map_or_else(|| open(path, rotation.mode), |file| Ok((file, 0)))?;
-        Ok(LogFile {
-            folder,
-            stem,
-            ending,
-            rotation,
-            file,
-            is_stream,
-            is_standard,
-            bytes,
-            opened_ms: now_ms,
-        })
+        let path = folder.join(stem + &ending);
+        Ok(LogFile { path, rotation, file, is_stream, is_standard, bytes, opened_ms: now_ms })
     }
 
     /// Appends a line, after a rotation if one is due.
@@ -119,10 +106,6 @@ impl LogFile {
         }
     }
 
-    fn current(&self) -> PathBuf {
-        self.folder.join(format!("{}{}", self.stem, self.ending))
-    }
-
     fn rotate(&mut self, now_ms: u64) -> io::Result<()> {
         self.opened_ms = now_ms;
         if self.rotation.kept < 0 {
@@ -130,10 +113,11 @@ impl LogFile {
             self.bytes = 0;
             return Ok(());
         }
+        let (folder, stem, ending) = parts(&self.path);
         // Nanoseconds since 1970 as Consul names them; a name that is taken gets the next one.
         let mut stamp = u128::from(now_ms) * 1_000_000;
         let aside = loop {
-            let path = self.folder.join(format!("{}-{stamp}{}", self.stem, self.ending));
+            let path = folder.join(format!("{stem}-{stamp}{ending}"));
             if !path.exists() {
                 break path;
             }
@@ -141,8 +125,8 @@ impl LogFile {
         };
         // This frees the room that was reserved.
         let _ = self.file.metadata().and_then(|found| self.file.set_len(found.len()));
-        fs::rename(self.current(), aside)?;
-        (self.file, self.bytes) = open(&self.current(), self.rotation.mode)?;
+        fs::rename(&self.path, aside)?;
+        (self.file, self.bytes) = open(&self.path, self.rotation.mode)?;
         self.prune()
     }
 
@@ -151,14 +135,15 @@ impl LogFile {
         if kept == 0 {
             return Ok(());
         }
-        let prefix = format!("{}-", self.stem);
+        let (folder, stem, ending) = parts(&self.path);
+        let prefix = format!("{stem}-");
         let mut aside = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&folder)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let stamp = name
                 .strip_prefix(&prefix)
-                .and_then(|rest| rest.strip_suffix(&self.ending))
+                .and_then(|rest| rest.strip_suffix(&ending))
                 // A shorter number, such as a date, is in the name of somebody else's file.
                 .filter(|stamp| stamp.len() >= STAMP_DIGITS)
                 .and_then(|stamp| stamp.parse::<u128>().ok());

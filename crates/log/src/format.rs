@@ -35,15 +35,8 @@ impl Line {
 
     /// A line without fields.
     pub fn of(level: Level, module: String, message: String) -> Line {
-        Line {
-            level,
-            unix_ms: now_ms(),
-            module,
-            message,
-            fields: Vec::new(),
-            text: OnceCell::new(),
-            json: OnceCell::new(),
-        }
+        let (fields, text, json) = Default::default();
+        Line { level, unix_ms: now_ms(), module, message, fields, text, json }
     }
 
     /// A line about lines that are missing before it.

@@ -15,7 +15,6 @@ mod subscriber;
 mod syslog;
 mod writer;
 
-use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
@@ -30,15 +29,17 @@ use self::listener::Listener;
 use self::writer::{Sinks, Writer};
 
 /// The log of this process. A clone is the same log.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Log(Arc<Shared>);
 
+#[derive(Debug)]
 struct Shared {
     json: bool,
     writer: Writer,
     readers: RwLock<Readers>,
 }
 
+#[derive(Debug)]
 struct Readers {
     /// The level of the standard output, the file and syslog.
     level: Level,
@@ -59,12 +60,6 @@ pub struct Listening {
 pub const LISTENERS_MAX: usize = 128;
 
 static INSTALLED: OnceLock<Log> = OnceLock::new();
-
-impl fmt::Debug for Log {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("Log")
-    }
-}
 
 impl Log {
     /// Opens the log as the configuration says, and makes it the log of the process. A second

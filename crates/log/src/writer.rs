@@ -4,7 +4,7 @@
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -79,12 +79,18 @@ pub(super) struct Writer {
 
 impl Writer {
     #[expect(clippy::print_stderr, reason = "there is no log")]
-    pub fn start(sinks: Sinks) -> Writer {
+    pub fn start(mut sinks: Sinks) -> Writer {
         let wants_syslog = sinks.syslog.is_some();
         let (queue, orders) = sync_channel(QUEUE_LINES_MAX);
-        let started =
-            std::thread::Builder::new().name("log".to_owned()).spawn(move || run(sinks, &orders));
-        if let Err(error) = started {
+        let run = move || {
+            for order in orders {
+                match order {
+                    Order::Write(job) => sinks.write(&job),
+                    Order::Flush(done) => _ = done.try_send(()),
+                }
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("log".to_owned()).spawn(run) {
             eprintln!("==> cannot start the thread of the log: {error}");
         }
         Writer { queue, dropped: Dropped::default(), wants_syslog }
@@ -102,17 +108,6 @@ impl Writer {
         let (done, wait) = sync_channel(1);
         if self.queue.try_send(Order::Flush(done)).is_ok() {
             let _ = wait.recv_timeout(limit);
-        }
-    }
-}
-
-fn run(mut sinks: Sinks, orders: &Receiver<Order>) {
-    for order in orders {
-        match order {
-            Order::Write(job) => sinks.write(&job),
-            Order::Flush(done) => {
-                let _ = done.try_send(());
-            }
         }
     }
 }

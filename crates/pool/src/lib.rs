@@ -97,60 +97,44 @@ impl LanPool {
         sockets: Option<(SocketAddr, GossipSockets)>,
     ) -> Result<LanPool, Failure> {
         let (name, advertise) = (config.node.name.clone(), config.network.advertise);
-        let own_tags = self_registration::tags(config, identity);
+        let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
-        let own_tags = own_cluster::with_cluster(&own_tags, cluster);
-        let (tags, own_tags) = (Tags::new(&own_tags)?, own_tags.into());
-        let (event_time, has_answer) = (AtomicU64::new(EVENT_TIME_FIRST), watch::Sender::default());
-        let found = broadcast::Sender::new(FOUND_WAITING_MAX);
-        let Some((bind, sockets)) = sockets else {
-            let (name, address) = (name.as_str().into(), SocketAddr::new(advertise, 0));
-            let (status, versions) = (MemberStatus::Alive, VERSIONS);
-            let description = NodeDescription { name, address, tags, versions }.into();
-            let own_member = Member { description, status };
-            let (_, members) = watch::channel([(own_member.name.clone(), own_member)].into());
-            let name = config.node.name.clone();
-            return Ok(LanPool {
-                gossip: None,
-                members,
+        own_tags.extend(cluster.value().map(|value| (clusters::CLUSTER.to_owned(), value)));
+        let tags = Tags::new(&own_tags)?;
+        let (gossip, members) = if let Some((bind, sockets)) = sockets {
+            let (keyring, key_file) = keyring(config, "lan")?;
+            let settings = PoolConfig {
                 name,
-                tags: own_tags,
-                data_dir: None,
-                rejoins_after_leave: false,
-                event_time,
-                has_answer,
-                found,
-            });
+                address: SocketAddr::new(advertise, bind.port()),
+                tags,
+                label: config.join.label.clone(),
+                keyring,
+                tag_rules: agents::TAG_RULES,
+                allowed_networks: AllowedNetworks {
+                    networks: config.join.allowed_networks.clone(),
+                    setting: "serf_lan_allowed_cidrs",
+                },
+                timing: timing(&config.join),
+            };
+            let gossip = Gossip::start(sockets, settings, key_file)?;
+            let members = gossip.watch();
+            (Some(gossip), members)
+        } else {
+            let (name, address) = (name.as_str().into(), SocketAddr::new(advertise, 0));
+            let description = NodeDescription { name, address, tags, versions: VERSIONS }.into();
+            let own_member = Member { description, status: MemberStatus::Alive };
+            (None, watch::channel([(own_member.name.clone(), own_member)].into()).1)
         };
-        let (keyring, key_file) = keyring(config, "lan")?;
-        let settings = PoolConfig {
-            name,
-            address: SocketAddr::new(advertise, bind.port()),
-            tags,
-            label: config.join.label.clone(),
-            keyring,
-            tag_rules: agents::TAG_RULES,
-            allowed_networks: AllowedNetworks {
-                networks: config.join.allowed_networks.clone(),
-                setting: "serf_lan_allowed_cidrs",
-            },
-            timing: timing(&config.join),
-        };
-        let gossip = Gossip::start(sockets, settings, key_file)?;
-        let (members, name) = (gossip.watch(), config.node.name.clone());
-        let rejoins_after_leave = config.join.rejoins_after_leave;
-        let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
-        let (gossip, tags) = (Some(gossip), own_tags);
         Ok(LanPool {
+            data_dir: config.role.data_dir.clone().filter(|_| !config.dev && gossip.is_some()),
             gossip,
             members,
-            name,
-            tags,
-            data_dir,
-            rejoins_after_leave,
-            event_time,
-            has_answer,
-            found,
+            name: config.node.name.clone(),
+            tags: own_tags.into(),
+            rejoins_after_leave: config.join.rejoins_after_leave,
+            event_time: AtomicU64::new(EVENT_TIME_FIRST),
+            has_answer: watch::Sender::default(),
+            found: broadcast::Sender::new(FOUND_WAITING_MAX),
         })
     }
 

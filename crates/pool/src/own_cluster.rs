@@ -2,7 +2,6 @@
 //! decides which one it is, and when a server joins another one. Servers also say whether their
 //! disks are good.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tribune_config::RuntimeConfig;
 use tribune_host::Failure;
-use tribune_runtime::gossip::clusters::{CLUSTER, ClusterId, ClusterTag};
+use tribune_runtime::gossip::clusters::{ClusterId, ClusterTag};
 use tribune_runtime::gossip::own_cluster::{self, RememberedCluster};
 use tribune_runtime::gossip::{DiskHealth, known_agents};
 use tribune_runtime::server::{self, Identity};
@@ -78,16 +77,6 @@ pub fn joins_others(config: &RuntimeConfig) -> bool {
     let has_gossip = config.network.serf_lan.is_some() && !config.dev;
     has_gossip
         && (config.join.agents.iter().any(is_other) || known().is_some_and(|all| !all.is_empty()))
-}
-
-/// The tags of an agent with its cluster.
-pub fn with_cluster(
-    tags: &BTreeMap<String, String>,
-    cluster: ClusterTag,
-) -> BTreeMap<String, String> {
-    let mut tags = tags.clone();
-    tags.extend(cluster.value().map(|value| (CLUSTER.to_owned(), value)));
-    tags
 }
 
 /// Tells the others the cluster of this agent and writes it to the disk, after each change.
