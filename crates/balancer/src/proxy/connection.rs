@@ -25,13 +25,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::SILENCE_MAX;
 use super::body::AnswerBody;
 use super::client_io::{ClientIo, InterimAnswers};
-use super::http::{Worker, random};
+use super::http::Worker;
+use super::limits::{HEAD_BYTES_MAX, HEADER_LIST_BYTES_MAX, SILENCE_MAX};
 use super::room::Permit;
+use super::services::random;
 use super::tls::{self, ClientStream};
-use super::upstream::{HEAD_BYTES_MAX, HEADER_LIST_BYTES_MAX, LocalExecutor};
+use super::upstream::LocalExecutor;
 
 /// The connection of a client.
 pub struct Client {

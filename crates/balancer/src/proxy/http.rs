@@ -1,6 +1,6 @@
 //! Passes requests of HTTP/1.1 and HTTP/2 on to instances.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use super::headers::{has_other_coding, prepare_answer, prepare_request};
 use super::hops::answer_as_last;
 use super::refusal::Refusal;
 use super::rules::Rules;
-use super::services::{self, Service};
+use super::services::{self, Service, random};
 use super::upload::RequestBody;
 use super::upstream::Upstreams;
 use crate::selection::{self, Policy, Selection};
@@ -354,21 +354,6 @@ impl Default for AnswerBody {
     fn default() -> AnswerBody {
         AnswerBody::Text(None)
     }
-}
-
-/// A random number, different on each thread.
-pub(super) fn random() -> u64 {
-    thread_local!(static STATE: Cell<u64> = Cell::new(first_random()));
-    STATE.with(|state| {
-        let number = selection::hash_of(&[], state.get());
-        state.set(number);
-        number
-    })
-}
-
-fn first_random() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
 }
 
 const GRPC: &[u8] = b"application/grpc";

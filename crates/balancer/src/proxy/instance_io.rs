@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::limits::HEAD_BYTES_MAX;
 use super::tls::InstanceStream;
-use super::upstream::HEAD_BYTES_MAX;
 
 /// The connection to an instance, for hyper.
 pub struct InstanceIo {

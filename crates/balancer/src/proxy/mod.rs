@@ -14,6 +14,7 @@ mod headers;
 mod hops;
 mod http;
 mod instance_io;
+mod limits;
 mod refusal;
 mod room;
 mod rules;
@@ -32,7 +33,6 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::LocalSet;
@@ -42,6 +42,7 @@ use tokio_util::task::TaskTracker;
 use tribune_api::balancing::BalancedService;
 
 use self::http::Worker;
+use self::limits::limit_silence;
 use self::room::{Permit, Room};
 pub use self::rules::Rules;
 pub use self::services::Instances;
@@ -213,15 +214,6 @@ fn waiting(listener: tokio::net::TcpListener) -> Vec<(TcpStream, SocketAddr)> {
         .map_or_else(|_| Vec::new(), |listener| std::iter::from_fn(|| accept(&listener)).collect())
 }
 
-/// Lets the system end a connection if the other side is gone, or does not read what it gets.
-fn limit_silence(stream: &TcpStream) {
-    // If one fails, the connection may only stay longer, or be slower.
-    let _ = stream.set_nodelay(true);
-    let _ = sockopt::set_socket_keepalive(stream, true);
-    let _ = sockopt::set_tcp_keepidle(stream, SILENCE_MAX);
-    let _ = sockopt::set_tcp_user_timeout(stream, SILENCE_MS_MAX);
-}
-
 async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
@@ -242,8 +234,5 @@ const CONNECTIONS_MAX: usize = 10_000;
 const CONNECTIONS_MAX: usize = 100;
 /// The connections that wait for the balancer. The system may allow fewer.
 const WAITING_MAX: i32 = 4096;
-/// How long the other side may leave data unread, or a question of its system unanswered.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-const SILENCE_MS_MAX: u32 = 60_000;
 /// Usually no file descriptor is left, and some are free soon.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

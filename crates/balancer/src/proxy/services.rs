@@ -3,7 +3,9 @@
 //! A balancer with `service = "*"` serves every service by the name in the request. It follows one
 //! from its first request on, and forgets it when nobody has used it for a while.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,9 +17,8 @@ use tribune_api::balancing::BalancedService;
 use tribune_api::health::CheckServiceNode;
 
 use super::hops::OwnVia;
-use super::http::random;
 use crate::retry_budget::RetryBudget;
-use crate::selection::{Selection, SelectionSettings};
+use crate::selection::{Selection, SelectionSettings, hash_of};
 use crate::target::Instance;
 
 /// The services that have had requests, by name.
@@ -273,6 +274,13 @@ const UPDATE_PAUSE: u32 = 100;
 /// To fetch a small answer costs more than to take it over.
 const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
 const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A random number, different on each thread.
+pub(super) fn random() -> u64 {
+    thread_local!(static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(())));
+    STATE.set(hash_of(&[], STATE.get()));
+    STATE.get()
+}
 
 #[cfg(test)]
 mod tests {

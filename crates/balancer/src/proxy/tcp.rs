@@ -30,7 +30,7 @@ async fn connect(rules: &Rules, client: IpAddr) -> Option<(InstanceStream, OpenR
     let mut tried = Vec::new();
     for attempt in 0..=settings.retries {
         let selection = service.selection().await;
-        let random = super::http::random();
+        let random = services::random();
         let now = services::now();
         let request = Request { now, random, key, tried: &tried };
         let Some(target) = selection.select(&request) else { break };

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 
 use super::instance_io::InstanceIo;
-use super::limit_silence;
+use super::limits::{HEAD_BYTES_MAX, HEADER_LIST_BYTES_MAX, limit_silence};
 use super::tls::{InstanceStream, InstanceTls};
 use super::upload::RequestBody;
 
@@ -285,11 +285,6 @@ impl<F: Future<Output: 'static> + 'static> Executor<F> for LocalExecutor {
     }
 }
 
-/// The head of an answer, and of a request.
-pub const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The same for HTTP/2, which counts 32 bytes more for each header. Source: RFC 9113, section
-/// 6.5.2.
-pub const HEADER_LIST_BYTES_MAX: u32 = 80 << 10;
 /// The idle connections to one instance.
 const IDLE_MAX: usize = 1024;
 /// Many servers close an idle connection after 5 s. A request just then could be lost.

@@ -20,9 +20,9 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use self::request_lines::RequestLines;
 use super::headers::remove_connection_headers;
+use super::limits::HEAD_BYTES_MAX;
 use super::tls::ClientStream;
 use super::upload::{DISCARD_SILENCE_MAX, DISCARD_TIME_MAX};
-use super::upstream::HEAD_BYTES_MAX;
 
 /// The connection of a client, for hyper.
 pub struct ClientIo {
