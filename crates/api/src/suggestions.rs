@@ -16,28 +16,8 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Vec<
 /// How many characters must be inserted, removed, replaced, or swapped with the next one to turn
 /// one text into the other.
 pub fn edit_distance(from: &str, to: &str) -> usize {
-    let from: Vec<char> = from.chars().take(NAME_CHARS_MAX).collect();
-    let to: Vec<char> = to.chars().take(NAME_CHARS_MAX).collect();
-    // The distances of the start of `from` to each start of `to`, one and two characters before.
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    let mut before = row.clone();
-    for (above, from_char) in from.iter().enumerate() {
-        let mut next = vec![above + 1];
-        for (left, to_char) in to.iter().enumerate() {
-            let at = |row: &[usize], cell: usize| row.get(cell).copied().unwrap_or(usize::MAX);
-            let replaced = at(&row, left) + usize::from(from_char != to_char);
-            let mut least = replaced.min(at(&next, left) + 1).min(at(&row, left + 1) + 1);
-            let previous = |text: &[char], end: usize| {
-                end.checked_sub(1).and_then(|end| text.get(end).copied())
-            };
-            if previous(&from, above) == Some(*to_char) && previous(&to, left) == Some(*from_char) {
-                least = least.min(at(&before, left - 1) + 1);
-            }
-            next.push(least);
-        }
-        before = std::mem::replace(&mut row, next);
-    }
-    row.last().copied().unwrap_or(0)
+    let start = |name: &str| String::from_iter(name.chars().take(NAME_CHARS_MAX));
+    strsim::osa_distance(&start(from), &start(to))
 }
 
 /// Only the start of longer names is compared: the time grows with the square of the length.

@@ -14,7 +14,6 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::task::spawn_blocking;
-use tribune_client::program;
 use tribune_config::runtime::BackupConfig;
 
 use super::ArchiveParts;
@@ -151,7 +150,7 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         sender = None;
         io::Result::Ok(())
     };
-    let run = program::run_with_stdin(command, input.into(), &[], Duration::MAX, keep);
+    let run = tribune_program::run_with_stdin(command, input.into(), &[], Duration::MAX, keep);
     let status = tokio::select! {
         Err(error) = send => return Err(error),
         status = run => status?,

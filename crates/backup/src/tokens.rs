@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribune_access::AgentAccess;
 use tribune_api::operator::backup::TokenChanges;
-use tribune_client::plan::Watching;
 use tribune_config::RuntimeConfig;
 use tribune_runtime::cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_runtime::{Cluster, Local};
 use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{fingerprint, keep_needed};
 use tribune_state::{Caller, query};
+use tribune_watch::Watching;
 
 /// How soon the leader learns of a new token, and a new leader of all.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

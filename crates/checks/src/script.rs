@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 use tribune_agent_core::ProbeOutcome;
-use tribune_client::{io_text, program};
+use tribune_client::io_text;
 use tribune_state::catalog::CheckStatus;
 
 use super::output::Tail;
@@ -20,7 +20,7 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
     let mut command = Command::new(name);
     command.args(rest);
     let mut tail = Tail::new(bytes_max);
-    let ended = program::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
+    let ended = tribune_program::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
     let status = ended.map_err(|error| refused(name, &error))?.ok_or("it did not end")?;
     let mut output = tail.text();
     if let Some(signal) = status.signal().filter(|_| output.is_empty()) {

@@ -38,7 +38,7 @@ impl Trust {
         is_h2: bool,
     ) -> Result<TlsStream<TcpStream>, String> {
         let names = [settings.server_name.as_str(), &self.server_name, host];
-        shake(self.config(settings.skip_verify, is_h2), &names, stream).await
+        shake(self.config(settings.skip_verify, is_h2), &names, stream).await.map_err(String::from)
     }
 
     pub fn config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {

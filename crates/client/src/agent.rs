@@ -8,20 +8,13 @@ use tribune_api::agent::{
 use tribune_api::health::HealthCheck;
 use tribune_api::why::Why;
 
-use crate::call::{Call, Read, Write, json, list, nothing, optional};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, Write, json, list, nothing, optional};
 use crate::error::Error;
 use crate::monitor::LogStream;
 
-/// See [`Client::agent`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let members = client.agent().members().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::agent`].
 #[derive(Debug)]
-pub struct Agent<'a>(pub(crate) &'a Client);
+pub struct Agent<'a>(pub(crate) &'a Transport);
 
 impl Agent<'_> {
     /// The agent's configuration, its member and its metrics.

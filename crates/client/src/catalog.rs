@@ -6,18 +6,11 @@ use tribune_api::catalog::{
     CatalogDeregistration, CatalogRegistration, Node, NodeServiceList, ServiceNode,
 };
 
-use crate::call::{Call, Read, Write, json, list, nothing};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 
-/// See [`Client::catalog`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let nodes = client.catalog().nodes().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::catalog`].
 #[derive(Debug)]
-pub struct Catalog<'a>(pub(crate) &'a Client);
+pub struct Catalog<'a>(pub(crate) &'a Transport);
 
 impl Catalog<'_> {
     /// Names, the local one first.

@@ -1,26 +1,16 @@
-//! The handle: settings, connection pool, and one accessor per noun. Cheap to clone.
+//! The handle that programs start from, with one accessor per noun. Cheap to clone.
 
 use std::fmt;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AGENT};
-use hyper::{Request, Response};
-use tokio::time::error::Elapsed;
-use tokio::time::timeout;
-
+use crate::acl::Acl;
 use crate::balanced::BalancedService;
-use crate::call::{Call, Meta, Read, Reply, Write, bytes};
-use crate::config::{Config, Endpoint, Timeouts, Token, TokenFile};
-use crate::connection::proxy::{Proxies, Proxy};
-use crate::connection::{Connection, Pool, RequestBody};
+use crate::call::{Call, Read, Transport, Write, bytes};
+use crate::config::{Config, Timeouts, TokenFile};
+use crate::connection::proxy::Proxies;
 use crate::download::Download;
-use crate::error::{Cause, Error};
+use crate::error::Error;
 use crate::lock::Lock;
-use crate::tls::config_of_api;
 use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, status, txn};
 
 /// An agent, over HTTP or a unix socket.
@@ -33,17 +23,7 @@ use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, st
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct Client {
-    token_file: Option<Arc<TokenFile>>,
-    shared: Arc<Shared>,
-    timeouts: Timeouts,
-}
-
-struct Shared {
-    pool: Pool,
-    config: Config,
-    last_denial: std::sync::Mutex<Option<String>>,
-}
+pub struct Client(pub(crate) Transport);
 
 impl Client {
     /// Connects on the first request.
@@ -72,23 +52,7 @@ impl Client {
     /// # Errors
     /// As [`Client::new`], or the address of a proxy is not usable.
     pub fn with_proxies(config: Config, proxies: &Proxies) -> Result<Self, Error> {
-        let endpoint = Endpoint::parse(&config.address, config.tls)?;
-        let tls = match endpoint.is_tls() {
-            true => Some(config_of_api(&config.tls_files, !config.tls_skip_verify)),
-            false => None,
-        };
-        let tls = tls.transpose().map_err(Error::Invalid)?;
-        let server_name = config.tls_files.server_name.clone().unwrap_or_default();
-        let proxy = match &endpoint {
-            Endpoint::Tcp { host, .. } => proxies.find(endpoint.is_tls(), host, endpoint.port())?,
-            Endpoint::Unix(_) => None,
-        };
-        let pool = Pool::new(endpoint, tls.map(Arc::new), server_name, proxy);
-        Ok(Client {
-            shared: Arc::new(Shared { pool, config, last_denial: None.into() }),
-            token_file: None,
-            timeouts: Timeouts::default(),
-        })
+        Transport::new(config, proxies).map(Client)
     }
 
     /// The same client, which shares its connections, with other times.
@@ -101,8 +65,9 @@ impl Client {
     /// # Ok(()) }
     /// ```
     #[must_use]
-    pub fn with_timeouts(self, timeouts: Timeouts) -> Self {
-        Client { timeouts, ..self }
+    pub fn with_timeouts(mut self, timeouts: Timeouts) -> Self {
+        self.0.timeouts = timeouts;
+        self
     }
 
     /// Reads the token from a file for each request, so that it can be replaced.
@@ -113,12 +78,9 @@ impl Client {
     /// # }
     /// ```
     #[must_use]
-    pub fn with_token_file(self, path: &str) -> Self {
-        Client { token_file: Some(Arc::new(TokenFile::new(path))), ..self }
-    }
-
-    pub(crate) fn timeouts(&self) -> &Timeouts {
-        &self.timeouts
+    pub fn with_token_file(mut self, path: &str) -> Self {
+        self.0.token_file = Some(Arc::new(TokenFile::new(path)));
+        self
     }
 
     /// The agent that the `CONSUL_*` variables name; without them that of this machine. It uses the
@@ -145,7 +107,22 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn kv(&self) -> kv::Kv<'_> {
-        kv::Kv(self)
+        kv::Kv(&self.0)
+    }
+
+    /// Earlier versions of keys, and undo.
+    pub fn history(&self) -> kv::History<'_> {
+        kv::History(&self.0)
+    }
+
+    /// Changes of a whole prefix, at once or as a staged rollout.
+    pub fn pushes(&self) -> kv::Pushes<'_> {
+        kv::Pushes(&self.0)
+    }
+
+    /// Tokens and policies.
+    pub fn acl(&self) -> Acl<'_> {
+        Acl(&self.0)
     }
 
     /// Sessions.
@@ -156,7 +133,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn session(&self) -> session::Sessions<'_> {
-        session::Sessions(self)
+        session::Sessions(&self.0)
     }
 
     /// The agent itself, with its services and checks.
@@ -167,7 +144,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn agent(&self) -> agent::Agent<'_> {
-        agent::Agent(self)
+        agent::Agent(&self.0)
     }
 
     /// All nodes and services.
@@ -178,7 +155,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn catalog(&self) -> catalog::Catalog<'_> {
-        catalog::Catalog(self)
+        catalog::Catalog(&self.0)
     }
 
     /// Checks, and the instances that pass them.
@@ -189,7 +166,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn health(&self) -> health::Health<'_> {
-        health::Health(self)
+        health::Health(&self.0)
     }
 
     /// Network coordinates.
@@ -200,7 +177,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn coordinate(&self) -> coordinate::Coordinates<'_> {
-        coordinate::Coordinates(self)
+        coordinate::Coordinates(&self.0)
     }
 
     /// The leader and the voters.
@@ -211,7 +188,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn status(&self) -> status::Status<'_> {
-        status::Status(self)
+        status::Status(&self.0)
     }
 
     /// The servers, for operators.
@@ -222,7 +199,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn operator(&self) -> status::Operator<'_> {
-        status::Operator(self)
+        status::Operator(&self.0)
     }
 
     /// Backups and restores.
@@ -233,7 +210,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn snapshot(&self) -> snapshot::Snapshots<'_> {
-        snapshot::Snapshots(self)
+        snapshot::Snapshots(&self.0)
     }
 
     /// Messages to all agents.
@@ -244,7 +221,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn event(&self) -> event::Events<'_> {
-        event::Events(self)
+        event::Events(&self.0)
     }
 
     /// All operations take effect, or none does.
@@ -259,7 +236,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn txn(&self, ops: &[tribune_api::txn::TxnOp]) -> Write<txn::TxnOutcome> {
-        Write::new(self, Call::new("PUT", "/v1/txn", "").with_json(&ops), txn::outcome)
+        Write::new(&self.0, Call::new("PUT", "/v1/txn", "").with_json(&ops), txn::outcome)
     }
 
     /// A lock on a key by Consul's convention; see [`Lock`].
@@ -270,7 +247,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn lock(&self, key: impl Into<String>) -> Lock {
-        Lock::new(self.clone(), key.into())
+        Lock::new(self.0.clone(), key.into())
     }
 
     /// A service whose healthy instances share the requests of this program; see
@@ -282,7 +259,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn balanced(&self, service: impl Into<String>) -> BalancedService {
-        BalancedService::new(self, service.into())
+        BalancedService::new(&self.0, service.into())
     }
 
     /// Any route that has no method here.
@@ -293,7 +270,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn get(&self, path: &str) -> Read<bytes::Bytes> {
-        Read::new(self, Call::new("GET", path, ""), bytes)
+        Read::new(&self.0, Call::new("GET", path, ""), bytes)
     }
 
     /// Any route that has no method here.
@@ -304,7 +281,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn put(&self, path: &str, body: impl Into<bytes::Bytes>) -> Write<bytes::Bytes> {
-        Write::new(self, Call::new("PUT", path, "").with_body(body), bytes)
+        Write::new(&self.0, Call::new("PUT", path, "").with_body(body), bytes)
     }
 
     /// Any route that has no method here.
@@ -315,7 +292,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn delete(&self, path: &str) -> Write<bytes::Bytes> {
-        Write::new(self, Call::new("DELETE", path, ""), bytes)
+        Write::new(&self.0, Call::new("DELETE", path, ""), bytes)
     }
 
     /// Any route whose answer is long, or has no end.
@@ -329,88 +306,7 @@ impl Client {
     /// # Errors
     /// The agent cannot be reached, or refuses the request.
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
-        Download::open(self, &Call::new("GET", path, "")).await
-    }
-
-    /// Sends a call with a body of any length.
-    pub(crate) async fn upload(&self, call: &Call, body: impl RequestBody) -> Result<Reply, Error> {
-        let (target, request) = self.request(&self.with_defaults(call))?;
-        let sending = self.shared.pool.upload(request.map(|_| body), self.timeouts.connect);
-        self.reply(call, &target, sending).await
-    }
-
-    pub(crate) async fn send(&self, call: &Call) -> Result<Reply, Error> {
-        let call = &self.with_defaults(call);
-        if kv::exact::is_clean(&call.path) {
-            return self.send_once(call).await;
-        }
-        let reply = self.send_once(&kv::exact::transaction(call)?).await?;
-        kv::exact::answer(call, reply)
-    }
-
-    /// Sends a call whose answer never ends by itself.
-    pub(crate) async fn open(
-        &self,
-        call: &Call,
-    ) -> Result<(Connection, Response<Incoming>), Error> {
-        let (target, request) = self.request(&self.with_defaults(call))?;
-        let opening = self.shared.pool.open(request, self.timeouts.connect);
-        let opened = timeout(self.timeouts.answer, opening).await;
-        self.answered(call, &target, opened).inspect(|(_, answer)| self.note_denial(answer))
-    }
-
-    fn note_denial<T>(&self, answer: &Response<T>) {
-        if answer.status() == 403
-            && let Ok(mut last) = self.shared.last_denial.lock()
-        {
-            let reason = answer.headers().get(tribune_api::acl::REASON_HEADER);
-            *last = reason.and_then(|text| text.to_str().ok()).map(str::to_owned);
-        }
-    }
-
-    fn answered<T>(
-        &self,
-        call: &Call,
-        target: &str,
-        answer: Result<Result<T, Cause>, Elapsed>,
-    ) -> Result<T, Error> {
-        let answer = answer.unwrap_or_else(|elapsed| {
-            self.shared.pool.close_idle();
-            Err(Cause::late("no answer in time", elapsed))
-        });
-        answer.map_err(|cause| {
-            let method = match call.method {
-                "GET" => "Get",
-                "DELETE" => "Delete",
-                _ => "Put",
-            };
-            let endpoint = &self.shared.pool.endpoint;
-            let scheme = if endpoint.is_tls() { "https" } else { "http" };
-            let url = format!("{scheme}://{}{target}", endpoint.authority());
-            Error::Transport { method, url, cause }
-        })
-    }
-
-    /// The call with the options of the client that it does not set itself.
-    fn with_defaults(&self, call: &Call) -> Call {
-        let config = &self.shared.config;
-        let mut call = call.clone();
-        let is_set = |call: &Call, name| call.query.iter().any(|(known, _)| *known == name);
-        let shared = [
-            ("dc", &config.datacenter),
-            ("ns", &config.namespace),
-            ("partition", &config.partition),
-        ];
-        for (name, value) in shared {
-            if value.is_some() && !is_set(&call, name) {
-                call.query.push((name, value.clone()));
-            }
-        }
-        let is_read = call.method == "GET" && !is_set(&call, "consistent");
-        if config.stale && is_read && !is_set(&call, "stale") {
-            call = call.with_bare("stale");
-        }
-        call
+        Download::open(&self.0, &Call::new("GET", path, "")).await
     }
 
     /// The rule behind the last refusal by access control, if the agent named it.
@@ -421,79 +317,12 @@ impl Client {
     /// # }
     /// ```
     pub fn last_denial(&self) -> Option<String> {
-        self.shared.last_denial.lock().ok()?.clone()
-    }
-
-    async fn send_once(&self, call: &Call) -> Result<Reply, Error> {
-        let (target, request) = self.request(call)?;
-        self.reply(call, &target, self.shared.pool.send(request, self.timeouts.connect)).await
-    }
-
-    async fn reply(
-        &self,
-        call: &Call,
-        target: &str,
-        sending: impl Future<Output = Result<Response<bytes::Bytes>, Cause>>,
-    ) -> Result<Reply, Error> {
-        // The agent adds up to a sixteenth to the wait; the rest is for a slow network.
-        let wait = call.wait.unwrap_or_default();
-        let limit = call.time_max.unwrap_or(self.timeouts.answer) + wait + wait / 16;
-        let sent = timeout(limit, sending).await;
-        let answer = self.answered(call, target, sent)?;
-        self.note_denial(&answer);
-        let (status, meta) = (answer.status().as_u16(), meta(answer.headers()));
-        Ok(Reply { status, path: call.path.clone(), body: answer.into_body(), meta })
-    }
-
-    fn request(&self, call: &Call) -> Result<(String, Request<Full<bytes::Bytes>>), Error> {
-        let (pool, endpoint) = (&self.shared.pool, &self.shared.pool.endpoint);
-        let target = format!("{}{}", endpoint.prefix(), call.path_and_query());
-        let proxy = pool.forwarding_proxy();
-        let uri = match proxy {
-            Some(_) => format!("http://{}{target}", endpoint.authority()),
-            None => target.clone(),
-        };
-        let mut request = Request::builder()
-            .method(call.method)
-            .uri(uri)
-            .header(HOST, endpoint.authority())
-            .header(USER_AGENT, concat!("tribune-client/", env!("CARGO_PKG_VERSION")));
-        if let Some(authorization) = proxy.and_then(Proxy::authorization) {
-            request = request.header(PROXY_AUTHORIZATION, authorization);
-        }
-        let of_file = self.token_file.as_ref().and_then(|file| file.token());
-        if let Some(token) =
-            call.token.as_ref().or(of_file.as_ref()).or(self.shared.config.token.as_ref())
-        {
-            request = request.header("X-Consul-Token", token.header()?);
-        }
-        if let Some(auth) = self.shared.config.basic_auth.as_ref().map(Token::secret) {
-            request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(auth)));
-        }
-        // The error leaves out the cause, which could quote the token.
-        match request.body(Full::new(call.body.clone())) {
-            Ok(request) => Ok((target, request)),
-            Err(_) => Err(Error::Invalid(format!("{:?} makes no valid request", call.path))),
-        }
+        self.0.last_denial()
     }
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The rest is long, and the program has set it.
-        out.debug_struct("Client")
-            .field("address", &self.shared.config.address)
-            .finish_non_exhaustive()
-    }
-}
-
-fn meta(headers: &HeaderMap) -> Meta {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let number = |name: &str| text(name).and_then(|value| value.parse().ok()).unwrap_or(0);
-    Meta {
-        index: number("X-Consul-Index"),
-        known_leader: text("X-Consul-KnownLeader") == Some("true"),
-        last_contact_ms: number("X-Consul-LastContact"),
-        filtered_by_acl: text("X-Consul-Results-Filtered-By-ACLs") == Some("true"),
+        self.0.fmt(out)
     }
 }

@@ -4,18 +4,11 @@
 
 use tribune_api::coordinate::{Coordinate, CoordinateEntry, DatacenterMap};
 
-use crate::call::{Call, Read, list};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, list};
 
-/// See [`Client::coordinate`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let nodes = client.coordinate().nodes().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::coordinate`].
 #[derive(Debug)]
-pub struct Coordinates<'a>(pub(crate) &'a Client);
+pub struct Coordinates<'a>(pub(crate) &'a Transport);
 
 impl Coordinates<'_> {
     /// The nodes of the datacenter.

@@ -4,12 +4,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 
-use crate::call::Call;
-use crate::client::Client;
+use crate::call::{Call, Transport};
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// An answer that arrives in parts; see [`Client::download`]. Dropping it ends the request.
+/// An answer that arrives in parts; see [`crate::Client::download`]. Dropping it ends the request.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -24,8 +23,8 @@ pub struct Download {
 }
 
 impl Download {
-    pub(crate) async fn open(client: &Client, call: &Call) -> Result<Download, Error> {
-        let (connection, response) = client.open(call).await?;
+    pub(crate) async fn open(transport: &Transport, call: &Call) -> Result<Download, Error> {
+        let (connection, response) = transport.open(call).await?;
         let (head, body) = response.into_parts();
         if head.status == 200 {
             return Ok(Download { body, path: call.path.clone(), _connection: connection });

@@ -3,18 +3,11 @@
 use bytes::Bytes;
 use tribune_api::event::UserEvent;
 
-use crate::call::{Call, Read, Write, json, list};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, Write, json, list};
 
-/// See [`Client::event`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// client.event().fire("deploy", "v2").await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::event`].
 #[derive(Debug)]
-pub struct Events<'a>(pub(crate) &'a Client);
+pub struct Events<'a>(pub(crate) &'a Transport);
 
 impl Events<'_> {
     /// Sends an event and returns it with its id. The options `node`, `service` and `tag` are

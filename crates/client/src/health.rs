@@ -2,18 +2,11 @@
 
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 
-use crate::call::{Call, Read, list};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, list};
 
-/// See [`Client::health`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let instances = client.health().passing("web").await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::health`].
 #[derive(Debug)]
-pub struct Health<'a>(pub(crate) &'a Client);
+pub struct Health<'a>(pub(crate) &'a Transport);
 
 impl Health<'_> {
     /// The instances of a service with all their checks, whatever their state.

@@ -11,6 +11,7 @@
 // Programs keep these types in their own, and derive `Debug` for those.
 #![warn(missing_debug_implementations)]
 
+mod acl;
 pub mod agent;
 pub mod balanced;
 mod call;
@@ -31,12 +32,6 @@ pub mod lock;
 pub mod monitor;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
-pub mod plan;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod program;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
 pub mod raw;
 pub mod session;
 pub mod snapshot;
@@ -51,6 +46,7 @@ mod watch;
 /// The JSON types of the API.
 pub use tribune_api as api;
 
+pub use self::acl::Acl;
 pub use self::balanced::{BalancedService, Failure};
 pub use self::call::{Answer, Meta, Read, WAIT_DEFAULT, Write};
 pub use self::client::Client;

@@ -1,10 +1,14 @@
-//! Requests with any JSON, for the command line's routes that have no methods of their own.
+//! Untyped requests, for the command line and for watches.
 
+use bytes::Bytes;
 use serde_json::Value;
 use tokio::io::AsyncRead;
 use tribune_api::operator::backup::RestoreReport;
 
-use crate::call::{Call, Read, Write, json};
+pub use crate::call::Call;
+use crate::call::{Read, WAIT_DEFAULT, Write, json};
+pub use crate::kv::exact::{SHORTENED, is_clean};
+pub use crate::watch::next_index;
 use crate::{Client, Error};
 
 /// Reads `route`, followed by an encoded name.
@@ -24,7 +28,7 @@ pub fn read(
     params: &[(&'static str, &str)],
 ) -> Read<Value> {
     let call = with_all(Call::new("GET", route, name), params);
-    Read::new(client, call, json)
+    Read::new(&client.0, call, json)
 }
 
 /// Null stands for no body, in the request and in the answer.
@@ -48,7 +52,7 @@ pub async fn send_with(
 ) -> Result<Value, Error> {
     let call = with_all(Call::new(method, route, name), params);
     let call = if body.is_null() { call } else { call.with_json(body) };
-    Write::new(client, call, |reply| {
+    Write::new(&client.0, call, |reply| {
         if reply.body.is_empty() { reply.success().map(|_| Value::Null) } else { json(reply) }
     })
     .await
@@ -62,6 +66,31 @@ pub async fn restore(
     archive: impl AsyncRead + Unpin + Send + 'static,
 ) -> Result<RestoreReport, Error> {
     client.snapshot().upload(with_all(Call::new("PUT", route, ""), params), archive).await
+}
+
+/// An answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fetched {
+    /// The HTTP status.
+    pub status: u16,
+    /// `X-Consul-Index`; 0 if there is none.
+    pub index: u64,
+    /// True if access control has left out rows.
+    pub is_filtered: bool,
+    /// The body.
+    pub body: Bytes,
+}
+
+/// Reads a path with its query, as a blocking query.
+///
+/// # Errors
+/// If there is no answer.
+pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
+    let mut call = Call::new("GET", "", "");
+    (call.path, call.wait) = (target, Some(WAIT_DEFAULT));
+    let reply = client.0.send(&call).await?;
+    let (index, is_filtered) = (reply.meta.index, reply.meta.filtered_by_acl);
+    Ok(Fetched { status: reply.status, index, is_filtered, body: reply.body })
 }
 
 fn with_all(call: Call, params: &[(&'static str, &str)]) -> Call {

@@ -10,8 +10,7 @@ use hyper::body::Frame;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_api::operator::backup::{BackupStatus, RestoreReport};
 
-use crate::call::{Call, Read, optional};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, optional};
 use crate::download::Download;
 use crate::error::Error;
 
@@ -19,15 +18,9 @@ const PART_BYTES: usize = 256 << 10;
 /// Many times what the largest restore takes.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
-/// See [`Client::snapshot`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let archive = client.snapshot().save().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::snapshot`].
 #[derive(Debug)]
-pub struct Snapshots<'a>(pub(crate) &'a Client);
+pub struct Snapshots<'a>(pub(crate) &'a Transport);
 
 impl Snapshots<'_> {
     /// An archive of the present state.
@@ -45,7 +38,7 @@ impl Snapshots<'_> {
     /// # Errors
     /// The agent cannot be reached, or has no leader.
     pub async fn save(&self) -> Result<Download, Error> {
-        self.0.download("/v1/snapshot").await
+        Download::open(self.0, &Call::new("GET", "/v1/snapshot", "")).await
     }
 
     /// Replaces the state by that of an archive. An agent of Consul returns an empty report.

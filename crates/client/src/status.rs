@@ -5,18 +5,11 @@ use tribune_api::operator::{
     AutopilotConfiguration, AutopilotState, RaftConfiguration, TransferLeader, Usage,
 };
 
-use crate::call::{Call, Read, Write, json, list, nothing};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 
-/// See [`Client::status`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let leader = client.status().leader().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::status`].
 #[derive(Debug)]
-pub struct Status<'a>(pub(crate) &'a Client);
+pub struct Status<'a>(pub(crate) &'a Transport);
 
 impl Status<'_> {
     /// The leader's address; empty while there is none.
@@ -42,15 +35,9 @@ impl Status<'_> {
     }
 }
 
-/// See [`Client::operator`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let state = client.operator().autopilot_state().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::operator`].
 #[derive(Debug)]
-pub struct Operator<'a>(pub(crate) &'a Client);
+pub struct Operator<'a>(pub(crate) &'a Transport);
 
 impl Operator<'_> {
     /// The servers with their votes and the ends of their logs.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::process::Command;
-use tribune_client::{io_text, program};
+use tribune_client::io_text;
 
 use crate::template::{self, Job, Rendered};
 
@@ -29,7 +29,8 @@ pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
     // This is the running program, also after an upgrade has replaced its file.
     let mut command = Command::new("/proc/self/exe");
     command.arg(RENDER_ARGUMENT);
-    let ran = program::run(command, &input, RENDER_TIME_MAX, |part| output.extend(part)).await;
+    let ran =
+        tribune_program::run(command, &input, RENDER_TIME_MAX, |part| output.extend(part)).await;
     let status = ran.map_err(|error| format!("cannot render {name}: {}", io_text(&error)))?;
     let status = status.ok_or_else(|| format!("{name} takes more than {RENDER_TIME_MAX:?}"))?;
     let mut output = Bytes::from(output);

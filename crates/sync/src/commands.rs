@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 use tribune_agent_core::sync::ERROR_BYTES_MAX;
-use tribune_client::{io_text, program};
+use tribune_client::io_text;
 
 use crate::error::UpdateError;
 use crate::settings::SyncSettings;
@@ -76,7 +76,7 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
         output.extend_from_slice(part);
         output.drain(..output.len().saturating_sub(ERROR_BYTES_MAX));
     };
-    let why = match program::run(command, &[], timeout, keep_end).await {
+    let why = match tribune_program::run(command, &[], timeout, keep_end).await {
         Ok(Some(status)) if status.success() => return Ok(()),
         Ok(Some(status)) => format!("failed ({status})"),
         Ok(None) => format!("took more than {timeout:?}"),

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tribune_agent_core::sync::HeldKeys;
 use tribune_api::push::{KeysOrigin, KeysVersion, NodeKeys, NodeKeysWithOrigin};
 use tribune_client::Error;
-use tribune_client::plan::Fetched;
+use tribune_watch::Fetched;
 
 /// Reads a path with its query from the agent.
 pub type Fetch = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>> + Send + Sync>;

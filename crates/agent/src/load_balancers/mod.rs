@@ -19,7 +19,6 @@ use tokio::task::JoinSet;
 use tribune_balancer::proxy::{Instances, Observer, Proxy, Rules, TlsConfigs};
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_client::Error;
-use tribune_client::plan::{self, Fetched, Plan, Runner};
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::{RuntimeConfig, TlsListener};
 use tribune_host::Failure;
@@ -27,6 +26,7 @@ pub use tribune_host::listeners::ENDING_TIME_MAX;
 use tribune_host::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_http::ApiHandle;
 use tribune_state::acl::AgentTokens;
+use tribune_watch::{Fetched, Plan, Runner};
 
 use crate::watches;
 
@@ -411,7 +411,7 @@ where
 {
     let mut left = BTreeSet::new();
     for node in nodes {
-        let answer = fetch(plan::node_target(&node)).await;
+        let answer = fetch(tribune_watch::node_target(&node)).await;
         let is_there =
             answer.is_ok_and(|found| found.status == 200 && found.body.trim_ascii() != b"null");
         if !is_there {

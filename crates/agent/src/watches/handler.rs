@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tribune_agent_core::{HttpProbe, ProbeRequest, ProbeSpec, TlsProbe};
 use tribune_checks::without_password;
 use tribune_client::outside::OWN_USER_AGENT;
-use tribune_client::plan::{Change, Handler, HttpHandler};
 use tribune_runtime::local::Prober;
 use tribune_state::catalog::CheckStatus;
+use tribune_watch::{Change, Handler, HttpHandler};
 
 pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober) {
     match handler {

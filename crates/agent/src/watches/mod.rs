@@ -15,10 +15,10 @@ use bytes::Bytes;
 use hyper::Method;
 use tokio::task::JoinSet;
 use tribune_client::Error;
-use tribune_client::plan::{Fetched, PlanError, Runner, Watching};
 use tribune_config::RuntimeConfig;
 use tribune_http::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_runtime::local::Prober;
+use tribune_watch::{Fetched, PlanError, Runner, Watching};
 
 /// The running watches. Dropping this ends them.
 pub struct Watches {

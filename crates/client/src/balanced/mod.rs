@@ -24,12 +24,15 @@ pub use tribune_balancer::target::RequestResult;
 use tribune_balancer::{Instance, Policy, Selection, Target};
 
 pub use self::failure::Failure;
-use crate::call::Read;
-use crate::client::Client;
+use crate::agent::Agent;
+use crate::call::{Read, Transport};
+use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::health::Health;
 use crate::watch::{Watch, random};
 
-/// A service whose healthy instances share the requests of this program; see [`Client::balanced`].
+/// A service whose healthy instances share the requests of this program; see
+/// [`crate::Client::balanced`].
 ///
 /// Keep it for all requests: it follows the instances from the first request on, and avoids those
 /// that fail. Clones are cheap and share what they know. An option makes a service that has learned
@@ -82,9 +85,9 @@ struct Known {
 }
 
 impl BalancedService {
-    pub(crate) fn new(client: &Client, name: String) -> Self {
+    pub(crate) fn new(transport: &Transport, name: String) -> Self {
         let settings = Settings {
-            read: client.health().service(&name),
+            read: Health(transport).service(&name),
             name,
             policy: Policy::RoundRobin,
             prefer: Prefer::Any,
@@ -375,7 +378,7 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
     let Settings { read, policy, prefer, .. } = settings;
     let own_place = match prefer {
         Prefer::Any => Instance::default(),
-        _ => place_of_agent(&read.client, &known).await,
+        _ => place_of_agent(&read.transport, &known).await,
     };
     let (open_max, slow_start) = (OPEN_MAX, Duration::ZERO);
     let empty =
@@ -386,12 +389,12 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
         }
         false
     });
-    let client = read.client.clone();
+    let transport = read.transport.clone();
     let mut changes = read.watch();
     loop {
         let rows = next(&mut changes, &known).await;
         let missing = known.borrow().selection.missing_nodes(&rows);
-        let left = left_nodes(&client, missing).await;
+        let left = left_nodes(&transport, missing).await;
         known.send_modify(|known| {
             let selection = Arc::new(known.selection.follow(&rows, &left, began.elapsed()));
             *known = Known { selection, error: None };
@@ -401,10 +404,10 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
 }
 
 /// Those of the nodes that have left the cluster, as far as the agent says.
-async fn left_nodes(client: &Client, nodes: BTreeSet<String>) -> BTreeSet<String> {
+async fn left_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
     let mut left = BTreeSet::new();
     for name in nodes {
-        let found = client.catalog().node(&name).await;
+        let found = Catalog(transport).node(&name).await;
         if !found.is_ok_and(|found| found.node.is_some()) {
             left.insert(name);
         }
@@ -413,9 +416,9 @@ async fn left_nodes(client: &Client, nodes: BTreeSet<String>) -> BTreeSet<String
 }
 
 /// The node, the zone and the region of the agent.
-async fn place_of_agent(client: &Client, known: &watch::Sender<Known>) -> Instance {
-    let node = next(&mut client.agent().itself().watch(), known).await.config.node_name;
-    let row = next(&mut client.catalog().node(&node).watch(), known).await.node;
+async fn place_of_agent(transport: &Transport, known: &watch::Sender<Known>) -> Instance {
+    let node = next(&mut Agent(transport).itself().watch(), known).await.config.node_name;
+    let row = next(&mut Catalog(transport).node(&node).watch(), known).await.node;
     let Locality { region, zone } = row.and_then(|row| row.locality).unwrap_or_default();
     Instance { node, region, zone, ..Instance::default() }
 }

@@ -6,8 +6,8 @@ use std::io;
 use tribune_api::json::{Layout, to_json};
 
 use super::*;
-use crate::Config;
 use crate::fake::{Fake, FakeRequest, FakeResponse, respond};
+use crate::{Client, Config};
 
 /// Nothing here takes a second; a test that waits longer hangs.
 const DEADLINE: Duration = Duration::from_secs(20);

@@ -28,7 +28,7 @@ use tokio::time::timeout;
 use self::proxy::{Proxy, ProxyKind};
 use crate::config::Endpoint;
 use crate::error::{Cause, ErrorKind};
-use crate::tls::{TlsFiles, config_of_api, connect_tls};
+use crate::tls::{TlsFiles, config_of_api, shake};
 
 /// Idle connections that stay open. More requests at once open more connections, which are closed
 /// after use, so that a burst does not hold sockets forever.
@@ -168,8 +168,8 @@ impl Pool {
         let dialled = dial_tcp(&proxy.host, proxy.port, time_max).await?;
         let mut stream: Box<dyn Stream> = Box::new(dialled);
         if proxy.kind == ProxyKind::Https {
-            let tls = config_of_api(&TlsFiles::default(), true)?;
-            stream = Box::new(connect_tls(Arc::new(tls), &[&proxy.host], stream).await?);
+            let tls = config_of_api(&TlsFiles::default(), true).map_err(|why| why.to_string())?;
+            stream = Box::new(shake(Arc::new(tls), &[&proxy.host], stream).await?);
         }
         match self.tls {
             Some(_) => Ok(Box::new(proxy.open_tunnel(stream, &agent).await?)),
@@ -192,7 +192,7 @@ impl Pool {
                 };
                 let Some(tls) = &self.tls else { return handshake(stream).await };
                 let names = [self.server_name.as_str(), host];
-                let shaking = connect_tls(tls.clone(), &names, stream);
+                let shaking = shake(tls.clone(), &names, stream);
                 let late = |elapsed| Cause::late("TLS handshake timeout", elapsed);
                 let shaken = timeout(time_max, shaking).await.map_err(late).flatten();
                 handshake(shaken.map_err(without_tls)?).await

@@ -34,6 +34,11 @@ impl Cause {
         Cause { text: text.into(), kind, source: Some(Arc::from(source.into())) }
     }
 
+    /// The time for a part of the request is over.
+    pub(crate) fn late(text: &str, elapsed: Elapsed) -> Cause {
+        Cause::new(ErrorKind::Timeout, text, elapsed)
+    }
+
     /// The cause with words before its text.
     pub(crate) fn within(self, place: &str) -> Cause {
         Cause { text: format!("{place}: {}", self.text), ..self }
@@ -100,13 +105,6 @@ impl From<hyper::Error> for Cause {
             false => ErrorKind::Disconnected,
         };
         Cause::new(kind, text, error)
-    }
-}
-
-impl Cause {
-    /// The time for a part of the request is over.
-    pub(crate) fn late(text: &str, elapsed: Elapsed) -> Cause {
-        Cause::new(ErrorKind::Timeout, text, elapsed)
     }
 }
 

@@ -89,7 +89,8 @@ pub enum ErrorKind {
 
 impl Error {
     /// An answer with another status than 200.
-    pub(crate) fn refusal(status: u16, body: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn refusal(status: u16, body: &[u8]) -> Self {
         let body = String::from_utf8_lossy(body).trim().to_owned();
         Error::Status { status, body }
     }

@@ -169,7 +169,7 @@ impl Feed {
     /// As [`Feed::next`].
     pub async fn next_json(&mut self) -> Result<(String, String), Error> {
         let event = self.read().await.inspect_err(|_| {
-            let pause = watch::pause(self.failures, self.client.timeouts());
+            let pause = watch::pause(self.failures, &self.client.0.timeouts);
             (self.stream, self.not_before) = (None, Some(Instant::now() + pause));
             self.failures = self.failures.saturating_add(1);
         })?;
@@ -188,7 +188,7 @@ impl Feed {
             none => {
                 sleep_until(self.not_before.unwrap_or_else(Instant::now)).await;
                 let call = self.call.clone().with("from", &self.last_id);
-                none.insert((Download::open(&self.client, &call).await?, Parser::default()))
+                none.insert((Download::open(&self.client.0, &call).await?, Parser::default()))
             }
         };
         loop {

@@ -11,11 +11,12 @@ use tribune_api::txn::{KvOp, TxnOp, TxnResult};
 
 use crate::call::{Call, Reply};
 use crate::error::Error;
-use crate::kv::ROUTE;
 use crate::txn::{TxnOutcome, outcome};
 
+pub(crate) const ROUTE: &str = "/v1/kv/";
+
 /// Whether agents leave the path, which may have a query, as it is.
-pub(crate) fn is_clean(path: &str) -> bool {
+pub fn is_clean(path: &str) -> bool {
     let path = path.split('?').next().unwrap_or_default();
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
@@ -99,7 +100,7 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
 }
 
 /// Why a path is refused.
-pub(crate) const SHORTENED: &str =
+pub const SHORTENED: &str =
     "agents shorten \"//\", \"/./\" and \"/../\" in a path, which then names another";
 
 /// The status of a transaction that changed nothing.

@@ -1,58 +1,22 @@
 //! Keys and values. Locks and sessions have modules of their own.
 
 pub(crate) mod exact;
+mod history;
+mod push;
+mod value;
 
-use bytes::Bytes;
 use tribune_api::kv::KvPair;
 use tribune_api::push::{Applied, KeyEdit, Written};
 
-use crate::call::{Call, Read, Write, first, json, list_or_missing, nothing};
-use crate::client::Client;
+use self::exact::ROUTE;
+pub use self::history::History;
+pub use self::push::Pushes;
+pub use self::value::Value;
+use crate::call::{Call, Read, Transport, Write, first, json, list_or_missing, nothing};
 
-pub(crate) const ROUTE: &str = "/v1/kv/";
-
-/// The new value of a key: bytes, and a number for the application.
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// client.kv().put("bytes", kv::Value::from([1, 2, 3])).await?;
-/// # Ok(()) }
-/// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Value {
-    pub(crate) bytes: Bytes,
-    pub(crate) flags: u64,
-}
-
-impl Value {
-    /// Stored with the value; the servers do not use it. A write without flags sets 0.
-    ///
-    /// ```no_run
-    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-    /// client.kv().put("web/port", kv::Value::from("8080").flags(42)).await?;
-    /// # Ok(()) }
-    /// ```
-    pub fn flags(mut self, flags: u64) -> Self {
-        self.flags = flags;
-        self
-    }
-}
-
-impl<T: AsRef<[u8]>> From<T> for Value {
-    fn from(bytes: T) -> Self {
-        Value { bytes: Bytes::copy_from_slice(bytes.as_ref()), flags: 0 }
-    }
-}
-
-/// See [`Client::kv`]. A key is bytes; text is the usual case.
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// client.kv().put("web/port", "8080").await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::kv`]. A key is bytes; text is the usual case.
 #[derive(Debug)]
-pub struct Kv<'a>(pub(crate) &'a Client);
+pub struct Kv<'a>(pub(crate) &'a Transport);
 
 impl Kv<'_> {
     /// One key, or none.

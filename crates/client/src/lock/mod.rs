@@ -18,9 +18,9 @@ use tribune_api::session::SessionCreate;
 
 use self::contest::{Contest, Failures, Holder, Look};
 use self::session::{LockSession, REQUEST_TIME_MAX, RETRY_PAUSE, free};
-use crate::client::Client;
+use crate::call::Transport;
 use crate::error::Error;
-use crate::kv::{Value, exact};
+use crate::kv::{Kv, Value, exact};
 use crate::session::clock;
 
 /// Marks a key as a lock, for all clients of Consul.
@@ -33,7 +33,7 @@ pub const LOCK_SESSION_NAME: &str = "Consul API Lock";
 /// Longer than any wait, and short enough for every clock.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
-/// A lock that is not held yet; see [`Client::lock`].
+/// A lock that is not held yet; see [`crate::Client::lock`].
 ///
 /// ```no_run
 /// # async fn run(client: tribune_client::Client) -> Result<(), tribune_client::Error> {
@@ -50,7 +50,7 @@ const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 #[derive(Clone, Debug)]
 #[must_use = "nothing is locked before it is acquired"]
 pub struct Lock {
-    client: Client,
+    transport: Transport,
     key: String,
     value: Value,
     session: SessionCreate,
@@ -58,9 +58,9 @@ pub struct Lock {
 }
 
 impl Lock {
-    pub(crate) fn new(client: Client, key: String) -> Self {
+    pub(crate) fn new(transport: Transport, key: String) -> Self {
         Lock {
-            client,
+            transport,
             key,
             value: Value::default(),
             session: SessionCreate { name: LOCK_SESSION_NAME.into(), ..Default::default() },
@@ -152,7 +152,7 @@ impl Lock {
     /// As [`Lock::acquire`].
     pub async fn try_acquire(mut self, patience: Duration) -> Result<Option<LockGuard>, Error> {
         // No request can wait for a change of such a key, so the holder would not notice a loss.
-        let waiting = self.client.kv().get(&self.key).after(1).call;
+        let waiting = Kv(&self.transport).get(&self.key).after(1).call;
         if !exact::is_clean(&waiting.path) {
             exact::transaction(&waiting)?;
         }
@@ -221,7 +221,7 @@ impl Lock {
         contest: &mut Contest,
         look: Look,
     ) -> Result<Option<Duration>, Error> {
-        let kv = self.client.kv();
+        let kv = Kv(&self.transport);
         let mut sent = clock::now();
         let mut read = kv.get(&self.key).consistent().timeout(REQUEST_TIME_MAX);
         if look.index > 0 {

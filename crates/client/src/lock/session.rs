@@ -10,8 +10,9 @@ use tokio::time::sleep;
 
 use super::{LOCK_FLAGS, Lock};
 use crate::error::Error;
+use crate::kv::Kv;
 use crate::session::lease::{LOCK_DELAY_DEFAULT, Lease};
-use crate::session::{KeepAlive, clock};
+use crate::session::{KeepAlive, Sessions, clock};
 use crate::watch::next_index;
 
 pub(super) struct LockSession {
@@ -29,12 +30,12 @@ impl LockSession {
     pub(super) async fn begin(lock: &Lock, deadline: Duration) -> Result<LockSession, Error> {
         let lock = lock.clone();
         let left = deadline.saturating_sub(clock::now()).max(REQUEST_TIME_MAX);
-        let time_max = left.min(lock.client.timeouts().answer);
+        let time_max = left.min(lock.transport.timeouts.answer);
         let (sender, begun) = oneshot::channel();
         // The task stays if the caller is dropped. Otherwise the id of the new session would be
         // lost, and nobody could end it. Then nobody receives the session, which ends it.
         tokio::spawn(async move {
-            let created = lock.client.session().create(&lock.session).timeout(time_max).await;
+            let created = Sessions(&lock.transport).create(&lock.session).timeout(time_max).await;
             let _ = sender.send(created.map(|id| LockSession::new(lock, id)));
         });
         let has_stopped = |_| Err(Error::Invalid("the runtime of the program has ended".into()));
@@ -45,7 +46,7 @@ impl LockSession {
         let lock_delay =
             lock.session.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0.to_std());
         let lease = Lease::new(clock::now(), lock.ttl, lock_delay);
-        let alive = KeepAlive::start(lock.client.clone(), id, lease);
+        let alive = KeepAlive::start(lock.transport.clone(), id, lease);
         LockSession { lock, alive, runtime: Handle::current(), has_ended: false }
     }
 
@@ -91,11 +92,11 @@ impl Drop for LockSession {
 /// Gives up the key. False: the session does not hold it.
 pub(super) async fn free(lock: &Lock, session: &str) -> Result<bool, Error> {
     let value = lock.value.clone().flags(LOCK_FLAGS);
-    lock.client.kv().release(&lock.key, value, session).timeout(REQUEST_TIME_MAX).await
+    Kv(&lock.transport).release(&lock.key, value, session).timeout(REQUEST_TIME_MAX).await
 }
 
 async fn destroy(lock: &Lock, session: &str) -> Result<(), Error> {
-    lock.client.session().destroy(session).timeout(REQUEST_TIME_MAX).await
+    Sessions(&lock.transport).destroy(session).timeout(REQUEST_TIME_MAX).await
 }
 
 /// Ends a session as soon as the agent answers. If the program does not use the lock any more, the
@@ -120,7 +121,7 @@ async fn end_surely(lock: Lock, session: String, is_unused: bool) {
 async fn watch_until_lost(lock: Lock, session: String) {
     let mut index = 0;
     loop {
-        let mut read = lock.client.kv().get(&lock.key).consistent().timeout(REQUEST_TIME_MAX);
+        let mut read = Kv(&lock.transport).get(&lock.key).consistent().timeout(REQUEST_TIME_MAX);
         if index > 0 {
             read = read.after(index).wait(CHANGE_WAIT);
         }

@@ -16,19 +16,12 @@ use tokio::task::JoinSet;
 use tribune_api::session::{Session, SessionCreate, SessionCreated};
 
 use self::lease::{Lease, RENEWALS};
-use crate::call::{Call, Read, Write, first, json, list, nothing};
-use crate::client::Client;
+use crate::call::{Call, Read, Transport, Write, first, json, list, nothing};
 use crate::error::Error;
 
-/// See [`Client::session`].
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let sessions = client.session().list().await?;
-/// # Ok(()) }
-/// ```
+/// See [`crate::Client::session`].
 #[derive(Debug)]
-pub struct Sessions<'a>(pub(crate) &'a Client);
+pub struct Sessions<'a>(pub(crate) &'a Transport);
 
 impl Sessions<'_> {
     /// Makes a session and returns its id. By default a session has no TTL and depends on the
@@ -120,7 +113,7 @@ impl Sessions<'_> {
 /// # Ok(()) }
 /// ```
 pub struct KeepAlive {
-    client: Client,
+    transport: Transport,
     id: String,
     lease: SharedLease,
     lost: watch::Sender<bool>,
@@ -129,12 +122,12 @@ pub struct KeepAlive {
 }
 
 impl KeepAlive {
-    pub(crate) fn start(client: Client, id: String, lease: Lease) -> Self {
+    pub(crate) fn start(transport: Transport, id: String, lease: Lease) -> Self {
         let lease = SharedLease(Arc::new(Mutex::new(lease)));
         let (lost, tasks) = (watch::Sender::new(false), JoinSet::new());
-        let mut session = KeepAlive { client, id, lease, lost, tasks };
+        let mut session = KeepAlive { transport, id, lease, lost, tasks };
         session.lose_after(session.lease.clone().wait_for_end());
-        let renewing = renew(session.client.clone(), session.id.clone(), session.lease.clone());
+        let renewing = renew(session.transport.clone(), session.id.clone(), session.lease.clone());
         session.lose_after(renewing);
         session
     }
@@ -213,9 +206,9 @@ impl KeepAlive {
     /// # Errors
     /// The agent could not be reached; the session then ends by its TTL.
     pub async fn destroy(self) -> Result<(), Error> {
-        let KeepAlive { client, id, tasks, .. } = self;
+        let KeepAlive { transport, id, tasks, .. } = self;
         drop(tasks);
-        client.session().destroy(&id).await
+        Sessions(&transport).destroy(&id).await
     }
 }
 
@@ -256,7 +249,7 @@ impl SharedLease {
 
 /// Renews a session until an answer shows that it has ended, or that this is not allowed. An agent
 /// that hangs does not stop further attempts, each on another connection.
-async fn renew(client: Client, id: String, lease: SharedLease) {
+async fn renew(transport: Transport, id: String, lease: SharedLease) {
     let mut under_way = FuturesUnordered::new();
     loop {
         let next = lease.get().next_renewal();
@@ -264,7 +257,7 @@ async fn renew(client: Client, id: String, lease: SharedLease) {
             () = clock::sleep_until(next), if under_way.len() < RENEWALS as usize => {
                 let sent = clock::now();
                 lease.get().sent(sent);
-                let renewal = client.session().renew(&id).timeout(RENEWAL_TIME_MAX);
+                let renewal = Sessions(&transport).renew(&id).timeout(RENEWAL_TIME_MAX);
                 under_way.push(async move { (sent, renewal.await) });
             }
             Some((sent, renewed)) = under_way.next() => match renewed {

@@ -168,7 +168,7 @@ mod tests {
             let shaking = shake(Arc::new(config), &["localhost"], client_end);
             let (client, server) = tokio::join!(shaking, accepting);
             assert_eq!(
-                (client.err(), server.err().map(|error| error.to_string())),
+                (client.err().map(String::from), server.err().map(|error| error.to_string())),
                 (None, None),
                 "{name}"
             );

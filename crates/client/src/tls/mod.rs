@@ -138,17 +138,6 @@ pub async fn shake<S>(
     config: Arc<ClientConfig>,
     names: &[&str],
     stream: S,
-) -> Result<TlsStream<S>, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    connect_tls(config, names, stream).await.map_err(String::from)
-}
-
-pub(crate) async fn connect_tls<S>(
-    config: Arc<ClientConfig>,
-    names: &[&str],
-    stream: S,
 ) -> Result<TlsStream<S>, Cause>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -169,12 +158,9 @@ where
 ///
 /// # Errors
 /// As [`Credentials::load`], and if the system's roots are needed and cannot be read.
-pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConfig, String> {
-    let made = Credentials::load(files).map(|credentials| credentials.client_config(verify));
-    match made {
-        Ok((config, None)) => Ok(config),
-        Ok((_, Some(error))) | Err(error) => Err(error.to_string()),
-    }
+pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConfig, TlsError> {
+    let (config, unread) = Credentials::load(files)?.client_config(verify);
+    unread.map_or(Ok(config), Err)
 }
 
 /// The roots of the files; none if the files name none.
@@ -311,7 +297,7 @@ mod tests {
             (["", ""], "tls: invalid server name \"\""),
         ] {
             let (stream, _) = tokio::io::duplex(64);
-            let refused = shake(config.clone(), &names, stream).await.err();
+            let refused = shake(config.clone(), &names, stream).await.err().map(String::from);
             assert_eq!(refused.as_deref(), Some(expected));
         }
     }

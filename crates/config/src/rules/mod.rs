@@ -21,9 +21,9 @@ use tribune_api::connect::ENTRY_KINDS;
 use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
 use tribune_balancer::LoadBalancer;
-use tribune_client::plan::Watching;
 use tribune_state::acl::SECRET_BYTES_MAX;
 use tribune_state::filter::{Filter, INSTANCE};
+use tribune_watch::Watching;
 
 use super::error::Findings;
 use super::runtime::{

@@ -11,7 +11,7 @@ use tribune_agent::{Log, rlimit};
 use tribune_api::catalog::Locality;
 use tribune_balancer::selection::Prefer;
 use tribune_balancer::{Instance, LoadBalancer};
-use tribune_client::{Client, plan};
+use tribune_client::Client;
 use tribune_config::rules::check_filter;
 use tribune_config::runtime::TelemetryConfig;
 use tribune_config::{Machine, load, parse_agent_args};
@@ -80,7 +80,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             let client = client.clone();
             let fetch = move |target| {
                 let client = client.clone();
-                async move { plan::fetch(&client, target).await }
+                async move { tribune_watch::fetch(&client, target).await }
             };
             Ready::new(settings.clone(), place.clone().unwrap_or_default(), None, fetch)
         };

@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use serde_json::{Map, Value, json};
 use tribune_client::Client;
 use tribune_client::feed::Feed;
-use tribune_client::plan::{Exec, Plan, Runner};
+use tribune_watch::{Exec, Plan, Runner};
 
 use super::base::console::runtime;
 use super::base::output::json;

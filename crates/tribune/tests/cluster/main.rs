@@ -29,6 +29,7 @@ mod pages;
 mod power;
 mod push;
 mod recorded;
+mod rust_client;
 mod servers;
 mod starts;
 

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tribune_api::push::SyncStatus;
 use tribune_api::visible;
-use tribune_client::{Client, Error, plan, raw};
+use tribune_client::{Client, Error, raw};
 use tribune_sync::inputs::Fetch;
 
 /// So an agent that has started again soon knows the status.
@@ -21,7 +21,7 @@ pub(super) fn fetch(client: &Client) -> Fetch {
     let client = client.clone();
     Arc::new(move |target| {
         let client = client.clone();
-        Box::pin(async move { plan::fetch(&client, target).await })
+        Box::pin(async move { tribune_watch::fetch(&client, target).await })
     })
 }
 

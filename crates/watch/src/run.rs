@@ -6,42 +6,14 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 use tribune_api::json::{Layout, to_json};
+use tribune_client::raw::{Call, Fetched, fetch, next_index};
+use tribune_client::{Client, Error, WAIT_DEFAULT};
 
 use super::value::value;
 use super::{Kind, Plan};
-use crate::call::{Call, WAIT_DEFAULT};
-use crate::client::Client;
-use crate::error::Error;
-use crate::watch::next_index;
-
-/// An answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetched {
-    /// The HTTP status.
-    pub status: u16,
-    /// `X-Consul-Index`; 0 if there is none.
-    pub index: u64,
-    /// True if access control has left out rows.
-    pub is_filtered: bool,
-    /// The body.
-    pub body: Bytes,
-}
-
-/// Reads a path with its query for [`Runner::next`], from an agent over HTTP.
-///
-/// # Errors
-/// If there is no answer.
-pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
-    let mut call = Call::new("GET", "", "");
-    (call.path, call.wait) = (target, Some(WAIT_DEFAULT));
-    let reply = client.send(&call).await?;
-    let (index, is_filtered) = (reply.meta.index, reply.meta.filtered_by_acl);
-    Ok(Fetched { status: reply.status, index, is_filtered, body: reply.body })
-}
 
 /// One change.
 #[derive(Clone, Debug, PartialEq)]
@@ -213,8 +185,7 @@ impl Runner {
 
     /// The path and query of the next request.
     fn target(&self) -> String {
-        let mut call = Call::new("GET", "", "");
-        call.path.clone_from(&self.plan.target);
+        let mut call = Call::new("GET", &self.plan.target, "");
         if self.index > 0 {
             call = call.with("index", self.index);
         } else if !self.hash.is_empty() {

@@ -1,12 +1,39 @@
 //! Plans against an agent of a few lines, and programs that misbehave.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use tribune_client::Error;
 
 use super::*;
-use crate::fake::{Fake, respond};
+
+/// An agent that gives these answers in turn.
+struct Fake {
+    answers: Vec<Fetched>,
+    lines: RefCell<Vec<String>>,
+}
+
+impl Fake {
+    fn script(answers: Vec<Fetched>) -> Fake {
+        Fake { answers, lines: RefCell::default() }
+    }
+
+    async fn fetch(&self, target: String) -> Result<Fetched, Error> {
+        let mut lines = self.lines.borrow_mut();
+        lines.push(format!("GET {target}"));
+        Ok(self.answers[lines.len() - 1].clone())
+    }
+
+    fn lines(&self) -> Vec<String> {
+        self.lines.borrow().clone()
+    }
+}
+
+fn respond(status: u16, index: u64, body: impl Into<String>) -> Fetched {
+    Fetched { status, index, is_filtered: false, body: body.into().into() }
+}
 
 fn plan(keys: Value) -> Result<Plan, PlanError> {
     Plan::parse(keys.as_object().cloned().unwrap_or_default())
@@ -92,19 +119,18 @@ async fn each_change_of_a_key_is_given_once_with_all_its_fields() {
         respond(200, at, row.to_string())
     };
     let agent =
-        Fake::script(vec![respond(404, 2, ""), pair("MQ==", 3), pair("MQ==", 3), pair("Mg==", 4)])
-            .await;
-    let client = agent.client();
+        Fake::script(vec![respond(404, 2, ""), pair("MQ==", 3), pair("MQ==", 3), pair("Mg==", 4)]);
+    let fetch = |target| agent.fetch(target);
     let mut runner = Runner::new(plan(json!({"type": "key", "key": "w"})).unwrap());
-    assert_eq!(runner.next_over_http(&client).await.unwrap().value, Value::Null);
-    let second = runner.next_over_http(&client).await.unwrap();
+    assert_eq!(runner.next(fetch).await.unwrap().value, Value::Null);
+    let second = runner.next(fetch).await.unwrap();
     assert_eq!(second.index, "3");
     let expected = concat!(
         r#"{"Key":"w","CreateIndex":2,"ModifyIndex":3,"LockIndex":0,"#,
         r#""Flags":0,"Value":"MQ==","Session":""}"#,
     );
     assert_eq!(String::from_utf8_lossy(&second.json()), expected);
-    assert_eq!(runner.next_over_http(&client).await.unwrap().value["Value"], "Mg==");
+    assert_eq!(runner.next(fetch).await.unwrap().value["Value"], "Mg==");
     let lines = agent.lines();
     assert_eq!(lines[0], "GET /v1/kv/w");
     assert_eq!(lines[1], "GET /v1/kv/w?index=2&wait=300s");
@@ -114,10 +140,10 @@ async fn each_change_of_a_key_is_given_once_with_all_its_fields() {
 #[tokio::test]
 async fn an_answer_is_given_when_its_index_is_new() {
     let rows = |index| respond(200, index, format!("[{index}]"));
-    let agent = Fake::script(vec![rows(3), rows(3), respond(500, 3, ""), rows(4)]).await;
-    let client = agent.client();
+    let agent = Fake::script(vec![rows(3), rows(3), respond(500, 3, ""), rows(4)]);
+    let fetch = |target| agent.fetch(target);
     let mut runner = Runner::new(plan(json!({"type": "service", "service": "web"})).unwrap());
-    let mut next = async || runner.next_answer(|target| fetch(&client, target)).await;
+    let mut next = async || runner.next_answer(fetch).await;
     assert_eq!(next().await.unwrap().body, "[3]");
     assert!(next().await.is_err());
     tokio::time::pause();
@@ -128,11 +154,11 @@ async fn an_answer_is_given_when_its_index_is_new() {
 #[tokio::test]
 async fn an_index_that_goes_backwards_is_reset() {
     let nodes = |index, name: &str| respond(200, index, format!(r#"[{{"Node":"{name}"}}]"#));
-    let agent = Fake::script(vec![nodes(9, "a"), nodes(4, "b"), nodes(4, "c")]).await;
-    let client = agent.client();
+    let agent = Fake::script(vec![nodes(9, "a"), nodes(4, "b"), nodes(4, "c")]);
+    let fetch = |target| agent.fetch(target);
     let mut runner = Runner::new(plan(json!({"type": "nodes"})).unwrap());
     for _ in 0..3 {
-        runner.next_over_http(&client).await.unwrap();
+        runner.next(fetch).await.unwrap();
     }
     let lines = agent.lines();
     assert_eq!(lines[1], "GET /v1/catalog/nodes?index=9&wait=300s");
@@ -148,11 +174,11 @@ async fn only_new_events_are_reported() {
         let last = ids.last().map_or(1, |n| value::event_index(&id(*n)));
         respond(200, last, format!("[{}]", rows.join(",")))
     };
-    let agent = Fake::script(vec![events(&[1, 2]), events(&[1, 2, 3])]).await;
-    let client = agent.client();
+    let agent = Fake::script(vec![events(&[1, 2]), events(&[1, 2, 3])]);
+    let fetch = |target| agent.fetch(target);
     let mut runner = Runner::new(plan(json!({"type": "event", "name": "e"})).unwrap());
-    assert_eq!(runner.next_over_http(&client).await.unwrap().value.as_array().unwrap().len(), 2);
-    let second = runner.next_over_http(&client).await.unwrap();
+    assert_eq!(runner.next(fetch).await.unwrap().value.as_array().unwrap().len(), 2);
+    let second = runner.next(fetch).await.unwrap();
     assert_eq!(second.value.as_array().unwrap().len(), 1);
     assert_eq!(second.value[0]["ID"], id(3));
 }
@@ -162,12 +188,12 @@ async fn a_service_of_the_agent_is_followed_by_its_hash() {
     let service = |hash: &str| {
         respond(200, 0, format!(r#"{{"ID":"web","Service":"web","ContentHash":"{hash}"}}"#))
     };
-    let agent = Fake::script(vec![service("aa"), service("bb")]).await;
-    let client = agent.client();
+    let agent = Fake::script(vec![service("aa"), service("bb")]);
+    let fetch = |target| agent.fetch(target);
     let mut runner =
         Runner::new(plan(json!({"type": "agent_service", "service_id": "web"})).unwrap());
-    assert_eq!(runner.next_over_http(&client).await.unwrap().index, "aa");
-    assert_eq!(runner.next_over_http(&client).await.unwrap().index, "bb");
+    assert_eq!(runner.next(fetch).await.unwrap().index, "aa");
+    assert_eq!(runner.next(fetch).await.unwrap().index, "bb");
     assert_eq!(agent.lines()[1], "GET /v1/agent/service/web?hash=aa&wait=300s");
 }
 

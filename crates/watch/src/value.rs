@@ -10,9 +10,9 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 use tribune_api::agent::AgentService;
 use tribune_api::decode::{Unknown, from_value};
+use tribune_client::{Cause, Error};
 
 use super::{Kind, Plan};
-use crate::error::{Cause, Error};
 
 /// The value of an answer. `seen` is the index of the last event that was shown.
 ///

@@ -104,10 +104,10 @@ impl<T> Watch<T> {
     }
 
     async fn ask(&self) -> Result<Reply, Error> {
-        let Read { client, call, decode } = &self.read;
-        let read = Read::new(client, call.clone(), *decode);
+        let Read { transport, call, decode } = &self.read;
+        let read = Read::new(transport, call.clone(), *decode);
         let read = if self.index > 0 { read.after(self.index) } else { read };
-        client.send(&read.call).await
+        transport.send(&read.call).await
     }
 
     fn is_known(&self, reply: &Reply) -> bool {
@@ -116,7 +116,8 @@ impl<T> Watch<T> {
 
     /// After an error the watch starts again from the present answer: the agent may be another one.
     fn failed(&mut self, error: Error) -> Error {
-        self.not_before = Some(Instant::now() + pause(self.failures, self.read.client.timeouts()));
+        self.not_before =
+            Some(Instant::now() + pause(self.failures, &self.read.transport.timeouts));
         self.failures = self.failures.saturating_add(1);
         self.index = 0;
         error
@@ -127,7 +128,7 @@ impl<T> Watch<T> {
 ///
 /// Source: Consul 2.1 documentation, "Blocking queries": reset an index that goes backwards, and
 /// never block with one below 1.
-pub(crate) fn next_index(requested: u64, returned: u64) -> u64 {
+pub fn next_index(requested: u64, returned: u64) -> u64 {
     if returned < requested { 0 } else { returned.max(1) }
 }
 

@@ -10,7 +10,6 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::Change;
-use crate::program;
 
 /// A program and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +47,8 @@ impl Exec {
             let room = OUTPUT_BYTES_MAX.saturating_sub(output.len());
             output.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
         };
-        let ran = program::run(self.command(change), &change.json(), self.timeout, keep).await;
+        let ran =
+            tribune_program::run(self.command(change), &change.json(), self.timeout, keep).await;
         match ran.map_err(|error| self.failed(&error))? {
             Some(status) => Ok(Ran { status, output }),
             None => {

@@ -5,6 +5,9 @@
 //!
 //! Source: Consul 2.1 documentation, "Watches"; transcripts/cli/watch.txt for texts and values.
 
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+
 mod exec;
 mod run;
 #[cfg(test)]
@@ -17,11 +20,12 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 use tribune_api::flags::parse_bool;
+use tribune_client::Token;
+use tribune_client::raw::{Call, SHORTENED, is_clean};
+pub use tribune_client::raw::{Fetched, fetch};
 
 pub use self::exec::{Exec, Ran};
-pub use self::run::{Change, Fetched, Runner, fetch, pause};
-use crate::call::Call;
-use crate::kv::exact::{SHORTENED, is_clean};
+pub use self::run::{Change, Runner, pause};
 
 /// What to watch.
 #[derive(Clone, Debug)]
@@ -102,7 +106,7 @@ pub const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Watching {
     pub plan: Plan,
     pub handler: Handler,
-    pub token: crate::Token,
+    pub token: Token,
 }
 
 impl Watching {
@@ -112,7 +116,7 @@ impl Watching {
     /// The first mistake.
     pub fn parse(block: &Value) -> Result<Watching, PlanError> {
         let mut keys = Keys::in_any_case(block.as_object().cloned().unwrap_or_default());
-        let token = crate::Token::new(keys.text("token")?);
+        let token = Token::new(keys.text("token")?);
         let watching = Watching { token, plan: keys.plan()?, handler: keys.handler()? };
         keys.end()?;
         Ok(watching)

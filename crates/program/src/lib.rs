@@ -1,4 +1,4 @@
-//! Runs a program in a process group of its own, for watches and for checks.
+//! Runs a program in a process group of its own, for watches, checks, sync blocks and backups.
 //! Invariant: the whole group ends at the time limit, and when the future is dropped.
 
 use std::io::{self, PipeReader};

@@ -1,159 +1,22 @@
 //! Requests before they are sent. Set the options of a [`Read`] or a [`Write`], then `.await` it. A
 //! read can be repeated, and therefore watched. A write is sent once.
 
+mod message;
+mod transport;
+
 use std::fmt::Display;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use tribune_api::json::{Layout, to_json};
-
-use crate::client::Client;
+pub use self::message::{Call, Meta};
+pub(crate) use self::message::{
+    Decode, Reply, bytes, first, json, list, list_or_missing, nothing, optional,
+};
+pub(crate) use self::transport::Transport;
 use crate::config::Token;
 use crate::error::Error;
 use crate::watch::Watch;
-
-/// Escapes a path. A slash stays, since keys are made of segments.
-const PATH: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-
-/// A request, without the settings that all requests of a client share.
-#[derive(Clone, Debug)]
-pub(crate) struct Call {
-    pub(crate) method: &'static str,
-    pub(crate) path: String,
-    pub(crate) query: Vec<(&'static str, Option<String>)>,
-    pub(crate) body: Bytes,
-    pub(crate) token: Option<Token>,
-    /// How long the agent may wait for a change before it answers.
-    pub(crate) wait: Option<Duration>,
-    /// How long to wait for an answer beyond that, if not as long as the client does.
-    pub(crate) time_max: Option<Duration>,
-}
-
-impl Call {
-    /// `name` follows `route`: a key, a service, an id. This escapes it.
-    pub(crate) fn new(method: &'static str, route: &str, name: impl AsRef<[u8]>) -> Self {
-        let path = format!("{route}{}", percent_encode(name.as_ref(), PATH));
-        let (query, body, token) = (Vec::new(), Bytes::new(), None);
-        Call { method, path, query, body, token, wait: None, time_max: None }
-    }
-
-    pub(crate) fn with(mut self, name: &'static str, value: impl Display) -> Self {
-        self.query.push((name, Some(value.to_string())));
-        self
-    }
-
-    pub(crate) fn with_bare(mut self, name: &'static str) -> Self {
-        self.query.push((name, None));
-        self
-    }
-
-    pub(crate) fn with_body(mut self, body: impl Into<Bytes>) -> Self {
-        self.body = body.into();
-        self
-    }
-
-    pub(crate) fn with_json(self, body: &impl Serialize) -> Self {
-        self.with_body(to_json(body, Layout::Compact))
-    }
-
-    pub(crate) fn path_and_query(&self) -> String {
-        let mut text = self.path.clone();
-        for (name, value) in &self.query {
-            // The path of a caller may have a query already.
-            text.push(if text.contains('?') { '&' } else { '?' });
-            text.push_str(name);
-            if let Some(value) = value {
-                text.push('=');
-                text.extend(percent_encode(value.as_bytes(), QUERY));
-            }
-        }
-        text
-    }
-}
-
-/// An answer before it is decoded.
-#[derive(Clone, Debug)]
-pub(crate) struct Reply {
-    pub(crate) status: u16,
-    pub(crate) path: String,
-    pub(crate) body: Bytes,
-    pub(crate) meta: Meta,
-}
-
-impl Reply {
-    pub(crate) fn success(self) -> Result<Self, Error> {
-        if self.status == 200 {
-            return Ok(self);
-        }
-        Err(Error::refusal(self.status, &self.body))
-    }
-
-    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| Error::Decode { path: self.path.clone(), cause: error.into() })
-    }
-}
-
-/// Decodes an answer.
-pub(crate) type Decode<T> = fn(Reply) -> Result<T, Error>;
-
-pub(crate) fn json<T: DeserializeOwned>(reply: Reply) -> Result<T, Error> {
-    reply.success()?.json()
-}
-
-/// A list, for which Consul also writes `null`.
-pub(crate) fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
-    Ok(json::<Option<Vec<T>>>(reply)?.unwrap_or_default())
-}
-
-/// A list that answers 404 when it is empty.
-pub(crate) fn list_or_missing<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
-    if reply.status == 404 { Ok(Vec::new()) } else { list(reply) }
-}
-
-/// The only element of a list; none for an empty one or a 404.
-pub(crate) fn first<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, Error> {
-    Ok(list_or_missing(reply)?.into_iter().next())
-}
-
-/// A value, or none for a 404 or `null`.
-pub(crate) fn optional<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, Error> {
-    if reply.status == 404 { Ok(None) } else { json(reply) }
-}
-
-pub(crate) fn nothing(reply: Reply) -> Result<(), Error> {
-    reply.success().map(|_| ())
-}
-
-pub(crate) fn bytes(reply: Reply) -> Result<Bytes, Error> {
-    Ok(reply.success()?.body)
-}
-
-/// The headers of an answer.
-///
-/// ```no_run
-/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-/// let index = client.kv().get("a").answer().await?.meta.index;
-/// # Ok(()) }
-/// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Meta {
-    /// For [`Read::after`]. It is at least 1, and 0 only if the route has no index.
-    pub index: u64,
-    pub known_leader: bool,
-    /// Milliseconds since the server's last contact with the leader.
-    pub last_contact_ms: u64,
-    /// The answer lacks rows that the token may not read.
-    pub filtered_by_acl: bool,
-}
 
 /// A value and the headers of its answer.
 ///
@@ -181,14 +44,14 @@ pub struct Answer<T> {
 #[derive(Clone, Debug)]
 #[must_use = "a read does nothing until it is awaited"]
 pub struct Read<T> {
-    pub(crate) client: Client,
+    pub(crate) transport: Transport,
     pub(crate) call: Call,
     pub(crate) decode: Decode<T>,
 }
 
 impl<T> Read<T> {
-    pub(crate) fn new(client: &Client, call: Call, decode: Decode<T>) -> Self {
-        Read { client: client.clone(), call, decode }
+    pub(crate) fn new(transport: &Transport, call: Call, decode: Decode<T>) -> Self {
+        Read { transport: transport.clone(), call, decode }
     }
 
     /// Any option of the route that has no method of its own. It may be given more than once.
@@ -336,7 +199,7 @@ impl<T> Read<T> {
     /// # Errors
     /// See [`Error`].
     pub async fn answer(self) -> Result<Answer<T>, Error> {
-        let reply = self.client.send(&self.call).await?;
+        let reply = self.transport.send(&self.call).await?;
         let meta = reply.meta.clone();
         Ok(Answer { value: (self.decode)(reply)?, meta })
     }
@@ -359,7 +222,7 @@ impl<T: 'static> IntoFuture for Read<T> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { (self.decode)(self.client.send(&self.call).await?) })
+        Box::pin(async move { (self.decode)(self.transport.send(&self.call).await?) })
     }
 }
 
@@ -375,8 +238,8 @@ impl<T: 'static> IntoFuture for Read<T> {
 pub struct Write<T>(Read<T>);
 
 impl<T> Write<T> {
-    pub(crate) fn new(client: &Client, call: Call, decode: Decode<T>) -> Self {
-        Write(Read::new(client, call, decode))
+    pub(crate) fn new(transport: &Transport, call: Call, decode: Decode<T>) -> Self {
+        Write(Read::new(transport, call, decode))
     }
 
     /// Any option of the route, such as `dc` for another datacenter.
@@ -444,7 +307,7 @@ mod tests {
 
     #[test]
     fn an_option_set_again_replaces_the_first() {
-        let client = Client::new(crate::Config::default()).unwrap();
+        let client = crate::Client::new(crate::Config::default()).unwrap();
         let read = client.kv().get("a").after(1).after(2);
         assert_eq!(read.call.path_and_query(), "/v1/kv/a?index=2");
     }

@@ -1,0 +1,88 @@
+//! Tokens and policies.
+//!
+//! Source: recording acl/basic.
+
+use tribune_api::acl::{Policy, Token};
+
+use crate::call::{Call, Read, Transport, Write, json, list, nothing, optional};
+
+/// See [`crate::Client::acl`]. Reads need the permission `acl = "read"`, writes `acl = "write"`.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// use api::acl::{Link, Policy};
+/// let rules = r#"key_prefix "web/" { policy = "read" }"#.into();
+/// client.acl().create_policy(&Policy { name: "web".into(), rules, ..Policy::default() }).await?;
+/// let policies = vec![Link { name: "web".into(), ..Link::default() }];
+/// let token = api::acl::Token { policies, ..Default::default() };
+/// let secret = client.acl().create_token(&token).await?.secret_id;
+/// client.kv().get("web/port").token(Token::new(secret.expose())).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Acl<'a>(pub(crate) &'a Transport);
+
+impl Acl<'_> {
+    /// Creates a token. The servers generate its accessor and secret if those are empty.
+    pub fn create_token(&self, token: &Token) -> Write<Token> {
+        Write::new(self.0, Call::new("PUT", "/v1/acl/token", "").with_json(token), json)
+    }
+
+    /// One token. An unknown accessor is an error.
+    pub fn token(&self, accessor_id: &str) -> Read<Token> {
+        Read::new(self.0, Call::new("GET", TOKEN, accessor_id), json)
+    }
+
+    /// The token that sends this request. It needs no permission.
+    pub fn own_token(&self) -> Read<Token> {
+        Read::new(self.0, Call::new("GET", TOKEN, "self"), json)
+    }
+
+    /// All tokens. The option `policy` selects those that link to a policy id.
+    pub fn tokens(&self) -> Read<Vec<Token>> {
+        Read::new(self.0, Call::new("GET", "/v1/acl/tokens", ""), list)
+    }
+
+    /// Replaces the token with the same accessor. It loses the policies and roles that you omit.
+    pub fn update_token(&self, token: &Token) -> Write<Token> {
+        Write::new(self.0, Call::new("PUT", TOKEN, &token.accessor_id).with_json(token), json)
+    }
+
+    /// Revokes a token.
+    pub fn delete_token(&self, accessor_id: &str) -> Write<()> {
+        Write::new(self.0, Call::new("DELETE", TOKEN, accessor_id), nothing)
+    }
+
+    /// Creates a policy and returns it with its id. The name must be unused.
+    pub fn create_policy(&self, policy: &Policy) -> Write<Policy> {
+        Write::new(self.0, Call::new("PUT", "/v1/acl/policy", "").with_json(policy), json)
+    }
+
+    /// The policy with this id, or none.
+    pub fn policy(&self, id: &str) -> Read<Option<Policy>> {
+        Read::new(self.0, Call::new("GET", POLICY, id), optional)
+    }
+
+    /// The policy with this name, or none.
+    pub fn policy_by_name(&self, name: &str) -> Read<Option<Policy>> {
+        Read::new(self.0, Call::new("GET", "/v1/acl/policy/name/", name), optional)
+    }
+
+    /// All policies, without their rules. Read one with [`Acl::policy`] before you update it.
+    pub fn policies(&self) -> Read<Vec<Policy>> {
+        Read::new(self.0, Call::new("GET", "/v1/acl/policies", ""), list)
+    }
+
+    /// Replaces the policy with the same id.
+    pub fn update_policy(&self, policy: &Policy) -> Write<Policy> {
+        Write::new(self.0, Call::new("PUT", POLICY, &policy.id).with_json(policy), json)
+    }
+
+    /// Deletes a policy. The tokens that link to it lose its permissions.
+    pub fn delete_policy(&self, id: &str) -> Write<()> {
+        Write::new(self.0, Call::new("DELETE", POLICY, id), nothing)
+    }
+}
+
+const TOKEN: &str = "/v1/acl/token/";
+const POLICY: &str = "/v1/acl/policy/";

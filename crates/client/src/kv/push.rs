@@ -1,0 +1,45 @@
+//! Changes of a whole prefix, at once or as a staged rollout. Consul has neither.
+
+use tribune_api::push::{KeyEdit, Rollout, Written};
+
+use super::Kv;
+use crate::call::{Call, Read, Transport, Write, json, list, nothing};
+
+/// See [`crate::Client::pushes`]. [`Kv::applied`] tells which nodes have applied a push.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// let seen = client.kv().list("web/").answer().await?;
+/// let edits = [api::push::KeyEdit { key: "web/old".into(), delete: true, ..Default::default() }];
+/// println!("{:?}", client.pushes().preview("web/", &edits).await?);
+/// client.pushes().apply("web/", &edits, seen.meta.index).option("percent", "10,100").await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Pushes<'a>(pub(crate) &'a Transport);
+
+impl Pushes<'_> {
+    /// The keys that [`Pushes::apply`] would change with the same options. It writes nothing.
+    pub fn preview(&self, prefix: &str, edits: &[KeyEdit]) -> Write<Vec<String>> {
+        Write::new(self.0, Call::new("PUT", "/v1/dry-run/kv-push/", prefix).with_json(&edits), json)
+    }
+
+    /// Makes all edits or none. It fails with status 409 if the prefix has changed after
+    /// `seen_index`, the index of an earlier [`Kv::list`].
+    ///
+    /// The options are those of `tribune kv push`: `reason`, and for a staged rollout `percent`,
+    /// `to`, `hold` and `timeout`. A rollout continues on the servers after this returns.
+    pub fn apply(&self, prefix: &str, edits: &[KeyEdit], seen_index: u64) -> Write<Written> {
+        Kv(self.0).push(prefix, edits).option("cas", seen_index)
+    }
+
+    /// The staged rollouts, newest first. Use [`Read::watch`] to follow them.
+    pub fn rollouts(&self, prefix: &str) -> Read<Vec<Rollout>> {
+        Read::new(self.0, Call::new("GET", "/v1/kv-push/", prefix), list)
+    }
+
+    /// Stops and reverts the running rollout.
+    pub fn stop(&self, prefix: &str) -> Write<()> {
+        Write::new(self.0, Call::new("DELETE", "/v1/kv-push/", prefix), nothing)
+    }
+}

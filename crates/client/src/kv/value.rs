@@ -1,0 +1,36 @@
+//! What a write stores in a key.
+
+use bytes::Bytes;
+
+/// The new value of a key: bytes, and a number for the application.
+///
+/// ```no_run
+/// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+/// client.kv().put("bytes", kv::Value::from([1, 2, 3])).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Value {
+    pub(crate) bytes: Bytes,
+    pub(crate) flags: u64,
+}
+
+impl Value {
+    /// Stored with the value; the servers do not use it. A write without flags sets 0.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// client.kv().put("web/port", kv::Value::from("8080").flags(42)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn flags(mut self, flags: u64) -> Self {
+        self.flags = flags;
+        self
+    }
+}
+
+impl<T: AsRef<[u8]>> From<T> for Value {
+    fn from(bytes: T) -> Self {
+        Value { bytes: Bytes::copy_from_slice(bytes.as_ref()), flags: 0 }
+    }
+}
