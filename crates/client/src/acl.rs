@@ -2,9 +2,12 @@
 //!
 //! Source: recording acl/basic.
 
+use serde::de::DeserializeOwned;
 use tribune_api::acl::{Policy, Token};
+use tribune_api::decode::{Unknown, from_value};
 
-use crate::call::{Call, Read, Transport, Write, json, list, nothing, optional};
+use crate::call::{Call, Read, Reply, Transport, Write, json, nothing, optional};
+use crate::error::Error;
 
 /// See [`crate::Client::acl`]. Reads need the permission `acl = "read"`, writes `acl = "write"`.
 ///
@@ -82,6 +85,13 @@ impl Acl<'_> {
     pub fn delete_policy(&self, id: &str) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", POLICY, id), nothing)
     }
+}
+
+/// In these lists, an empty field can be `null`, which only the API's own decoder accepts.
+fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
+    let path = reply.path.clone();
+    from_value(json(reply)?, Unknown::Ignore)
+        .map_err(|error| Error::Decode { path, cause: error.to_string().into() })
 }
 
 const TOKEN: &str = "/v1/acl/token/";
