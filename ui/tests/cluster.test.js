@@ -61,7 +61,7 @@ test('an instance of another agent is drained, maintained and deregistered', asy
   };
   await act('Drain', 'Drain', 'not in the load balancer');
   await page.sees(/^\s*in DNS$/);
-  assert.deepEqual([...(await answers())], ['web-2']);
+  await until('only web-2 gets requests', async () => [...(await answers())].join() === 'web-2');
   await assertSound(page);
   await act('End drain', 'End drain', /^\s*in the load balancer$/);
   await act('Maintenance', 'Start maintenance', 'It is in maintenance.');

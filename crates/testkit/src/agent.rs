@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::http::{Connection, request};
 use crate::process::{Process, command};
-use crate::{WAIT_MAX, wait_until};
+use crate::{WAIT_MAX, uninterrupted, wait_until};
 
 /// The command of an agent. It chooses the ports at once, so that other agents can be configured
 /// with them before the start, and keeps them for a restart.
@@ -291,7 +291,7 @@ impl Agent {
         let deadline = Instant::now() + WAIT_MAX;
         let mut notice = [0; 256];
         loop {
-            match self.notices.recv(&mut notice) {
+            match uninterrupted(|| self.notices.recv(&mut notice)) {
                 Ok(len) => {
                     let notice = notice.get(..len).unwrap_or_default();
                     return Ok(String::from_utf8_lossy(notice).into_owned());

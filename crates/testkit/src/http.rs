@@ -67,6 +67,16 @@ impl Connection {
         self.exchange(method, head, body)
     }
 
+    /// Sends a GET request at once. The returned function reads its answer.
+    ///
+    /// # Errors
+    /// The connection has ended.
+    pub fn begin_get(mut self, path: &str) -> Result<impl FnOnce() -> Result<Answer> + use<>> {
+        let head = format!("GET {path} HTTP/1.1\r\nHost: t\r\n\r\n");
+        self.0.get_mut().write_all(head.as_bytes())?;
+        Ok(move || read_answer(&mut self.0, "GET"))
+    }
+
     fn exchange(&mut self, method: &str, head: String, body: &[u8]) -> Result<Answer> {
         let mut request = head.into_bytes();
         request.extend_from_slice(body);

@@ -7,8 +7,8 @@ mod process;
 pub mod recording;
 
 use std::fmt::Debug;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use anyhow::{Result, ensure};
 pub use rustix::process::Signal;
@@ -47,6 +47,20 @@ pub fn wait_until_equal<T: PartialEq + Debug>(
         ensure!(found == *wanted, "{found:?} instead of {wanted:?}");
         Ok(())
     })
+}
+
+/// Repeats a read that a signal has interrupted. Sockets with a timeout need this: if a child exits
+/// while its parent thread starts another one, SIGCHLD wakes any thread, even without a handler.
+///
+/// # Errors
+/// Any other error of `read`.
+pub fn uninterrupted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
 }
 
 /// Far longer than any expected wait, since CI machines are busy.

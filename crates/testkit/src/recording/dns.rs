@@ -11,6 +11,8 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 
+use crate::uninterrupted;
+
 /// The question of a `DIG` line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Question {
@@ -115,7 +117,7 @@ fn by_udp(to: SocketAddr, question: &[u8]) -> Result<Vec<u8>> {
     socket.connect(to)?;
     socket.send(question)?;
     let mut answer = vec![0; usize::from(u16::MAX)];
-    let bytes = socket.recv(&mut answer).context("no answer by UDP")?;
+    let bytes = uninterrupted(|| socket.recv(&mut answer)).context("no answer by UDP")?;
     answer.truncate(bytes);
     Ok(answer)
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tribune_testkit::http::Connection;
+use tribune_testkit::uninterrupted;
 
 use crate::{is_good, server, start, temp_dir};
 
@@ -201,7 +202,7 @@ fn exchange(stream: &mut TcpStream, request: &[u8]) -> String {
 
 fn read_some(stream: &mut TcpStream) -> String {
     let mut buffer = vec![0; 4096];
-    let bytes = stream.read(&mut buffer).unwrap_or_default();
+    let bytes = uninterrupted(|| stream.read(&mut buffer)).unwrap_or_default();
     String::from_utf8_lossy(buffer.get(..bytes).unwrap_or_default()).into_owned()
 }
 

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::Context as _;
 use rustix::fs::{FallocateFlags, fallocate};
+use tribune_testkit::wait_until;
 
 /// The ioctl that shuts down an ext4 file system, and the flag that discards the journal's tail.
 /// Source: the kernel's ext4 documentation, `EXT4_IOC_SHUTDOWN`.
@@ -41,7 +43,9 @@ impl LoopDisk {
     }
 
     pub fn unmount(&self) -> Option<()> {
-        run("umount", &[&self.mount.to_string_lossy()])?;
+        // The child of another test holds the files that were open at its fork, until its exec.
+        let unmount = || run("umount", &[&self.mount.to_string_lossy()]).context("it is busy");
+        wait_until("the disk is unmounted", unmount).ok()?;
         // A mount namespace of another test may hold a copy, and the next mount would then get the
         // same dead file system. Removing the directory detaches all copies: mount_namespaces(7).
         std::fs::remove_dir(&self.mount).ok()
@@ -91,7 +95,8 @@ impl LoopDisk {
 
 impl Drop for LoopDisk {
     fn drop(&mut self) {
-        let _ = self.unmount();
+        let _ = run("umount", &["--lazy", &self.mount.to_string_lossy()]);
+        let _ = std::fs::remove_dir(&self.mount);
     }
 }
 

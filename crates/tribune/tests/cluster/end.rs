@@ -18,13 +18,13 @@ const END_TIME_MAX: Duration = Duration::from_secs(10);
 /// The number of waiting queries of each kind.
 const WAITING: usize = 20;
 
-/// Sends a request on a new connection, in the background.
-pub fn ask(agent: &Agent, path: String) -> JoinHandle<anyhow::Result<Answer>> {
+/// Sends a request on a new connection, and reads the answer in the background.
+pub fn ask(agent: &Agent, path: &str) -> JoinHandle<anyhow::Result<Answer>> {
     let mut client = agent.connect().expect("a connection");
     // After a first request, the agent has certainly accepted the connection.
     let first = client.send("GET", "/v1/status/leader", b"");
     assert!(is_good(&first), "{first:?}");
-    std::thread::spawn(move || client.send("GET", &path, b""))
+    std::thread::spawn(client.begin_get(path).expect("sent"))
 }
 
 /// The index and the body of an answer, on a new connection.
@@ -40,6 +40,8 @@ pub fn queries_blocking(agent: &Agent) -> usize {
 
 pub fn gauge(agent: &Agent, token: &str, name: &str) -> usize {
     let (_, body) = get(agent, &format!("/v1/agent/metrics?token={token}"));
+    // A dev agent indents its JSON.
+    let body = String::from_iter(body.split_whitespace());
     let (_, rest) = body.split_once(&format!("{name}\",\"Value\":")).expect("the gauge");
     rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().expect("a number")
 }
@@ -55,12 +57,12 @@ fn waiting_requests_are_answered_at_shutdown() {
     let (_, definition) = get(&agent, "/v1/agent/service/s");
     let (_, hash) = definition.split_once("\"ContentHash\":\"").expect("its hash");
     let hash: String = hash.chars().take_while(|symbol| *symbol != '"').collect();
-    let hashed = ask(&agent, format!("/v1/agent/service/s?hash={hash}&wait=5m"));
-    let mut waiting = vec![ask(&agent, format!("/v1/event/list?index={event}&wait=5m"))];
+    let hashed = ask(&agent, &format!("/v1/agent/service/s?hash={hash}&wait=5m"));
+    let mut waiting = vec![ask(&agent, &format!("/v1/event/list?index={event}&wait=5m"))];
     for _ in 0..WAITING {
-        waiting.push(ask(&agent, format!("/v1/kv/first?index={key}&wait=5m")));
+        waiting.push(ask(&agent, &format!("/v1/kv/first?index={key}&wait=5m")));
         let path = format!("/v1/health/service/consul?passing&index={service}&wait=5m");
-        waiting.push(ask(&agent, path));
+        waiting.push(ask(&agent, &path));
     }
     let waited = wait_until("all wait", || {
         let count = queries_blocking(&agent);

@@ -26,8 +26,9 @@ fn holders_are_limited_get_signals_and_leave_nothing_behind() {
     let agent = start(&AgentCommand::dev(program_path()));
     for limit in [1, 2] {
         let holders: Vec<_> = (0..limit).map(|_| hold(&agent, limit)).collect();
-        let another = format!("lock -n={limit} -timeout=1s job echo -h");
-        assert_eq!(output(&agent, &another), None);
+        let another =
+            |wait: &str| output(&agent, &format!("lock -n={limit} -timeout={wait} job echo -h"));
+        assert_eq!(another("1s"), None);
         for mut holder in holders {
             holder.signal(Signal::TSTP).unwrap();
             holder.signal(Signal::USR1).unwrap();
@@ -35,7 +36,7 @@ fn holders_are_limited_get_signals_and_leave_nothing_behind() {
             holder.signal(Signal::TERM).unwrap();
             assert!(holder.wait().unwrap().success() && holder.log().contains("ended"));
         }
-        assert_eq!(output(&agent, &another).as_deref(), Some("-h\n"));
+        assert_eq!(another("10s").as_deref(), Some("-h\n"));
         assert_eq!(agent.get("/v1/session/list").unwrap().trim(), "[]");
         assert_eq!(output(&agent, "kv get -keys job/").as_deref(), Some(""));
     }

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tribune_testkit::http::Connection;
-use tribune_testkit::{Agent, AgentCommand, Signal, WAIT_MAX, free_port, wait_until};
+use tribune_testkit::{
+    Agent, AgentCommand, Signal, WAIT_MAX, free_port, uninterrupted, wait_until,
+};
 
 use crate::{program, server, start, stop, temp_dir};
 
@@ -305,7 +307,7 @@ fn the_log_is_streamed_at_the_requested_level() {
     let mut read_until = |stream: &mut TcpStream, wanted: &str| {
         let mut buffer = [0; 4096];
         while !text.contains(wanted) {
-            let bytes = stream.read(&mut buffer).expect("more of the log");
+            let bytes = uninterrupted(|| stream.read(&mut buffer)).expect("more of the log");
             assert!(bytes > 0, "the stream ended: {text}");
             text.push_str(&String::from_utf8_lossy(&buffer[..bytes]));
         }

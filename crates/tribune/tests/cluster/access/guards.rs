@@ -144,17 +144,20 @@ fn rights_end_at_their_datacenter() {
 
 #[test]
 fn a_lost_right_ends_waiting_queries_and_streams() {
-    let (_agent, root) = closed("");
+    let (agent, root) = closed("");
     seed(&root);
     let reader = json!({ "Policies": [{ "Name": "builtin/global-read-only" }] });
     let (user, twin) = (root.token(&reader), root.token(&reader));
     let index = root.get("/v1/health/service/web").index();
+    let blocking = || crate::end::gauge(&agent, ROOT, "rpc.queries_blocking");
     thread::scope(|scope| {
         let key = scope.spawn(|| user.get("/v1/kv/web?index=99999"));
         let list = scope.spawn(|| user.get("/v1/health/service/web?index=99999"));
         let log = scope.spawn(|| user.get("/v1/agent/monitor"));
         let of_twin = scope.spawn(|| twin.get(&format!("/v1/health/service/web?index={index}")));
         root.get("/v1/kv/web?index=99999&wait=500ms");
+        // A query that begins after the change would wait for the next one.
+        wait_until_equal("all wait", &true, || Ok(blocking() >= 3)).unwrap();
         root.narrow(&user);
         assert_eq!(key.join().unwrap().status, 403);
         assert_eq!(parsed(&list.join().unwrap()), json!([]));

@@ -136,6 +136,10 @@ impl Player {
         let (request, _) = exchange.request.filled(&self.bindings);
         let mut look = || {
             let differences = compare(exchange, &client.send(&request), &mut self.bindings);
+            if !differences.is_empty() {
+                // A busy machine may have caused an election. This fails if `L` is gone.
+                let _ = self.transfer_leadership();
+            }
             ensure!(differences.is_empty(), "{}", differences.join("\n"));
             Ok(())
         };
@@ -159,19 +163,22 @@ impl Player {
     fn assign(&mut self, roles: &str) {
         let role = |role: &str| role.split_once('=').map(|(a, b)| (a.to_owned(), b.to_owned()));
         self.roles = roles.split_whitespace().filter_map(role).collect();
+        wait_until("L leads", || self.transfer_leadership()).expect(roles);
+    }
+
+    /// Makes `L` the leader, unless it leads already.
+    fn transfer_leadership(&self) -> anyhow::Result<()> {
         let next = &self.roles["L"];
-        let (address, agent) = (format!("\"{}\"", self.commands[next].rpc()), &self.running[next]);
-        let leads = wait_until(&format!("{next} leads"), || {
+        let agent = self.running.get(next).context("it was killed")?;
+        let address = format!("\"{}\"", self.commands[next].rpc());
+        if agent.get("/v1/status/leader")? != address {
             let itself = agent.get("/v1/agent/self")?;
             let id = itself.split("\"NodeID\":\"").nth(1).and_then(|rest| rest.split('"').next());
-            if agent.get("/v1/status/leader")? != address {
-                let id = id.context("the agent has no id")?;
-                agent.put(&format!("/v1/operator/raft/transfer-leader?id={id}"), "")?;
-            }
-            ensure!(agent.get("/v1/status/leader")? == address);
-            Ok(())
-        });
-        leads.expect("in time");
+            let id = id.context("the agent has no id")?;
+            agent.put(&format!("/v1/operator/raft/transfer-leader?id={id}"), "")?;
+        }
+        ensure!(agent.get("/v1/status/leader")? == address);
+        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tribune_testkit::http::Connection;
-use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
+use tribune_testkit::{Agent, AgentCommand, uninterrupted, wait_until, wait_until_equal};
 
 use super::Cluster;
 use crate::history::StopOnDrop;
@@ -60,13 +60,20 @@ impl Clients {
         self.data.path().join(format!("client{}", agent + 1))
     }
 
-    /// The position of the server that an agent uses.
-    fn server_of(&self, agent: usize) -> usize {
-        let log = self.agents[agent].process.log();
-        let latest = log.lines().rfind(|line| line.contains("connected to a server"));
-        let latest = latest.expect("it is connected");
-        let uses = |server: &AgentCommand| latest.contains(&format!("address={}", server.rpc()));
-        self.cluster.commands.iter().position(uses).expect("one of the servers")
+    /// The position of the server that an agent uses. Waits until it logs one other than `gone`.
+    fn server_of(&self, agent: usize, gone: Option<usize>) -> usize {
+        let mut position = None;
+        let logged = wait_until("it is connected", || {
+            let log = self.agents[agent].process.log();
+            let latest = log.lines().rfind(|line| line.contains("connected to a server"));
+            let latest = latest.unwrap_or_default();
+            let uses = |it: &AgentCommand| latest.contains(&format!("address={}", it.rpc()));
+            position = self.cluster.commands.iter().position(uses);
+            anyhow::ensure!(position.is_some() && position != gone, "{log}");
+            Ok(())
+        });
+        logged.expect("in time");
+        position.expect("one of the servers")
     }
 }
 
@@ -82,7 +89,7 @@ pub fn resolve(server: SocketAddr, name: &str) -> anyhow::Result<Vec<Ipv4Addr>> 
     socket.set_read_timeout(Some(Duration::from_secs(10)))?;
     socket.send_to(&question, server)?;
     let mut answer = [0; 512];
-    let length = socket.recv(&mut answer)?;
+    let length = uninterrupted(|| socket.recv(&mut answer))?;
     anyhow::ensure!(answer[3] & 15 == 0, "status {}", answer[3] & 15);
     // Each record has a pointer to the name, its type, class and TTL, and ends with the address.
     let records = answer[question.len()..length].chunks_exact(16).take(usize::from(answer[7]));
@@ -117,7 +124,8 @@ fn a_service_of_one_client_agent_is_found_at_another() {
     let session = one.put("/v1/session/create", "{}").expect("created");
     assert!(session.contains("ID"), "{session}");
     two.put("/v1/kv/shared", "1").expect("written");
-    assert_eq!(one.get("/v1/kv/shared?raw&stale").expect("an answer"), "1");
+    let shared = || one.get("/v1/kv/shared?raw&stale");
+    wait_until_equal("the write of the other", &"1".to_owned(), shared).expect("in time");
 
     clients.agents.remove(0).process.kill();
     let again = clients.commands[0].start().expect("it starts");
@@ -232,7 +240,7 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
     let resolve_web = || resolve(clients.commands[0].dns(), "web.service.consul");
     let web = resolve_web().expect("an answer");
     assert_eq!(web, [Ipv4Addr::new(10, 0, 0, 8)]);
-    let server = clients.server_of(0);
+    let server = clients.server_of(0, None);
     // Many connections at the same moment would have to wait for each other.
     let begin = |query: u64| {
         let mut client = agent.connect().expect("a connection");
@@ -270,7 +278,7 @@ fn waiting_queries_and_dns_go_on_when_the_server_of_their_agent_is_killed() {
         println!("{waiting} queries had their answers {:?} after the kill", killed_at.elapsed());
         drop(stopper);
     });
-    assert_ne!(clients.server_of(0), server);
+    assert_ne!(clients.server_of(0, Some(server)), server);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Servers that are not who they seem: copies of a data directory, and names that are in use.
 
-use tribune_testkit::{Agent, AgentCommand, Signal, free_port, wait_until};
+use tribune_testkit::{Agent, AgentCommand, Signal, free_port, wait_until, wait_until_equal};
 
 use super::Cluster;
 use crate::golden::copy_tree;
@@ -17,6 +17,19 @@ fn elsewhere(command: &AgentCommand) -> AgentCommand {
 fn failure(mut agent: Agent) -> String {
     assert_eq!(agent.process.wait().expect("its end").code(), Some(1));
     agent.process.log()
+}
+
+/// How often an agent has logged a text about a server.
+fn reports(agent: &Agent, text: &str, server: usize) -> usize {
+    let (log, name) = (agent.process.log(), format!("name=node{}", server + 1));
+    log.lines().filter(|line| line.contains(text) && line.contains(&name)).count()
+}
+
+/// Waits until a server logs a text about `server`, and returns its position.
+fn await_report(cluster: &Cluster, text: &str, server: usize) -> usize {
+    let find = || cluster.agents.iter().position(|agent| reports(agent, text, server) > 0);
+    wait_until_equal(text, &true, || Ok(find().is_some())).expect("reported");
+    find().expect("reported")
 }
 
 #[test]
@@ -70,14 +83,13 @@ fn a_server_with_an_older_copy_of_its_data_stops() {
 #[test]
 fn a_new_server_with_the_name_of_a_running_one_is_told_so() {
     let mut cluster = Cluster::start("");
-    let leader = cluster.leader(&[0, 1, 2]);
     let data = format!("-data-dir={}", cluster.data.path().join("new").display());
     let mut new = elsewhere(&cluster.commands[0]).arg(data).spawn().expect("the agent starts");
     new.process.wait_for_log("the cluster refuses this server").expect("reported");
     let said = new.process.log();
     assert!(said.contains("the running server \"node1\""), "{said}");
     assert!(said.contains("has the same name"), "{said}");
-    cluster.agents[leader].process.wait_for_log("refused a server").expect("reported");
+    await_report(&cluster, "refused a server", 0);
     // It takes the place of the running server when that one ends.
     cluster.agents.remove(0).process.kill();
     new.first_write().expect("a write");
@@ -85,11 +97,12 @@ fn a_new_server_with_the_name_of_a_running_one_is_told_so() {
 
 #[test]
 fn a_server_that_vanishes_without_a_word_is_reported_once_and_also_its_return() {
-    let mut cluster = Cluster::start("");
+    let cluster = Cluster::start("");
     let leader = cluster.leader(&[0, 1, 2]);
     let silent = (leader + 1) % 3;
     cluster.agents[silent].process.pause().expect("it runs");
-    cluster.agents[leader].process.wait_for_log("a server has failed").expect("reported");
+    // Only a leader reports it, and a busy machine may have caused an election.
+    let leader = await_report(&cluster, "a server has failed", silent);
     let address = format!("-http-addr={}", cluster.agents[leader].http);
     let shown = wait_until("it is shown as failed", || {
         let members = program(&["members", "-status=failed", &address]).output()?;
@@ -99,6 +112,6 @@ fn a_server_that_vanishes_without_a_word_is_reported_once_and_also_its_return() 
     });
     shown.expect("in time");
     cluster.agents[silent].process.signal(Signal::CONT).expect("it runs");
-    cluster.agents[leader].process.wait_for_log("a server is back").expect("reported");
-    assert_eq!(cluster.agents[leader].process.log().matches("a server has failed").count(), 1);
+    await_report(&cluster, "a server is back", silent);
+    assert_eq!(reports(&cluster.agents[leader], "a server has failed", silent), 1);
 }

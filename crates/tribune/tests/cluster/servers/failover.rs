@@ -98,7 +98,8 @@ fn a_paused_leader_answers_no_stale_reads_when_it_continues() {
 #[test]
 fn a_server_without_a_majority_answers_only_stale_reads() {
     let mut cluster = Cluster::start("performance { rpc_hold_timeout = \"1s\" }");
-    cluster.agents[0].put("/v1/kv/key", "v").expect("written");
+    // An election may take longer than this server holds a request.
+    wait_until("a write", || cluster.agents[0].put("/v1/kv/key", "v").map(drop)).expect("in time");
     let alone = cluster.agents.swap_remove(0);
     cluster.agents.clear();
     let stale = || alone.connect()?.send("GET", "/v1/kv/key?raw&stale", b"");
@@ -136,6 +137,7 @@ fn the_smaller_side_of_a_split_says_how_old_its_state_is() {
     for leads in [false, true] {
         let leader = hosts.cluster.leader(&[0, 1, 2]);
         let alone = if leads { leader } else { (leader + 1) % 3 };
+        let before_cut = Instant::now();
         hosts.suffer(Fault::CutOff, alone, |hosts| {
             let (cut, alone) = (Instant::now(), &hosts.cluster.agents[alone]);
             let ask = |path| alone.connect()?.send("GET", path, b"");
@@ -151,10 +153,12 @@ fn the_smaller_side_of_a_split_says_how_old_its_state_is() {
             assert!(refused.text().starts_with("No cluster leader"), "{}", refused.text());
             let held = asked.elapsed();
             assert!(held >= HOLD_TIME && held < HOLD_TIME * 2, "refused after {held:?}");
+            // Both the cut and the request take time.
+            let age_min = cut.elapsed();
             let stale = ask("/v1/kv/first?stale").expect("an answer");
             let contact = stale.header("X-Consul-Lastcontact").expect("a header").parse();
             let contact = Duration::from_millis(contact.expect("a number"));
-            let difference = contact.abs_diff(cut.elapsed());
+            let difference = contact.abs_diff(contact.clamp(age_min, before_cut.elapsed()));
             println!("cut off, leader {leads}: the last contact is wrong by {difference:?}");
             assert!(difference < CONTACT_ERROR_MAX, "{contact:?}");
         });

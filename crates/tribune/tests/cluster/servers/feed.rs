@@ -152,7 +152,7 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
         assert_eq!((own.text(), own.index()), (of_leader.text(), of_leader.index()));
         assert_eq!(agent.get("/v1/kv/key?stale&raw").expect("read"), round.to_string());
     }
-    let waiting = crate::end::ask(agent, format!("{path}&index={}", get(agent, path).index()));
+    let waiting = crate::end::ask(agent, &format!("{path}&index={}", get(agent, path).index()));
     register(&clients.cluster.agents[0], "web", 31);
     assert!(waiting.join().expect("it ends").expect("an answer").text().contains("web31"));
 

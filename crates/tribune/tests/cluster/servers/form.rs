@@ -32,7 +32,7 @@ fn a_blocking_query_on_a_follower_sees_a_write_through_another_server() {
     asked.put("/v1/kv/key", "old").expect("written");
     let (index, _) = get(asked, "/v1/kv/key");
     let waiting_before = queries_blocking(asked);
-    let waiting = ask(asked, format!("/v1/kv/key?raw&index={index}&wait=5m"));
+    let waiting = ask(asked, &format!("/v1/kv/key?raw&index={index}&wait=5m"));
     let waits = wait_until("it waits", || {
         anyhow::ensure!(queries_blocking(asked) > waiting_before);
         Ok(())
@@ -49,9 +49,9 @@ fn every_server_shows_all_three() {
     let cluster = Cluster::start("");
     let mut addresses: Vec<_> = cluster.commands.iter().map(|command| command.rpc()).collect();
     addresses.sort();
-    let leader = cluster.leader(&[0, 1, 2]);
     for agent in &cluster.agents {
         let shown = wait_until("it shows all", || {
+            let leader = cluster.leader(&[0, 1, 2]);
             let leader_address = format!("\"{}\"", cluster.commands[leader].rpc());
             anyhow::ensure!(agent.get("/v1/status/leader")? == leader_address);
             let mut peers: Vec<std::net::SocketAddr> =

@@ -61,9 +61,6 @@ impl Hosts {
 
     /// Causes a fault at a host, and ends it after `during`.
     pub fn suffer(&mut self, fault: Fault, host: usize, during: impl FnOnce(&Hosts)) {
-        let process = |hosts: &Hosts, signal| {
-            hosts.cluster.agents[host].process.signal(signal).expect("it runs");
-        };
         match fault {
             Fault::Restart | Fault::Kill => {
                 let agent = self.cluster.agents.remove(host);
@@ -75,9 +72,9 @@ impl Hosts {
                 self.spawn(host);
             }
             Fault::Pause => {
-                process(self, Signal::STOP);
+                self.cluster.agents[host].process.pause().expect("it runs");
                 during(self);
-                process(self, Signal::CONT);
+                self.cluster.agents[host].process.signal(Signal::CONT).expect("it runs");
             }
             Fault::CutOff | Fault::Mute => {
                 let others = (0..3).filter(|other| *other != host);
