@@ -321,7 +321,7 @@ async fn a_watch_returns_an_error_and_continues() {
 async fn a_session_that_is_gone_is_reported_lost() {
     let fake = Fake::script(vec![respond(404, 0, "Session id 's' not found")]).await;
     let client = fake.client();
-    let alive = client.session().keep_alive("s", Duration::from_millis(100));
+    let alive = client.session().keep_alive("s", Duration::from_secs(60));
     soon(alive.lost()).await;
     assert!(alive.is_lost());
     assert_eq!(fake.lines()[0], "PUT /v1/session/renew/s");

@@ -229,8 +229,18 @@ async fn a_program_that_does_not_read_its_input_is_fine() {
 async fn a_program_that_hangs_ends_with_all_it_started() {
     let dir = std::env::temp_dir().join(format!("tribune-watch-{}", std::process::id()));
     let line = format!("sleep 600 & echo $! > {}; wait", dir.display());
-    let exec = Exec { args: Exec::in_shell(&line), timeout: Duration::from_millis(500) };
-    let error = exec.run(&change(json!(1))).await.unwrap_err();
+    let exec = Exec { args: Exec::in_shell(&line), timeout: Duration::from_secs(60) };
+    let time_out = async {
+        while !std::fs::read_to_string(&dir).is_ok_and(|pid| pid.ends_with('\n')) {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::pause();
+        tokio::time::advance(exec.timeout).await;
+        tokio::time::resume();
+    };
+    let input = change(json!(1));
+    let (ran, ()) = tokio::join!(exec.run(&input), time_out);
+    let error = ran.unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");
     let pid = std::fs::read_to_string(&dir).unwrap();
     let _ = std::fs::remove_file(&dir);

@@ -144,10 +144,16 @@ async fn the_head_of_an_answer_decides_if_its_body_does_not_end() {
         let (mut stream, _) = listener.accept().await.unwrap();
         head(&mut stream).await;
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nsome").await.unwrap();
+        // The probe runs on this thread, and needs a few turns to read what has arrived.
+        time_out_after(async {
+            for _ in 0..1000 {
+                tokio::task::yield_now().await;
+            }
+        })
+        .await;
         assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 0);
     };
-    let limit = Duration::from_millis(300);
-    let ((status, output), ()) = tokio::join!(run(ProbeSpec::Http(get(&url)), limit), sends);
+    let ((status, output), ()) = tokio::join!(run(ProbeSpec::Http(get(&url)), LIMIT), sends);
     assert_eq!(status, "passing");
     assert!(output.ends_with("Output: some"), "{output}");
 }

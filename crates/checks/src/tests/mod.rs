@@ -100,6 +100,15 @@ async fn run_with(prober: &SocketProber, spec: ProbeSpec, timeout: Duration) -> 
     (found.status.as_str().to_owned(), found.output)
 }
 
+/// Awaits an event, and then moves the clock forward by [`LIMIT`].
+async fn time_out_after<T>(event: impl Future<Output = T>) -> T {
+    let output = event.await;
+    tokio::time::pause();
+    tokio::time::advance(LIMIT).await;
+    tokio::time::resume();
+    output
+}
+
 async fn closed_port() -> u16 {
     // The socket stays open without listening, so that no other test gets its port.
     let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));

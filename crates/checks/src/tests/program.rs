@@ -78,10 +78,9 @@ async fn until_gone(dir: &std::path::Path, mut both: pipe::Receiver) -> impl Fut
 async fn past_its_time_a_program_ends_with_all_it_has_started() {
     let dir = folder("group");
     let (spec, pipe) = with_child(&dir).await;
-    let limit = Duration::from_secs(1);
-    let probe = run(spec, limit);
-    let (found, gone) = tokio::join!(probe, until_gone(&dir, pipe));
-    let expected = ("critical".to_owned(), "Timed out (1s) running check".to_owned());
+    let probe = run(spec, LIMIT);
+    let (found, gone) = tokio::join!(probe, time_out_after(until_gone(&dir, pipe)));
+    let expected = ("critical".to_owned(), "Timed out (10s) running check".to_owned());
     assert_eq!(found, expected);
     tokio::time::timeout(LIMIT, gone).await.unwrap();
     std::fs::remove_dir_all(dir).unwrap();
@@ -257,9 +256,9 @@ async fn past_its_time_a_program_in_a_container_ends_with_all_it_has_started() {
         let (ProbeSpec::Script(args), pipe) = with_child(&dir).await else { panic!("a script") };
         let spec = ProbeSpec::Docker(DockerProbe { container: "web".to_owned(), args });
         let prober = with_engine(&place);
-        let probe = run_with(&prober, spec, Duration::from_secs(1));
-        let (found, gone) = tokio::join!(probe, until_gone(&dir, pipe));
-        let expected = ("critical".to_owned(), "Timed out (1s) running check".to_owned());
+        let probe = run_with(&prober, spec, LIMIT);
+        let (found, gone) = tokio::join!(probe, time_out_after(until_gone(&dir, pipe)));
+        let expected = ("critical".to_owned(), "Timed out (10s) running check".to_owned());
         assert_eq!(found, expected);
         tokio::time::timeout(LIMIT, gone).await.unwrap();
         std::fs::remove_dir_all(dir).unwrap();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::{Name as DnsName, RData, Record, RecordType, rdata};
@@ -168,8 +169,18 @@ async fn a_recursor_without_extensions_is_asked_without_them() {
 async fn a_silent_recursor_costs_its_time_and_no_more() {
     let silent = recursor(|_, _| Vec::new()).await;
     let good = recursor(|question, _| vec![found(question, 1)]).await;
-    let settings = settings(&[silent.address, good.address]).replace("20s", "20ms");
-    assert_eq!(dig("example.com. A", settings).await.answers.len(), 1);
+    let settings = settings(&[silent.address, good.address]);
+    // A short timeout would also apply to the second recursor.
+    let time_out = async {
+        while silent.queries.lock().unwrap().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(20)).await;
+        tokio::time::resume();
+    };
+    let (answer, ()) = tokio::join!(dig("example.com. A", settings), time_out);
+    assert_eq!(answer.answers.len(), 1);
 }
 
 #[tokio::test]

@@ -26,6 +26,8 @@ use crate::server::{self, Server, ServerConfig, ServerControl};
 use crate::tls::built_in;
 
 const SERVER_WAIT: Duration = Duration::from_millis(500);
+/// For tests in which no request is meant to time out.
+const LONG_WAIT: Duration = Duration::from_secs(7);
 
 struct TestServer {
     server: Server,
@@ -117,7 +119,7 @@ async fn a_client_agent_reads_its_own_writes_and_shares_waiting_queries() {
     let listener = listener();
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start(listener).await;
-    let test = start("dc1", &[address]);
+    let test = start_with("dc1", &[address], LONG_WAIT);
     let agent = &test.agent;
     for n in 0..100 {
         let text = n.to_string();
@@ -152,6 +154,7 @@ async fn what_an_agent_reads_for_its_own_services_has_no_limit() {
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start(listener).await;
     let test = start("dc1", &[address]);
+    test.agent.server_found().await;
     let ask = async |source| {
         let read = Read { consistency: Consistency::Stale, source, ..Read::default() };
         test.agent.ask(get("a"), read).await.map(drop)
@@ -177,7 +180,7 @@ async fn a_long_answer_arrives_in_parts() {
     let listener = listener();
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start(listener).await;
-    let test = start("dc1", &[address]);
+    let test = start_with("dc1", &[address], LONG_WAIT);
     let agent = &test.agent;
     let text = "x".repeat(500_000);
     for n in 0..10 {
@@ -200,7 +203,7 @@ async fn the_long_result_of_a_transaction_arrives() {
     let listener = listener();
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start(listener).await;
-    let test = start("dc1", &[address]);
+    let test = start_with("dc1", &[address], LONG_WAIT);
     let agent = &test.agent;
     agent.propose(put("long", &"x".repeat(500_000)), Write::default()).await.expect("written");
     let Command::Kv(KvCommand::Set(set)) = put("a", "1") else { panic!("another command") };
@@ -236,7 +239,7 @@ async fn an_agent_that_sends_nothing_keeps_no_other_waiting() {
     for _ in 0..100 {
         idle.push(begin_long_request(address).await);
     }
-    let test = start("dc1", &[address]);
+    let test = start_with("dc1", &[address], LONG_WAIT);
     for n in 0..10 {
         let command = put(&n.to_string(), &"x".repeat(500_000));
         assert_eq!(test.agent.propose(command, Write::default()).await, Ok(Outcome::Flag(true)));
@@ -250,7 +253,7 @@ async fn stale_reads_work_at_a_server_that_is_behind_and_has_no_leader() {
     let listener = listener();
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start_without_leader(listener, SERVER_WAIT / 5);
-    let test = start("dc1", &[address]);
+    let test = start_with("dc1", &[address], LONG_WAIT);
     test.agent.link.state().contact.seen_at = 1000;
     assert_eq!(read(&test.agent, "a", Consistency::Stale).await, Ok(None));
     server.stop().await;
@@ -287,6 +290,7 @@ async fn without_a_server_only_stale_reads_of_known_data_are_answered() {
     let address = first.local_addr().expect("an address");
     let server = TestServer::start(first).await;
     let test = start("dc1", &[address]);
+    test.agent.server_found().await;
     let agent = &test.agent;
     agent.propose(put("a", "1"), Write::default()).await.expect("written");
     assert_eq!(read(agent, "a", Consistency::Default).await, Ok(Some("1".to_owned())));
@@ -371,7 +375,7 @@ async fn a_query_that_comes_again_is_answered_from_memory_and_kept_up_to_date() 
     let listener = listener();
     let address = listener.local_addr().expect("an address");
     let server = TestServer::start(listener).await;
-    let test = start("dc1", &[address]);
+    let test = start_with("dc1", &[address], LONG_WAIT);
     let agent = &test.agent;
     agent.propose(put("a", "1"), Write::default()).await.expect("written");
     let memory = agent.memory(&tribune_state::Caller::Anonymous);
