@@ -9,18 +9,6 @@ use super::Complaint;
 use super::source::Source;
 
 const CIRCLE_FILES_MAX: usize = 5;
-/// Crates with larger circles, and the size of the largest. These numbers may only fall.
-const LARGER_CIRCLES: &[(&str, usize)] = &[
-    ("archive", 8),
-    ("balancer", 13),
-    ("client", 20),
-    ("config", 9),
-    ("gossip", 10),
-    ("replica", 15),
-    ("sim", 67),
-    ("state", 66),
-    ("xtask", 15),
-];
 /// Ends a chain of re-exports that leads back to itself.
 const RE_EXPORTS_MAX: usize = 8;
 
@@ -45,23 +33,21 @@ pub fn judge(files: &[Source]) -> Result<Vec<Complaint>, regex::Error> {
         (module.file, found.collect())
     }));
     let reached = BTreeMap::from_iter(imports.keys().map(|file| (*file, reach(&imports, file))));
-    let complaint = |(name, Module { file, .. }): (&ItemPath, &Module)| {
+    let complaint = |Module { file, .. }: &Module| {
         let circle =
             Vec::from_iter(reached[file].iter().copied().filter(|it| reached[it].contains(file)));
-        let larger = LARGER_CIRCLES.iter().find(|(folder, _)| *folder == name[0]);
-        (circle.len() > larger.map_or(CIRCLE_FILES_MAX, |(_, size)| *size) && circle[0] == *file)
-            .then(|| {
-                let found =
-                    format!("{} files import each other: {}", circle.len(), circle.join(" "));
-                Complaint::new(
-                    file,
-                    0,
-                    found,
-                    "move what they share into a file that imports none of them",
-                )
-            })
+
+        (circle.len() > CIRCLE_FILES_MAX && circle[0] == *file).then(|| {
+            let found = format!("{} files import each other: {}", circle.len(), circle.join(" "));
+            Complaint::new(
+                file,
+                0,
+                found,
+                "move what they share into a file that imports none of them",
+            )
+        })
     };
-    Ok(modules.iter().filter_map(complaint).collect())
+    Ok(modules.values().filter_map(complaint).collect())
 }
 
 fn module<'a>(source: &'a Source, paths: &Regex) -> Option<(ItemPath, Module<'a>)> {
