@@ -92,7 +92,7 @@ fn a_refused_push_writes_nothing() {
         edits.push(edit("a/1", "1"));
         assert_refused(&mut cluster, finish("a/", 0, &edits, &[]), why);
     }
-    assert_refused(&mut cluster, finish("", 0, &[edit("", "1")], &[]), "is not a key");
+    assert_refused(&mut cluster, finish("", 0, &[edit("", "1")], &[]), "is no key");
     assert_refused(&mut cluster, part(1, "a/1"), "is missing");
     cluster.run(part(0, "a/1"));
     assert_refused(&mut cluster, finish("", 1, &[], &[]), "is missing");
