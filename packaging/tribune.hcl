@@ -1,4 +1,4 @@
-# The agent reads all .hcl and .json files of this folder.
+# The agent reads all .hcl and .json files in this directory.
 # Check them with: tribune validate /etc/tribune.d
 
 data_dir = "/var/lib/tribune"
@@ -12,7 +12,7 @@ bind_addr        = "127.0.0.1"
 # On each of three servers:
 #   server           = true
 #   bootstrap_expect = 3
-# On every machine, with one key of `tribune keygen` for all:
+# On every machine, with the same key from `tribune keygen`:
 #   retry_join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 #   encrypt    = "..."
 # Or let `tribune setup` write the files of a cluster with TLS and access control, and delete this one.

@@ -128,7 +128,7 @@ function Notices() {
         Date.now() - at < NOTICE_MS &&
         html`
           <p class="notice">
-            ${t('At {time}, this agent went from the server {before} to {server}.', { time: clock(at), before, server })}
+            ${t('At {time}, this agent switched from {before} to {server}.', { time: clock(at), before, server })}
           </p>
         `
       }
@@ -163,9 +163,7 @@ function App() {
   ];
   return html`
     <header>
-      <button class="skip" onClick=${() => main.current?.focus()}>
-        ${t('Skip to the content')}
-      </button>
+      <button class="skip" onClick=${() => main.current?.focus()}>${t('Skip to content')}</button>
       <a class="brand" href=${link('')}>
         Tribune${' '}
         <span class="quiet">${settings.datacenter}</span>

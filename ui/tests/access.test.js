@@ -61,7 +61,7 @@ test('lists search and count only what the token may read', async () => {
 test('a token stays in the tab, and a refusal names the missing right', async () => {
   const page = await open(browser, agent, 'dc1/kv/team/');
   await page.follow('Log in');
-  await page.getByLabel('Secret of your token').fill(` ${secret} `);
+  await page.getByLabel('Token secret').fill(` ${secret} `);
   await page.keyboard.press('Enter');
   await page.follow('a');
   await page.press('Edit');
@@ -76,7 +76,7 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
     [secret, '', 0],
   );
   await page.follow('Now');
-  await page.sees('All that you may see is well');
+  await page.sees('All you can see is healthy');
   await page.follow('Cluster');
   await page.sees('operator:read');
   await page.press('Log out', 'header');

@@ -31,7 +31,7 @@ const page = await open(browser, agent, '', { token: agent.token });
 const times = [];
 while (times.length < 15) {
   await page.follow('Cluster');
-  await page.sees('leads since');
+  await page.sees('has led since');
   times.push(
     await page.evaluate(async () => {
       const began = performance.now();

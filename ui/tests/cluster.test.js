@@ -117,7 +117,7 @@ test('the load balancer says why an instance gets no requests, since when, and u
 
 test('the page says why the leader changed', async (t) => {
   const page = await tab(t, 'dc1/cluster');
-  await page.sees('1 server may still fail.');
+  await page.sees('1 server can safely fail.');
   await c1.call('POST', 'operator/raft/transfer-leader');
   await page.sees('handed over because an operator asked for it.');
 });
@@ -140,7 +140,7 @@ test('the page outlasts its agent, the server of that agent, and the leader', as
   const { Server } = await (await page.waitForResponse(/status\/connection/)).json();
   const lost = servers.find((it) => Server.startsWith(`${it.address}:`));
   await lost.kill();
-  await page.sees(`went from the server ${Server} to`);
+  await page.sees(`switched from ${Server} to`);
   await until('a write', () => c2.register('after-failover'));
   await page.sees('after-failover');
   await page.follow('Now');

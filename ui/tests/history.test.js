@@ -85,7 +85,7 @@ test('nodes show their errors, and a push in steps is followed and stopped', asy
   await page.sees('cannot apply its configuration');
   const steps = new URLSearchParams({ to: 'Node == "dev"', hold: '10m', timeout: '20m' });
   const { Index } = await agent.put(`kv-push/app/?${steps}`, [edit('app/a', 'new')]);
-  await page.follow(`Push ${Index} in steps`);
+  await page.follow(`Staged rollout ${Index}`);
   await page.sees(`+ push ${Index}`);
   await page.locator('.push').getByText('1 of 1 nodes has it').waitFor();
   await assertSound(page);
@@ -103,7 +103,7 @@ test('the editor releases in steps, and a deletion says how long the history sta
   const page = await tab(t, 'dc1/kv/app/a/edit?mode=edit');
   await page.getByLabel('Value').fill('staged');
   await page.press('Review');
-  await page.getByLabel('Release in steps').check();
+  await page.getByLabel('Staged rollout').check();
   await page.getByLabel('How long').fill('100ms');
   await assertSound(page);
   await page.press('Save');

@@ -30,7 +30,7 @@ function pages(count, hasAcl) {
       : []),
     ['dc1/balancers', count ? 'of 1 get requests' : 'of 0 get requests'],
     ['dc1/kv/create', 'Review'],
-    ['dc1/cluster', 'leads since'],
+    ['dc1/cluster', 'has led since'],
     ...(hasAcl
       ? [
           ['dc1/acls/tokens', 'global-management'],
@@ -39,7 +39,7 @@ function pages(count, hasAcl) {
           ['dc1/acls/policies/00000000-0000-0000-0000-000000000001', 'key_prefix'],
           ['dc1/acls/tokens/create', 'global-management'],
           ['dc1/acls/who?of=app/a', /global-management/],
-          ['dc1/login', 'Secret of your token'],
+          ['dc1/login', 'Token secret'],
         ]
       : [['dc1/acls', 'Access control is off']]),
   ];

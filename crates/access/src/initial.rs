@@ -72,10 +72,13 @@ pub async fn delete_when_stored(
     }
     let (view, path) = (server.view(), file.display());
     if rows.iter().all(|row| view.acl().get(row.kind(), &row.id).is_none()) {
-        tracing::warn!(%path, "acl.initial_file is not of this cluster: delete it");
+        tracing::warn!(%path, "acl.initial_file belongs to another cluster: delete it");
     } else if let Err(error) = tokio::fs::remove_file(file).await {
-        tracing::warn!(%path, %error, "acl.initial_file stays, and has tokens: delete it");
+        tracing::warn!(
+            %path, %error,
+            "acl.initial_file still exists and contains tokens: delete it"
+        );
     } else {
-        tracing::info!(%path, "the first tokens are stored, and their file is deleted");
+        tracing::info!(%path, "stored the initial tokens and deleted their file");
     }
 }

@@ -151,7 +151,7 @@ impl AgentAccess {
         tokens.dns.or(&tokens.default)
     }
 
-    /// The rights of the recovery token, if the caller has it.
+    /// The permissions of the recovery token, if the caller has it.
     pub fn recovery_rights(&self, caller: &Caller, node: &str) -> Option<Rights> {
         let has_it = self.resolver.settings.is_enabled
             && !caller.is_anonymous()

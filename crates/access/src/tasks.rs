@@ -1,5 +1,5 @@
 //! What an agent does by itself while access control is on: it sends the leader its counts of used
-//! rights, and a server watches for the file that allows another bootstrap.
+//! permissions, and a server watches for the file that allows another bootstrap.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tribune_state::{Command, Index, Outcome};
 
 use super::{AgentAccess, missing, read_text};
 
-/// How soon the leader learns of a right that is used for the first time.
+/// How soon the leader learns of a permission that is used for the first time.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How soon it learns of higher counts.
 const COUNTS_INTERVAL: Duration = Duration::from_secs(60);
@@ -83,10 +83,10 @@ pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
         .await
     {
         Ok(Outcome::Flag(true)) => {
-            tracing::warn!("anybody can now make a management token: run `tribune acl bootstrap`")
+            tracing::warn!("anybody can now create a management token: run `tribune acl bootstrap`")
         }
         Ok(Outcome::Flag(false)) => {
-            tracing::warn!(index, "{RESET_FILE} does not have the reset index: it has no effect")
+            tracing::warn!(index, "{RESET_FILE} does not contain the reset index: it has no effect")
         }
         _ => return,
     }

@@ -20,7 +20,7 @@ pub(crate) struct SyncTokens {
     pub of_agent: AgentTokens,
     /// Those of removed items, until the catalog has the removal.
     pub of_removed: BTreeMap<Item, Caller>,
-    /// The rights of the request that the next step carries out.
+    /// The permissions of the request that the next step carries out.
     pub of_request: Rights,
     /// That of the write under way.
     pub of_write: Caller,

@@ -13,7 +13,7 @@ use crate::input::{Request, TtlUpdate};
 use crate::register::{self, Origin, ReadyService};
 use crate::state::State;
 
-/// Checks the rights for a request. One that is invalid, or names an unknown id, passes: it is
+/// Checks the permissions for a request. One that is invalid, or names an unknown id, passes: it is
 /// refused when it is carried out.
 pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Result<(), Denial> {
     let node = &state.settings.node.node;

@@ -29,7 +29,7 @@ pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedFie
     changed.filter(|field| field.old != field.new).collect()
 }
 
-/// The fields of a registration. Those that the state does not use are JSON within a text.
+/// The fields of a registration. Those that the state does not use are JSON within a string.
 fn fields<T: Serialize + ?Sized>(of: &T) -> Map<String, Value> {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(of) else { return Map::new() };
     if let Some(Value::String(others)) = fields.remove(OTHERS)

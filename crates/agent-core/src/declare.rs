@@ -131,7 +131,9 @@ impl Validation {
     fn take_id(&mut self, id: &CheckId, label: &str) -> Result<(), RequestError> {
         let text = match self.check_ids.insert(id.clone(), label.to_owned()) {
             Some(first) => format!("check ID \"{id}\" is declared twice, first by {first}"),
-            None if id.as_str() == SERF_HEALTH => format!("check ID \"{id}\" is the node's own"),
+            None if id.as_str() == SERF_HEALTH => {
+                format!("check ID \"{id}\" is reserved for the node")
+            }
             None => return Ok(()),
         };
         Err(RequestError::Invalid(text))

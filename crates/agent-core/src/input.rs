@@ -48,7 +48,7 @@ pub enum WriteResult {
     Written,
     /// The write failed, or its answer was lost.
     Failed,
-    /// A token lacks a right. Nothing was written.
+    /// A token lacks a permission. Nothing was written.
     Denied,
 }
 

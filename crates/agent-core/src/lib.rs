@@ -135,7 +135,7 @@ impl AgentCore {
     /// To be called right before the step with a client's request.
     ///
     /// # Errors
-    /// If a right is missing.
+    /// If a permission is missing.
     pub fn authorize(&mut self, request: &Request, rights: Rights) -> Result<(), Denial> {
         authorize::authorize(&self.state, request, &rights)?;
         self.state.tokens.of_request = rights;

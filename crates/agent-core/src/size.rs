@@ -36,8 +36,9 @@ fn refuse(noun: &str, bytes: usize, bytes_max: usize) -> Result<(), RequestError
     if bytes <= bytes_max {
         return Ok(());
     }
-    let text =
-        format!("Invalid {noun}: it takes {bytes} bytes in the catalog, at most {bytes_max} fit");
+    let text = format!(
+        "Invalid {noun}: it takes {bytes} bytes in the catalog, but the limit is {bytes_max}"
+    );
     Err(RequestError::Invalid(text))
 }
 

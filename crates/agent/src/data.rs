@@ -56,7 +56,7 @@ fn open_dir(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirErr
         match DataDir::open(path, options) {
             Err(DataDirError::Lock(error @ LockError::Held { .. })) if Instant::now() < until => {
                 if !std::mem::replace(&mut is_reported, true) {
-                    println!("==> {error}: waiting a few seconds for its end");
+                    println!("==> {error}: waiting a few seconds for it to exit");
                 }
                 std::thread::sleep(ENDING_INTERVAL);
             }

@@ -41,7 +41,7 @@ impl Starting {
                 }
                 running();
                 if joins && !has_leader {
-                    sd_notify::waits_for("waits for an agent of retry_join, or for a leader");
+                    sd_notify::waits_for("waiting for an agent in retry_join, or for a leader");
                     tokio::select! {
                         () = pool.answered() => {}
                         () = first_leader(server) => {}
@@ -51,7 +51,7 @@ impl Starting {
             Starting::Client(agent) => {
                 running();
                 if joins {
-                    sd_notify::waits_for("waits for a server");
+                    sd_notify::waits_for("waiting for a server");
                     agent.server_found().await;
                 } else if own_cluster::joins_others(config) {
                     let _ = tokio::time::timeout(REJOIN_TIME_MAX, agent.server_found()).await;
@@ -102,7 +102,7 @@ async fn sync(local: &Local) {
     if let Err(error) = local.request(Request::SyncNow).await {
         tracing::warn!(
             %error,
-            "the catalog lacks services of the configuration: the agent tries again"
+            "the catalog is missing some configured services: the agent will retry"
         );
     }
 }

@@ -51,20 +51,20 @@ impl Reloader {
         let done = self.apply().await.map_err(|error| error.to_string());
         match &done {
             Ok(()) => tracing::info!("configuration reloaded"),
-            Err(error) => tracing::error!(%error, "cannot reload: the old configuration stays"),
+            Err(error) => tracing::error!(%error, "cannot reload: keeping the old configuration"),
         }
         sd_notify::reloaded();
         done
     }
 
-    /// Waits until a file of the configuration has changed; forever without
+    /// Waits until a configuration file has changed; forever without
     /// `auto_reload_config`.
     pub async fn file_changed(&mut self) {
         if !self.loaded.config.role.auto_reload {
             return std::future::pending().await;
         }
         let file = self.files.changed().await;
-        tracing::info!(file = %file.display(), "a file of the configuration has changed");
+        tracing::info!(file = %file.display(), "a configuration file has changed");
     }
 
     async fn apply(&mut self) -> Result<(), Failure> {
@@ -81,7 +81,7 @@ impl Reloader {
         let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
         if let Err(error) = api.security.access.reload(config) {
-            tracing::error!(%error, "the old tokens stay: make data_dir writable, then reload");
+            tracing::error!(%error, "keeping the old tokens: make data_dir writable, then reload");
         }
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");

@@ -20,7 +20,7 @@ pub fn raise() {
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
             tracing::warn!(
                 %error, wanted,
-                "cannot raise the limit of open files: with many clients, connections are refused"
+                "cannot raise the open file limit: with many clients, connections are refused"
             );
         }
     }

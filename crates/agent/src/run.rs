@@ -147,7 +147,7 @@ async fn serve(
         why = &mut joining => return Err(why),
         // The disk is as after a crash, from which the next start recovers.
         () = signals.end() => {
-            tracing::info!("stopped by a signal before the start was complete");
+            tracing::info!("stopped by a signal before startup was complete");
             return Ok(());
         }
     };
@@ -163,7 +163,7 @@ async fn serve(
     report_end(&ended, &pool).await;
     tokio::select! {
         done = agent.end(reloader, participant, ended, leaves) => done?,
-        () = signals.end() => return Err("a second signal ended the agent at once".into()),
+        () = signals.end() => return Err("a second signal stopped the agent immediately".into()),
     }
     Ok(data.dir.map_or(Ok(()), DataDir::record_stop)?)
 }

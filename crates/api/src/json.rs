@@ -180,7 +180,7 @@ impl<'de> Deserialize<'de> for Base64 {
             type Value = Base64;
 
             fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                out.write_str("a base64 text or null")
+                out.write_str("a base64 string or null")
             }
 
             fn visit_unit<E: de::Error>(self) -> Result<Base64, E> {

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-/// Escapes a text that must stay on one line: a name, a cell of a table, a log line.
+/// Escapes a string that must stay on one line: a name, a cell of a table, a log line.
 pub fn line(text: &str) -> Cow<'_, str> {
     escaped(text, needs_escape)
 }

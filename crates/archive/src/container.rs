@@ -50,7 +50,7 @@ impl<W: Write> ArchiveWriter<W> {
     pub(crate) fn new(out: W, meta: &Meta) -> io::Result<Self> {
         if meta.size > RESTORE_BYTES_MAX || meta.index > INDEX_MAX {
             return Err(invalid(
-                "the size or the index of the state is above what a restore takes",
+                "the size or the index of the state exceeds the limit for a restore",
             ));
         }
         let mut out = GzEncoder::new(out, Compression::fast());
@@ -153,7 +153,7 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
     // The checksum of the compression is at the very end.
     let rest = io::copy(&mut archive.into_inner().take(SMALL_BYTES_MAX), &mut io::sink())?;
     if rest == SMALL_BYTES_MAX {
-        return Err(invalid("the snapshot goes on after its last file"));
+        return Err(invalid("the snapshot has extra data after its last file"));
     }
     check_files(&meta, &String::from_utf8_lossy(&listed), &files)?;
     Ok(meta)

@@ -70,7 +70,7 @@ pub fn read(
         }
     })?;
     if contents.report.is_from_consul == (meta.version == VERSION) {
-        return Err(invalid("the version in meta.json is not that of state.bin"));
+        return Err(invalid("the version in meta.json does not match state.bin"));
     }
     contents.report.index = meta.index;
     Ok(Contents { meta, ..contents })

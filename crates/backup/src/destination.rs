@@ -162,7 +162,7 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         return Err(io::Error::other(status.to_string()));
     }
     if sender.is_some() || rustix::io::ioctl_fionread(unread)? > 0 {
-        return Err(io::Error::other("the command has ended before it read the whole archive"));
+        return Err(io::Error::other("the command exited before it read the whole archive"));
     }
     Ok(())
 }

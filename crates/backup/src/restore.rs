@@ -31,7 +31,7 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a new cluster may take to learn the versions of its servers.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-const EARLIER_VERSION: &str = "a server has an earlier version, which cannot restore: upgrade it";
+const EARLIER_VERSION: &str = "a server runs an older version, which cannot restore: upgrade it";
 
 /// The rows of an archive that has passed its checks.
 pub struct CheckedArchive {
@@ -41,7 +41,7 @@ pub struct CheckedArchive {
     has_acl: bool,
     /// The same for the history of keys.
     has_history: bool,
-    /// The tokens, policies and the like. They are sent last, with the tokens that must stay.
+    /// The tokens, policies and so on. They are sent last, with the tokens that must stay.
     acl: AclTables,
     rows: Box<dyn Read + Send>,
 }
@@ -96,7 +96,7 @@ impl CheckedArchive {
         }
         let mut report = contents.report;
         if unusable > 0 {
-            let what = "ACL auth methods of these allow no login: see the agent's log";
+            let what = "ACL auth methods among these cannot be used to log in: see the agent's log";
             report.taken.insert(what.to_owned(), unusable);
         }
         match &scope {
@@ -179,7 +179,7 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     if row.kind() == AclKind::Method
         && let Err(why) = tribune_login::Method::of(&row)
     {
-        tracing::warn!(method = row.name, why, "nobody can log in by this auth method");
+        tracing::warn!(method = row.name, why, "nobody can log in with this auth method");
         return Ok(false);
     }
     Ok(true)

@@ -80,7 +80,7 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         if next != last {
             let command = Command::Backup(BackupCommand::Schedule(next));
             let error = match server.propose(command, Write::of_server()).await {
-                Ok(Outcome::Refused(_)) => Some("a server has an earlier version".to_owned()),
+                Ok(Outcome::Refused(_)) => Some("a server runs an older version".to_owned()),
                 result => result.err().map(|error| error.to_string()),
             };
             if let Some(error) = error {
@@ -104,7 +104,7 @@ async fn warn_if_none(server: &Server, configs: &Configs) {
         let is_wanted = has_destination(&config) && !config.interval.is_zero();
         let is_same = timeout(WARNING_INTERVAL, config_changed(configs, &config)).await.is_err();
         if is_wanted && is_same && server.view().backup_schedule().is_none() {
-            tracing::warn!("no backup is recorded: give all servers the block `backup`");
+            tracing::warn!("no backup is recorded: give all servers a `backup` block");
         }
     }
 }
@@ -151,8 +151,8 @@ async fn warn_if_late(server: &Server) {
             tracing::warn!(
                 last = schedule.last.as_ref().map(|(_, name)| name),
                 error = schedule.error,
-                "the backup is late: check the block `backup` of this server, or set its interval \
-                 to \"0s\" to end scheduled backups"
+                "the backup is late: check the `backup` block of this server, or set its interval \
+                 to \"0s\" to disable scheduled backups"
             );
             sleep(WARNING_INTERVAL).await;
         }

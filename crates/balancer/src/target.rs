@@ -237,7 +237,7 @@ impl Target {
             let reason = outcomes.reason.lock().unwrap_or_else(PoisonError::into_inner);
             format!("it failed, and gets requests again in {} s: {reason}", left_ms.div_ceil(1000))
         } else if self.open() >= open_max {
-            "it has as many requests as max_requests allows".to_owned()
+            "it has reached max_requests".to_owned()
         } else {
             out.to_owned()
         };

@@ -101,7 +101,8 @@ impl Exec {
             json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": args, "Env": variables });
         let path = format!("/containers/{container}/exec");
         let created = ask(prober, Method::POST, &path, program.to_string()).await?;
-        let id = created.get("Id").and_then(Json::as_str).ok_or("the engine gave no exec id")?;
+        let id =
+            created.get("Id").and_then(Json::as_str).ok_or("the engine returned no exec id")?;
         Ok(Exec(utf8_percent_encode(id, NON_ALPHANUMERIC).to_string()))
     }
 
@@ -146,7 +147,8 @@ impl Drop for Run {
                 tracing::warn!(
                     container,
                     why,
-                    "cannot end the program of a Docker check that took too long: it may run on"
+                    "cannot kill the program of a Docker check that timed out: it may still be \
+                     running"
                 );
             }
         });
@@ -170,7 +172,7 @@ async fn kill(
     killer.start(prober, |_| {}).await?;
     match killer.state(prober).await?.code {
         Some(0) => Ok(()),
-        _ => Err("the container has no shell, or its user may not end the program".to_owned()),
+        _ => Err("the container has no shell, or its user may not kill the program".to_owned()),
     }
 }
 

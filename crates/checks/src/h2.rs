@@ -25,7 +25,7 @@ pub(super) async fn ping(probe: &TcpProbe, prober: &SocketProber) -> Result<Prob
     let stream = stream.map_err(|why| format!("Failed to dial to {address}: {why}"))?;
     // The connection ends once all its senders are dropped, so this one must live.
     let (_sender, mut connection) = client::handshake(stream).await.map_err(failed)?;
-    let mut pings = connection.ping_pong().ok_or("HTTP/2 ping failed: no pings here")?;
+    let mut pings = connection.ping_pong().ok_or("HTTP/2 ping failed: pings are not available")?;
     drive(connection, pings.ping(Ping::opaque())).await.map_err(failed)?;
     Ok(passing(format!("HTTP/2 ping {address}: Success")))
 }

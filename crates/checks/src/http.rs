@@ -73,7 +73,10 @@ pub(super) async fn probe(
             None => return Ok(judge(probe, &answer)),
         }
         if prober.stays_at_host && !to.host().eq_ignore_ascii_case(first.host()) {
-            return Err(format!("a hardened agent follows no redirect to the host {}", to.host()));
+            return Err(format!(
+                "a hardened agent does not follow a redirect to the host {}",
+                to.host()
+            ));
         }
         // Once withheld, secrets stay so: another host may have chosen the way back.
         if carries != Carries::NoSecrets {

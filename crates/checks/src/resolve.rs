@@ -77,7 +77,7 @@ impl Resolver {
         let mut found = self.find_any(address).await?;
         found.retain(|found| !self.refuses_link_local || !is_link_local(found.ip()));
         let refusal =
-            || format!("address {address}: a hardened agent checks no link-local address");
+            || format!("address {address}: a hardened agent does not check link-local addresses");
         (!found.is_empty()).then_some(found).ok_or_else(refusal)
     }
 

@@ -45,7 +45,10 @@ impl Trust {
         let make = || {
             let (mut config, unread) = self.credentials.client_config(!skip_verify);
             if let Some(error) = unread {
-                tracing::warn!(%error, "no roots for the TLS of checks: no certificate is trusted");
+                tracing::warn!(
+                    %error,
+                    "no root certificates for TLS checks: no certificate is trusted"
+                );
             }
             if is_h2 {
                 config.alpn_protocols = vec![ALPN_H2.to_vec()];

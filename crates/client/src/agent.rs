@@ -208,7 +208,7 @@ impl Agent<'_> {
         Write::new(self.0, Call::new("PUT", "/v1/agent/leave", ""), nothing)
     }
 
-    /// Marks a failed member as one that left; `prune` removes it at once.
+    /// Marks a failed member as having left; `prune` removes it at once.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -46,7 +46,7 @@ impl Token {
     }
 
     pub(crate) fn header(&self) -> Result<hyper::header::HeaderValue, Error> {
-        let why = "the token has a line end or another control character";
+        let why = "the token contains a line break or another control character";
         self.0.parse().map_err(|_| Error::Invalid(why.to_owned()))
     }
 }
@@ -105,8 +105,8 @@ impl Config {
     /// ```
     ///
     /// # Errors
-    /// The token file cannot be read, or `CONSUL_HTTP_SSL` or `CONSUL_HTTP_SSL_VERIFY` is no
-    /// boolean.
+    /// The token file cannot be read, or `CONSUL_HTTP_SSL` or `CONSUL_HTTP_SSL_VERIFY` is not
+    /// a boolean.
     ///
     /// Source: Consul 2.1 documentation, "Consul command-line environment variables".
     pub fn from_env() -> Result<Self, Error> {

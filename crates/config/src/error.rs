@@ -61,7 +61,7 @@ impl Findings {
 /// The longest message about one mistake. A value in it may be a whole file.
 pub const TEXT_CHARS_MAX: usize = 2_000;
 
-/// A text without its middle if it is longer than this: its end may say what to do.
+/// A string without its middle if it is longer than this: its end may say what to do.
 pub fn shortened(text: String, chars_max: usize) -> String {
     let count = if text.len() > chars_max { text.chars().count() } else { 0 };
     if count <= chars_max {

@@ -126,10 +126,10 @@ fn name_of_file(path: &str) -> &str {
 }
 
 const OTHER_FLAGS: [Flag; 6] = [
-    Flag { name: "dev", is_bool: true, doc: "a single server without data on disk" },
+    Flag { name: "dev", is_bool: true, doc: "run a single server that keeps all data in memory" },
     Flag { name: "config-file", is_bool: false, doc: "file to read; may be repeated" },
-    Flag { name: "config-dir", is_bool: false, doc: "folder of files to read; may be repeated" },
-    Flag { name: "config-format", is_bool: false, doc: "how files are read: hcl or json" },
+    Flag { name: "config-dir", is_bool: false, doc: "directory of files to read; may be repeated" },
+    Flag { name: "config-format", is_bool: false, doc: "format of the files: hcl or json" },
     Flag { name: "hcl", is_bool: false, doc: "a fragment of configuration; may be repeated" },
     Flag {
         name: "accept-missing",

@@ -171,7 +171,7 @@ fn word(value: &Value) -> Result<&str, PolicyError> {
     match &value.data {
         Data::Text(text) => Ok(text),
         Data::Null => Ok(""),
-        _ => Err(unreadable(value.position, "expected a text, such as \"read\"")),
+        _ => Err(unreadable(value.position, "expected a string, such as \"read\"")),
     }
 }
 

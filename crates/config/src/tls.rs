@@ -18,7 +18,7 @@ pub struct TlsListener {
     pub ca_path: Option<PathBuf>,
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
-    /// `TLSv1_2` and the like.
+    /// `TLSv1_2` and so on.
     pub version_min: String,
     pub cipher_suites: Vec<String>,
     /// Groups of the key exchange, such as `P-256`.
@@ -119,7 +119,7 @@ pub enum TlsSettingsError {
     #[error("verify_incoming of tls.{0} needs ca_file or ca_path, in tls.{0} or in tls.defaults")]
     NoRoots(&'static str),
     /// An unknown cipher suite.
-    #[error("tls_cipher_suites: unsupported suite {0:?}; there are: {1}")]
+    #[error("tls_cipher_suites: unsupported suite {0:?}; choose from: {1}")]
     Suite(String, String),
     /// An unknown group of the key exchange, or none that this agent has.
     #[error(

@@ -28,13 +28,13 @@ pub fn service_problem(name: &str) -> Option<NameProblem> {
 pub fn labels_problem(name: &str) -> Option<NameProblem> {
     let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     if name.split('.').any(str::is_empty) {
-        return Some(NameProblem::NotFound("is empty, or has nothing before or behind a dot"));
+        return Some(NameProblem::NotFound("is empty, or has nothing before or after a dot"));
     }
     if name.split('.').any(|label| label.len() > LABEL_BYTES_MAX) {
         return Some(NameProblem::NotFound("is longer than the 63 bytes that DNS allows"));
     }
     if !name.split('.').all(|label| label.bytes().all(is_usual)) {
-        let why = "has other characters than letters, digits and dashes, which many programs \
+        let why = "contains characters other than letters, digits and dashes, which many programs \
                    refuse in host names";
         return Some(NameProblem::Unusual(why));
     }

@@ -234,7 +234,7 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
         let packets = match socket.receive(&mut buffers).await {
             Ok(packets) => packets,
             Err(error) => {
-                warn!(%error, "cannot receive DNS questions by UDP: the agent tries again");
+                warn!(%error, "cannot receive DNS queries over UDP: the agent will retry");
                 tokio::time::sleep(ERROR_PAUSE).await;
                 continue;
             }
@@ -282,7 +282,7 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
                     });
                 }
                 Err(error) => {
-                    warn!(%error, "cannot accept DNS connections by TCP: the agent tries again");
+                    warn!(%error, "cannot accept DNS connections over TCP: the agent will retry");
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             },

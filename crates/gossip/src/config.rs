@@ -50,7 +50,7 @@ pub struct TagRules {
 pub enum ConfigError {
     #[error("the node name '{0}' must have 1 to {NAME_BYTES_MAX} bytes")]
     Name(String),
-    #[error("the label of the pool has {0} bytes, of at most {LABEL_BYTES_MAX}")]
+    #[error("the label of the pool has {0} bytes, but the limit is {LABEL_BYTES_MAX}")]
     Label(usize),
     #[error("the address {0} cannot be reached by other nodes")]
     Address(SocketAddr),

@@ -200,7 +200,7 @@ fn describe(state: &State, is_join: bool) -> Vec<u8> {
 }
 
 /// The address of a node that is not allowed here, if the other node knows no one else: it may
-/// reach this one from another address than its own, and must not learn of the pool.
+/// reach this one from an address other than its own, and must not learn of the pool.
 fn forbidden_address(state: &mut State, other: &PushPull<'_>) -> Option<IpAddr> {
     let address = |node: &NodeState<'_>| node.node.address.ip();
     let has_allowed = other.nodes.iter().any(|node| state.allows(address(node)));
@@ -248,7 +248,7 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), String> {
     if let Some((name, known)) =
         new.iter().find_map(|(name, _)| Some((name, names.get(&name.to_lowercase())?)))
     {
-        return Err(format!("{name} has the same name as {known}, in another spelling"));
+        return Err(format!("{name} has the same name as {known}, apart from case"));
     }
     if let Some(tag) = state.tag_rules.unique {
         let known: BTreeMap<&str, &NodeName> =

@@ -11,7 +11,7 @@ pub struct Tags(Arc<[u8]>);
 
 /// The tags do not fit into a message about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the tags have {0} bytes, of at most {META_BYTES_MAX}")]
+#[error("the tags have {0} bytes, but the limit is {META_BYTES_MAX}")]
 pub struct TagsError(pub usize);
 
 impl Tags {

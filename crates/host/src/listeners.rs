@@ -51,8 +51,8 @@ pub async fn open_at_start<T>(
                 if !std::mem::replace(&mut is_reported, true) {
                     tracing::warn!(
                         %address, purpose,
-                        "the address is in use, perhaps by a process that is ending: this is \
-                         tried again for {time_max:?}"
+                        "the address is in use, perhaps by a process that is exiting: retrying \
+                         for {time_max:?}"
                     );
                 }
                 sleep(ENDING_INTERVAL).await;

@@ -24,7 +24,7 @@ use crate::{Api, Call, HttpError, Reply};
 
 /// A longer reason is cut: clients limit the size of headers.
 const REASON_CHARS_MAX: usize = 512;
-/// How often a stream, or a query that waits for the agent's own data, checks its rights.
+/// How often a stream, or a query that waits for the agent's own data, checks its permissions.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// These say only "Permission denied". Source: recording acl/denied.
 const BRIEF: [&str; 4] =
@@ -45,7 +45,7 @@ pub(crate) fn caller(params: &Params, headers: &HeaderMap) -> Caller {
     Caller::from(&*String::from_utf8_lossy(secret.get(..SECRET_BYTES_MAX).unwrap_or(secret)))
 }
 
-/// The rights of a caller on the agent's own data.
+/// The permissions of a caller on the agent's own data.
 ///
 /// # Errors
 /// If its token is unknown, or no server can say.
@@ -56,7 +56,7 @@ pub async fn rights(api: &Api, caller: &Caller) -> Result<Rights, HttpError> {
     }
 }
 
-/// Returns once a caller has other rights than these.
+/// Returns once a caller has other permissions than these.
 pub async fn rights_change(api: Arc<Api>, caller: Caller, before: Rights) {
     if before == Rights::All {
         return pending().await;
@@ -84,7 +84,8 @@ pub fn refuse_blocked(api: &Api, path: &str) -> Result<(), HttpError> {
         path.starts_with(ban.as_str()) || path.ends_with('/') && ban.starts_with(path)
     };
     api.config.http.block_endpoints.iter().find(overlaps).map_or(Ok(()), |ban| {
-        let text = format!("http_config.block_endpoints has {ban:?}, and this route does the same");
+        let text =
+            format!("http_config.block_endpoints contains {ban:?}, and this route does the same");
         Err(HttpError::new(StatusCode::FORBIDDEN, text))
     })
 }
@@ -139,7 +140,7 @@ pub(crate) async fn run(
 }
 
 /// Adds the reason to the reply for a transaction that a server has refused. That sends only texts,
-/// so this finds the rule by the agent's copy of the rights.
+/// so this finds the rule by the agent's copy of the permissions.
 pub async fn with_txn_reason(
     api: &Api,
     caller: &Caller,

@@ -190,7 +190,7 @@ pub const TARGETS_BUSY: &str =
     "too many requests with long paths or parameters at a time: try again later";
 /// The error when the budget for long answers is used up.
 pub const ANSWERS_BUSY: &str =
-    "too many large answers wait to be read: try again later, or ask for less";
+    "too many large responses are waiting to be read: try again later, or ask for less";
 
 /// The answer to an unknown path.
 ///

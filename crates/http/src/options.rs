@@ -83,7 +83,7 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
 pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
     let (client, reason) = (call.transfer.client.to_canonical(), call.params.get("reason"));
     if reason.len() > REASON_BYTES_MAX {
-        return Err(HttpError::bad(format!("the reason has more than {REASON_BYTES_MAX} bytes")));
+        return Err(HttpError::bad(format!("the reason is longer than {REASON_BYTES_MAX} bytes")));
     }
     let address = Some(if client.is_loopback() { config.network.advertise } else { client });
     let note = Some(Box::new(WriteNote { address, reason: reason.to_owned() }));

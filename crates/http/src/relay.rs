@@ -50,7 +50,7 @@ pub async fn ask(
     let Relays { reads, writes, .. } = &*api.relays;
     let (turns, node) = (if request.work.is_write() { writes } else { reads }, &request.node);
     let _turn = timeout(ANSWER_TIME_MAX, turns.acquire()).await.map_err(|_| {
-        HttpError::busy("too many requests for other nodes are under way: try again later")
+        HttpError::busy("too many requests for other nodes are in progress: try again later")
     })?;
     let asking = async {
         let mut event_due = Instant::now();
@@ -91,7 +91,7 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
         if let Err(error) = answer_all(&current()).await {
             tracing::warn!(
                 %error,
-                "cannot answer what other agents ask of this node, such as maintenance. This \
+                "cannot serve requests from other agents for this node, such as maintenance. This \
                  agent needs a server, and a token with node:write"
             );
         }

@@ -45,7 +45,8 @@ pub enum Permission {
     Needs(Resource, Access),
     /// The same for the name in the path.
     OfPath(Resource, Access),
-    /// One of these rights, for a name that the owner of the data finds: a server, or the agent.
+    /// One of these permissions, for a name that the owner of the data finds: a server, or the
+    /// agent.
     Named(&'static [Resource], Access),
     /// The owner of the data leaves out the rows that the token may not read.
     Rows(Resource),

@@ -167,7 +167,7 @@ impl Sink {
         self.report(written.map(|open| *file = Some(open)), has_written);
     }
 
-    /// Logs the begin and the end of a failure.
+    /// Logs the start and the end of a failure.
     fn report(&self, result: io::Result<()>, has_written: bool) {
         let (mut queue, path) = (self.queue(), self.config.path.display());
         queue.is_stuck = !has_written;
@@ -183,7 +183,7 @@ impl Sink {
             }
             Ok(()) if was_failing || queue.dropped > 0 => {
                 let lost_lines = std::mem::take(&mut queue.dropped);
-                tracing::warn!(%path, lost_lines, "the audit log is written again");
+                tracing::warn!(%path, lost_lines, "the audit log is writable again");
             }
             _ => {}
         }

@@ -43,7 +43,7 @@ impl Syslog {
             .iter()
             .position(|known| *known == name)
             .ok_or_else(|| format!("invalid facility {facility:?}"))?;
-        let connection = Some(Connection::open(&sockets).ok_or("no daemon listens")?);
+        let connection = Some(Connection::open(&sockets).ok_or("no daemon is listening")?);
         Ok(Syslog { facility, sockets, connection })
     }
 

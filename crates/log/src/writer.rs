@@ -91,7 +91,7 @@ impl Writer {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("log".to_owned()).spawn(run) {
-            eprintln!("==> cannot start the thread of the log: {error}");
+            eprintln!("==> cannot start the logging thread: {error}");
         }
         Writer { queue, dropped: Dropped::default(), wants_syslog }
     }

@@ -42,7 +42,7 @@ impl Claims {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.clone()),
             Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-            _ => Err(format!("the claim {name:?} is neither a text, a number nor a boolean")),
+            _ => Err(format!("the claim {name:?} is not a string, a number or a boolean")),
         };
         let mut claims = Claims::default();
         for (from, to) in &method.config.claim_mappings {
@@ -193,7 +193,7 @@ fn grant(
         let name = name.and_then(|name| {
             Some(name)
                 .filter(|name| is_valid(name))
-                .ok_or(format!("{template:?} gives no valid name"))
+                .ok_or(format!("{template:?} does not produce a valid name"))
         });
         name.map_err(|why| format!("failed to validate bindType {kind:?}: {why}"))
     };

@@ -72,8 +72,8 @@ impl Endpoint {
     /// Logs an error, and returns its text for the caller.
     pub fn report(&self, error: &FetchError) -> String {
         let place = format!("{}{}", self.authority(), self.url.path());
-        tracing::warn!(place, %error, "the provider of an auth method fails");
-        format!("the provider at {place} fails: {error}")
+        tracing::warn!(place, %error, "the provider of an auth method failed");
+        format!("the provider at {place} failed: {error}")
     }
 
     fn authority(&self) -> &str {
@@ -105,7 +105,7 @@ impl Endpoint {
                 .and_then(|json| CODES.into_iter().find(|it| *it == text(&json, "/error")));
             return Err(FetchError::Refused { status: answer.status(), code });
         }
-        json.map_err(|_| failed("its answer is not JSON"))
+        json.map_err(|_| failed("its response is not JSON"))
     }
 }
 

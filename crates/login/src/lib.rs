@@ -128,7 +128,10 @@ async fn make_token(
         grants.extend(grant);
     }
     if grants.is_empty() {
-        tracing::info!(method = method.name, "refused a login: no binding rule gives it a right");
+        tracing::info!(
+            method = method.name,
+            "refused a login: no binding rule grants it any permission"
+        );
         return Ok(LoginOutcome::Denied("Permission denied".to_owned()));
     }
     let token = TokenDetails {

@@ -73,7 +73,7 @@ impl Method {
     pub fn of(row: &AclRow) -> Result<Method, String> {
         let invalid = |why: String| format!("Invalid Auth Method: {why}");
         let Details::Method(details) = row.details.clone() else {
-            return Err(invalid("it is none".to_owned()));
+            return Err(invalid("it is not an auth method".to_owned()));
         };
         let config = decode(details.config.expose().as_bytes(), Unknown::Refuse);
         let config = config.map_err(|why| invalid(format!("Config: {why}")))?;

@@ -66,7 +66,7 @@ pub(super) async fn begin(
         ("code_challenge_method", if challenge.is_some() { "S256" } else { "" }),
     ];
     url(text(&provider.discovery, "/authorization_endpoint"), &fields)
-        .ok_or("the provider names no page for a login".to_owned())
+        .ok_or("the provider does not advertise a login page".to_owned())
 }
 
 /// Trades the code for the claims of the person.

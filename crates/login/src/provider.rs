@@ -80,14 +80,14 @@ async fn fetch(method: &Method) -> Result<Provider, String> {
             provider.discovery =
                 Endpoint::new(&url, &config.discovery_ca)?.json(None, None).await?;
             if text(&provider.discovery, "/issuer").trim_end_matches('/') != issuer {
-                return Err("the provider names another issuer than OIDCDiscoveryURL".to_owned());
+                return Err("the provider's issuer does not match OIDCDiscoveryURL".to_owned());
             }
             Endpoint::new(text(&provider.discovery, "/jwks_uri"), &config.discovery_ca)?
         }
     };
     let set = of_keys.json(None, None).await?;
     let keys =
-        set.get("keys").and_then(Value::as_array).ok_or("the provider sends no set of keys")?;
+        set.get("keys").and_then(Value::as_array).ok_or("the provider did not return a key set")?;
     Ok(Provider {
         keys: keys.iter().filter_map(PublicKey::from_jwk).take(KEYS_MAX).collect(),
         ..provider

@@ -187,7 +187,7 @@ impl LanPool {
             _ = async { tokio::join!(joins, rejoins) } => {}
             () = give_up => {}
         }
-        format!("no address of retry_join answered in retry_max = {retry_max} intervals").into()
+        format!("no address in retry_join answered within retry_max = {retry_max} intervals").into()
     }
 
     /// The living agent that has the name of this one, if there is one.
@@ -322,7 +322,7 @@ impl LanPool {
             (Err(error), _) => {
                 tracing::warn!(
                     %error,
-                    "cannot tell the other agents to which cluster this one belongs, so they may \
+                    "cannot tell the other agents which cluster this one belongs to, so they may \
                      use a server of another cluster: shorten the name of the datacenter"
                 );
                 Ok(())
@@ -354,8 +354,8 @@ impl LanPool {
         self.has_found(vec![name.clone()]);
         let Some([own_cluster, other]) = clusters else { return Ok(()) };
         Err(format!(
-            "{name:?} belongs to the cluster {other}, and this agent to {own_cluster}, so they are \
-             in one pool and use no servers of each other. To move this agent, stop it, delete \
+            "{name:?} belongs to the cluster {other}, and this agent to {own_cluster}, so they \
+             share a pool but do not use each other's servers. To move this agent, stop it, delete \
              its data directory (on a client agent only the file cluster-id there), and start it \
              again with retry_join"
         ))
@@ -547,6 +547,6 @@ mod tests {
         let (one, mut join, _) = start(3, "127.0.7.9:1").await;
         join.retry_max = 3;
         let why = one.keep_joining(&join, "dc1").await.to_string();
-        assert_eq!(why, "no address of retry_join answered in retry_max = 3 intervals");
+        assert_eq!(why, "no address in retry_join answered within retry_max = 3 intervals");
     }
 }

@@ -32,13 +32,13 @@ pub struct Successor {
 /// that a service manager does not see an end. Returns only if that fails.
 pub fn start_again(data_dir: &Path, successor: &Successor) -> Failure {
     if let Err(error) = server::leave_log(data_dir, successor.cluster) {
-        return format!("{successor}. The log cannot be put aside: {error}").into();
+        return format!("{successor}. The log cannot be moved aside: {error}").into();
     }
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     // The file of the program may have been replaced.
     let error = Command::new("/proc/self/exe").arg0(name).args(args).exec();
-    format!("{successor}. The agent cannot start itself: {error}").into()
+    format!("{successor}. The agent cannot restart itself: {error}").into()
 }
 
 /// The cluster of this agent before the others have answered, if it has one.
@@ -47,8 +47,8 @@ pub fn remembered(config: &RuntimeConfig) -> Option<RememberedCluster> {
     let known = known.inspect_err(|error| {
         tracing::warn!(
             %error,
-            "cannot read the file cluster-id, which names the cluster of this agent: until a \
-             server of that answers, the agent may use one of another cluster. Check the file"
+            "cannot read the file cluster-id, which names the cluster of this agent: until one of \
+             its servers answers, the agent may use a server from another cluster. Check the file"
         );
     });
     known.ok().flatten().flatten()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::consensus::ELECTION_TICKS;
 
 /// The interval between two ticks of consensus and of the leader's tasks. The configuration may
-/// multiply it, and with it all time-outs of consensus.
+/// multiply it, and with it all timeouts of consensus.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The replica's clock.

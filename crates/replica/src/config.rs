@@ -40,9 +40,9 @@ pub struct ReplicaConfig {
     pub autopilot: AutopilotSettings,
     /// The feature gates that a new cluster has set, by name.
     pub feature_gates: BTreeMap<String, bool>,
-    /// Finds the rights of callers.
+    /// Finds the permissions of callers.
     pub acl: std::sync::Arc<tribune_state::acl::Resolver>,
-    /// Multiplies all time-outs of consensus; 0 means 1.
+    /// Multiplies all timeouts of consensus; 0 means 1.
     pub raft_multiplier: u32,
     /// The wall time at the start, in milliseconds since 1970.
     pub wall_ms: u64,

@@ -36,9 +36,9 @@ pub enum Fatal {
     /// The cluster of this server has just begun and has no data of users, and another one in its
     /// pool lasts.
     #[error(
-        "this server leads a new cluster without any data of users, and server {name:?} belongs to \
+        "this server leads a new cluster without any user data, and server {name:?} belongs to \
          another one: the log of the new one stays in the data directory, as log.former-*. This \
-         server has to start again, and joins the other cluster"
+         server has to restart and join the other cluster"
     )]
     GivesWay {
         /// A server of the other cluster.

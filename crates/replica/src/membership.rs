@@ -153,8 +153,8 @@ impl Membership {
         self.known_cluster(leader).or(named)
     }
 
-    /// True if a member runs beside a new server that shares its name, address or id. Otherwise the
-    /// new one may be the member itself, which has just returned without its data.
+    /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
+    /// the new one may be the member itself, which has just returned without its data.
     pub fn runs_beside(&self, member: u64, new: u64) -> bool {
         let since = self.others.get(&new).map_or(Duration::ZERO, |other| other.since);
         // This server itself is not heard.

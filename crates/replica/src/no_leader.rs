@@ -63,13 +63,13 @@ impl fmt::Display for NoLeaderCause {
             ),
             NoLeaderCause::Obstacle(Obstacle::HasLeader(name)) => write!(
                 out,
-                "server {name:?} has data and a leader, which adds this server in a moment. If \
+                "server {name:?} has data and a leader, which will add this server shortly. If \
                  that takes longer, the log of the leader says why"
             ),
             NoLeaderCause::Obstacle(Obstacle::HasData { name, is_alive: true }) => write!(
                 out,
                 "server {name:?} has data but no majority: start its other servers again, or stop \
-                 it and run `tribune recover` there. This server has no data, and joins it then"
+                 it and run `tribune recover` there. This server has no data, and will then join it"
             ),
             NoLeaderCause::Obstacle(Obstacle::HasData { name, is_alive: false }) => write!(
                 out,
@@ -83,8 +83,8 @@ impl fmt::Display for NoLeaderCause {
                  port: check the firewall between them"
             ),
             NoLeaderCause::NoExpectation => out.write_str(
-                "bootstrap_expect is set on no server: set it to the number of servers, such as \
-                 3, on all of them, or join the servers of a cluster with retry_join",
+                "bootstrap_expect is not set on any server: set it to the number of servers, such \
+                 as 3, on all of them, or join the servers of a cluster with retry_join",
             ),
             NoLeaderCause::Expectations { own: own_expect, others } => {
                 write!(
@@ -125,14 +125,14 @@ impl fmt::Display for MissingVoters {
             for (at, (name, address)) in silent.iter().enumerate() {
                 write!(out, "{}{name} ({address})", if at == 0 { ": " } else { ", " })?;
             }
-            out.write_str(". If they run, check the network")?;
+            out.write_str(". If they are running, check the network")?;
         }
         if !unwritable.is_empty() {
             let names = unwritable.join(", ");
             write!(out, ". {names} cannot write the data directory: see the log there")?;
         }
         if !empty.is_empty() && empty.len() * 2 < *voters {
-            write!(out, ". {lost} lost the data, and joins again")?;
+            write!(out, ". {lost} lost the data, and will rejoin")?;
         }
         Ok(())
     }
@@ -154,11 +154,11 @@ mod tests {
         };
         let or_lost =
             "again or, if the data there is lost, stop s1 and run `tribune recover` there";
-        let silent = "s2 (s2:8300), s3 (s3:8300). If they run, check the network";
+        let silent = "s2 (s2:8300), s3 (s3:8300). If they are running, check the network";
         let expected = format!("start s2, s3 {or_lost}. 2 of 3 servers do not answer: {silent}");
         check(&["s2", "s3"], &[], 3, &expected);
-        let silent =
-            "s3 (s3:8300). If they run, check the network. s2 lost the data, and joins again";
+        let silent = "s3 (s3:8300). If they are running, check the network. s2 lost the data, and \
+                      will rejoin";
         let expected = format!("start s3 {or_lost}. 1 of 3 servers do not answer: {silent}");
         check(&["s3"], &["s2"], 3, &expected);
         let lost = "too many servers lost their data (s2, s3)";

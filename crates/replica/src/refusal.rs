@@ -36,13 +36,13 @@ pub enum Refusal {
     /// The cluster was recovered from the data of one server, and the other has older data.
     #[error(
         "its data is from before the recovery of this cluster: delete its data directory, and it \
-         joins again"
+         will rejoin"
     )]
     Recovered,
     /// Its log is older than when it last ran, so entries that it acknowledged may be missing.
     #[error(
         "it runs with an older copy of its data directory, which lacks writes that it \
-         acknowledged: delete the directory, and it joins again"
+         acknowledged: delete the directory, and it will rejoin"
     )]
     OldData,
     /// Another server runs with a copy of the same data directory.
@@ -77,7 +77,7 @@ pub enum Refusal {
     OldVersion,
     /// Both have data of one cluster, and went on without each other after a recovery.
     #[error(
-        "its cluster and that of this server went on without each other after a recovery: find out \
+        "its cluster and this server's cluster diverged after a recovery: find out \
          which one has the data that you want, and delete the data directories of the other"
     )]
     Divided,

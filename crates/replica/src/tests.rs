@@ -639,7 +639,7 @@ fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
 }
 
 #[test]
-#[should_panic(expected = "This server has to start again, and joins the other")]
+#[should_panic(expected = "This server has to restart and join the other")]
 fn a_new_cluster_without_data_ends_for_another_one() {
     meet_another_cluster(Duration::from_secs(1), Vec::new());
 }

@@ -70,7 +70,7 @@ pub trait Cluster: ClusterStatus + Upkeep {
         caller: Caller,
     ) -> Pending<'_, Result<SignalOutcome, ClusterError>>;
 
-    /// The rights of a caller, for what the agent decides on its own data.
+    /// The permissions of a caller, for what the agent decides on its own data.
     ///
     /// A client agent keeps them for `acl.token_ttl`, if the consistency is stale.
     fn rights(

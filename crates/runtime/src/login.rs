@@ -51,7 +51,7 @@ pub enum LoginOutcome {
         logout_url: String,
     },
     Page(String),
-    /// The method is unknown, or gives this credential no rights.
+    /// The method is unknown, or gives this credential no permissions.
     Denied(String),
     /// The credential is invalid, or the provider fails.
     Failed(String),

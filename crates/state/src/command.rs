@@ -33,7 +33,7 @@ pub enum Command {
     Coordinate(Vec<coordinate::CoordinateRow>),
     /// A step of a restore, or the result of a scheduled backup.
     Backup(BackupCommand),
-    /// Tokens, policies and the like.
+    /// Tokens, policies and so on.
     Acl(acl::AclCommand),
     /// An undo, or a change of the history of keys.
     History(HistoryCommand),

@@ -72,13 +72,13 @@ pub enum Event {
     Reset,
     /// A backup has replaced the data. A reset follows.
     Restored,
-    /// A token, policy or the like changed.
+    /// A token, policy or similar changed.
     Acl {
-        /// False if it is new, so that all tokens keep their rights.
+        /// False if it is new, so that all tokens keep their permissions.
         changes_rights: bool,
     },
     /// Half of the feed's journal is new: its readers must move on.
     JournalTurned,
-    /// A push in steps has begun a step, or has ended.
+    /// A staged rollout has begun a step, or has ended.
     Rollout,
 }

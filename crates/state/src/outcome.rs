@@ -20,7 +20,7 @@ pub enum Outcome {
     Txn(Box<TxnOutcome>),
     /// Refused: nothing has changed.
     Refused(Refusal),
-    /// A token, policy or the like was written.
+    /// A token, policy or similar was written.
     Acl(Box<crate::acl::AclRow>),
     /// A push or an undo has changed so many keys at this index.
     Written { index: Index, keys: u64 },
@@ -51,7 +51,7 @@ pub enum Refusal {
         /// The check.
         check: String,
     },
-    /// A registration's check names another node than the registration.
+    /// A registration's check names a node other than the registration.
     #[error("Node '{other}' for check '{check}' doesn't match register request node '{node}'")]
     OtherNode {
         /// The check's node.
@@ -107,7 +107,7 @@ pub enum Refusal {
     /// A restore has ended without a change.
     #[error("{0}")]
     Restore(String),
-    /// A token, policy or the like is invalid.
+    /// A token, policy or similar is invalid.
     #[error("{0}")]
     Acl(String),
     /// The first management token was made at this index.

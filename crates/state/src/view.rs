@@ -226,7 +226,7 @@ impl View {
         &self.tables.kv
     }
 
-    /// Pushes in steps, and the prefixes that nodes apply.
+    /// Staged rollouts, and the prefixes that nodes apply.
     pub fn pushes(&self) -> &push::PushTables {
         &self.tables.pushes
     }
@@ -236,7 +236,7 @@ impl View {
         &self.tables.sessions
     }
 
-    /// Tokens, policies and the like.
+    /// Tokens, policies and so on.
     pub fn acl(&self) -> &acl::AclTables {
         &self.tables.acl
     }

@@ -40,11 +40,11 @@ pub enum Topic {
     System,
     /// The coordinates of nodes.
     Coordinates,
-    /// Tokens, policies and the like.
+    /// Tokens, policies and so on.
     Acl,
     /// The turns of the feed's journal.
     FeedJournal,
-    /// The pushes in steps.
+    /// The staged rollouts.
     Rollouts,
 }
 

@@ -78,7 +78,7 @@ impl Block {
     }
 
     /// Waits for the next change, and applies it. The status then says how that went. True if it
-    /// has other files or another error than before.
+    /// has other files or an error other than before.
     pub async fn update(&mut self) -> bool {
         if let Some(next_at) = self.next_at {
             sleep_until(next_at).await;

@@ -204,7 +204,7 @@ impl Reader {
         let text = || String::from_utf8_lossy(&answer.body);
         match answer.status {
             200 => {}
-            404 => return Err(failed(&"the agent has an earlier version", true)),
+            404 => return Err(failed(&"the agent runs an older version", true)),
             status => return Err(failed(&text().trim(), matches!(status, 400 | 403))),
         }
         let Source::Keys(prefix) = &self.source else {

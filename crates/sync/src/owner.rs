@@ -30,5 +30,5 @@ fn id_in(file: &str, name: &str) -> Result<Option<u32>, String> {
         line.split(':').nth(2)?.parse().ok()
     };
     let id = name.parse().ok().or_else(listed).filter(|id| *id != u32::MAX);
-    id.map(Some).ok_or_else(|| format!("the owner {name:?} is not in {file}: give its number"))
+    id.map(Some).ok_or_else(|| format!("the owner {name:?} is not in {file}: use its numeric id"))
 }

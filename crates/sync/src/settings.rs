@@ -81,16 +81,18 @@ impl SyncSettings {
             (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
                 "give a prefix and a folder, or a template and a file"
             }
-            (_, Some(template), Some(file)) if template == file => "the template is its own file",
+            (_, Some(template), Some(file)) if template == file => {
+                "the template and the output are the same file"
+            }
             (_, _, Some(file)) if file.file_name().and_then(|name| name.to_str()).is_none() => {
                 "file must name a file"
             }
             _ if self.destination().as_os_str().is_empty() => "folder is empty",
             _ if lengths.iter().any(|bytes| *bytes > NAME_BYTES_MAX) => {
-                "the path or the prefix has more than 1024 bytes"
+                "the path or the prefix is longer than 1024 bytes"
             }
             _ if self.signal.is_empty() != self.pid_file.is_none() => {
-                "signal and pid_file need each other"
+                "signal and pid_file must be set together"
             }
             _ if self.timeout.0 <= 0 || self.interval.0 < 0 => {
                 "timeout must be positive, and interval must not be negative"
@@ -111,7 +113,7 @@ impl SyncSettings {
     pub(crate) fn mode_bits(&self) -> Result<Option<u32>, String> {
         let Some(mode) = &self.mode else { return Ok(None) };
         let bits = u32::from_str_radix(mode, 8).ok().filter(|bits| *bits <= 0o777);
-        bits.map(Some).ok_or_else(|| format!("mode {mode:?} is not like \"0640\""))
+        bits.map(Some).ok_or_else(|| format!("mode {mode:?} is not an octal mode such as \"0640\""))
     }
 }
 
@@ -137,8 +139,8 @@ mod tests {
             (json!({ "prefix": "a", "folder": "" }), "folder is empty"),
             (json!({ "template": "t", "file": ".." }), "must name a file"),
             (json!({ "prefix": "a", "folder": "a", "mode": 644 }), "needs quotes"),
-            (json!({ "prefix": "a", "folder": "a", "mode": "4755" }), "is not like"),
-            (json!({ "prefix": "a", "folder": "a", "signal": "HUP" }), "need each other"),
+            (json!({ "prefix": "a", "folder": "a", "mode": "4755" }), "is not an octal mode"),
+            (json!({ "prefix": "a", "folder": "a", "signal": "HUP" }), "must be set together"),
             (json!({ "prefix": "a", "folder": "a", "signal": "HOP" }), "\"HOP\""),
             (json!({ "prefix": "a", "foldr": "a" }), "unknown field `foldr`"),
         ] {

@@ -51,7 +51,9 @@ pub(crate) fn render(data: Job) -> Rendered {
         match rendered {
             Ok(()) => Ok(output.0.into()),
             Err(error) => Err(match error.kind() {
-                ErrorKind::OutOfFuel => format!("{name} takes too long: does a loop not end?"),
+                ErrorKind::OutOfFuel => {
+                    format!("{name} takes too long: is there an infinite loop?")
+                }
                 ErrorKind::WriteFailure => format!("{name} writes more than 32 MiB"),
                 ErrorKind::UndefinedError => {
                     format!("{error}; test an optional name with `is defined`")
@@ -71,7 +73,7 @@ fn read(path: &Path) -> Result<String, String> {
         false => Err(io::Error::other("it is not a regular file")),
     });
     if read.map_err(|error| failed(&io_text(&error)))? as u64 > SOURCE_BYTES_MAX {
-        return Err(failed("it has more than 1 MiB"));
+        return Err(failed("it is larger than 1 MiB"));
     }
     let source = String::from_utf8(bytes).map_err(|_| failed("save it as UTF-8"))?;
     Ok(source.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
@@ -102,7 +104,7 @@ fn environment(
     environment.add_function("service", move |name: String| {
         let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
         if used.len() >= SERVICES_MAX && !used.contains(&name) {
-            return Err(invalid(format!("a template has at most {SERVICES_MAX} services")));
+            return Err(invalid(format!("a template can use at most {SERVICES_MAX} services")));
         }
         let found = services.get(&name).cloned().unwrap_or_else(|| instances(&Json::Null));
         used.insert(name);

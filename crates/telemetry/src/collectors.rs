@@ -130,12 +130,12 @@ impl Collector {
     fn report(&mut self, sent: io::Result<()>) {
         let collector = format!("telemetry.{}", self.key);
         match (sent, self.is_failing) {
-            (Ok(()), true) => tracing::info!(collector, "the collector gets metrics again"),
+            (Ok(()), true) => tracing::info!(collector, "the collector is receiving metrics again"),
             (Err(error), false) => tracing::warn!(
                 collector,
                 %error,
-                "cannot send metrics: those of this time are lost. Check the address and whether \
-                 the collector runs; the agent tries again every ten seconds"
+                "cannot send metrics, so they are being dropped. Check the address and whether \
+                 the collector is running; the agent tries again every ten seconds"
             ),
             _ => return,
         }

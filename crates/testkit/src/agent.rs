@@ -332,7 +332,7 @@ impl Agent {
     /// The body of an answer.
     ///
     /// # Errors
-    /// There is no answer, or one with another status than 200.
+    /// There is no answer, or one with a status other than 200.
     pub fn get(&self, path: &str) -> Result<String> {
         self.send("GET", path, "")
     }
@@ -340,7 +340,7 @@ impl Agent {
     /// Writes, and returns the body of the answer.
     ///
     /// # Errors
-    /// There is no answer, or one with another status than 200.
+    /// There is no answer, or one with a status other than 200.
     pub fn put(&self, path: &str, body: &str) -> Result<String> {
         self.send("PUT", path, body)
     }

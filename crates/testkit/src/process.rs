@@ -78,7 +78,7 @@ impl Process {
         lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
     }
 
-    /// Waits until the output contains a text.
+    /// Waits until the output contains a string.
     ///
     /// # Errors The process ended without it, or did not print it in time.
     pub fn wait_for_log(&mut self, text: &str) -> Result<Instant> {

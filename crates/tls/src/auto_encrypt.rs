@@ -76,7 +76,7 @@ impl AutoEncrypt {
         let (mut delay, mut reported) = (RETRY_DELAY_MIN, String::new());
         while let Err(why) = self.request().await {
             if delay > SILENT_DELAY_MAX && reported != why.split_once(": ").map_or("", |it| it.1) {
-                tracing::warn!("this agent gets no certificate, and tries again: {why}");
+                tracing::warn!("this agent cannot get a certificate and will retry: {why}");
                 reported = why.split_once(": ").map_or("", |(_, cause)| cause).to_owned();
             }
             sleep(delay).await;
@@ -104,7 +104,10 @@ impl AutoEncrypt {
         let Some(file) = self.file() else { return Ok(()) };
         let saved = spawn_blocking(move || private_file::write(&file, pem.as_bytes())).await;
         if let Err(error) = saved.map_err(io::Error::from).flatten() {
-            tracing::warn!(%error, "after a restart, this agent needs a leader for a certificate");
+            tracing::warn!(
+                %error,
+                "after a restart, this agent needs a leader to get a certificate"
+            );
         }
         Ok(())
     }

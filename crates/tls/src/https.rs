@@ -35,7 +35,7 @@ pub fn server(
     let builder = if listener.verify_incoming {
         let roots = roots(&files)?
             .filter(|it| !it.is_empty())
-            .ok_or_else(|| unfit(&"ca_file and ca_path have no certificate"))?;
+            .ok_or_else(|| unfit(&"ca_file and ca_path contain no certificate"))?;
         builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
             roots,
             provider.signature_verification_algorithms,

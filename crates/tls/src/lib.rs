@@ -46,7 +46,7 @@ impl AgentTls {
         let is_required = config.rpc_tls.is_required(config.role.server);
         let port = match self.port_of(config) {
             Err(error) if !is_required && !self.port.borrow().has_files() => {
-                tracing::warn!(%error, "connections between agents have no TLS");
+                tracing::warn!(%error, "connections between agents do not use TLS");
                 PortTls::default()
             }
             port => port?,
@@ -87,7 +87,7 @@ impl AgentTls {
         };
         let roots = roots(&files)?;
         if roots.as_ref().is_some_and(RootCertStore::is_empty) {
-            let why = "ca_file and ca_path have no certificate in PEM form (BEGIN CERTIFICATE)";
+            let why = "ca_file and ca_path contain no certificate in PEM form (BEGIN CERTIFICATE)";
             return Err(format!("TLS for internal_rpc: {why}").into());
         }
         Ok(PortTls::new(PortTlsSettings {
@@ -115,7 +115,7 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
         let mut paths =
             [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file].into_iter().flatten();
         let path = paths.find(|path| access(*path, Access::READ_OK).is_err())?;
-        Some(format!("cannot read {path:?} here, so the certificates were not tried"))
+        Some(format!("cannot read {path:?} here, so the certificates were not checked"))
     };
     let (tls, rpc, is_server) = (AgentTls::default(), &config.rpc_tls, config.role.server);
     let has_https = !config.network.https.is_empty();

@@ -94,7 +94,7 @@ fn invalid_tls_files_are_refused_with_their_names() {
     let missing = TlsListener { cert_file: Some(files.0.join("no.pem")), ..good.clone() };
     assert!(complaint(&missing).contains("no.pem"), "{}", complaint(&missing));
     let swapped = TlsListener { cert_file: good.key_file.clone(), ..good.clone() };
-    assert!(complaint(&swapped).contains("no certificate in it"), "{}", complaint(&swapped));
+    assert!(complaint(&swapped).contains("it contains no certificate"), "{}", complaint(&swapped));
     let other = TlsListener { key_file: Some(files.0.join("other.pem")), ..good.clone() };
     assert!(complaint(&other).contains("other.pem"), "{}", complaint(&other));
     let suites = TlsListener { cipher_suites: vec!["TLS_NONE".into()], ..good };

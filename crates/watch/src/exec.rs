@@ -52,7 +52,7 @@ impl Exec {
         match ran.map_err(|error| self.failed(&error))? {
             Some(status) => Ok(Ran { status, output }),
             None => {
-                let text = format!("{:?} did not end within {:?}", self.program(), self.timeout);
+                let text = format!("{:?} did not exit within {:?}", self.program(), self.timeout);
                 Err(io::Error::new(io::ErrorKind::TimedOut, text))
             }
         }

@@ -227,7 +227,7 @@ impl Keys {
         }
         let method = self.text("method")?;
         let headers = self.block("header")?.unwrap_or_default().into_iter().map(|(name, value)| {
-            Ok((name, texts(value).ok_or_else(|| expected("header", "lists of texts by name"))?))
+            Ok((name, texts(value).ok_or_else(|| expected("header", "a map of string lists"))?))
         });
         let handler = HttpHandler {
             url,
@@ -244,7 +244,7 @@ impl Keys {
         match self.0.remove(key) {
             None | Some(Value::Null) => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
-            Some(_) => Err(expected(key, "a text")),
+            Some(_) => Err(expected(key, "a string")),
         }
     }
 
@@ -261,7 +261,9 @@ impl Keys {
         match self.0.remove(key) {
             None | Some(Value::Null) => Ok(Vec::new()),
             Some(Value::String(text)) if text.is_empty() => Ok(Vec::new()),
-            Some(value) => texts(value).ok_or_else(|| expected(key, "a text or a list of texts")),
+            Some(value) => {
+                texts(value).ok_or_else(|| expected(key, "a string or a list of strings"))
+            }
         }
     }
 
@@ -284,7 +286,7 @@ impl Keys {
         }
         match text.parse::<GoDuration>() {
             Ok(span) if span > GoDuration::ZERO => Ok(Some(span.to_std())),
-            Ok(_) => Err(PlanError(format!("Invalid {key}: {text:?} is not above zero"))),
+            Ok(_) => Err(PlanError(format!("Invalid {key}: {text:?} is not positive"))),
             Err(error) => Err(PlanError(format!("Invalid {key}: {error}"))),
         }
     }

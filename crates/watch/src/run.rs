@@ -145,7 +145,7 @@ impl Runner {
         }
     }
 
-    /// The answer, unless it is the one before. With other rights, one index has other rows.
+    /// The answer, unless it is the one before. With other permissions, one index has other rows.
     fn new_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
         if fetched.status == 403 {
             self.index = 0;

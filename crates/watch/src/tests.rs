@@ -61,9 +61,9 @@ fn mistakes_have_the_texts_of_the_command_line() {
         (
             json!({"type": "key", "key": "a//b"}),
             "Cannot watch \"/v1/kv/a//b\": agents shorten \"//\", \"/./\" and \"/../\" in a path, \
-             which then names another",
+             which then names a different key",
         ),
-        (json!({"type": "key", "key": 1}), "Invalid key: expected a text"),
+        (json!({"type": "key", "key": 1}), "Invalid key: expected a string"),
         (json!({"type": "nodes", "key": "a"}), "Invalid parameters: [key]"),
     ] {
         assert_eq!(plan(keys.clone()).unwrap_err().to_string(), text, "{keys}");

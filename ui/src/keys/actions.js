@@ -131,7 +131,7 @@ export async function copy(name, isFolder, moves) {
         .replace(/^\/+/, '')
         .replace(/\/?$/, (slash) => (isFolder ? '/' : slash));
       const isInside = isFolder && target.startsWith(name);
-      if (isInside && target !== name) throw new Error(t('A folder cannot go into itself.'));
+      if (isInside && target !== name) throw new Error(t('Cannot move a folder into itself.'));
       const isUnchanged = typed === name.replace(/[\r\n]/g, '');
       if (isUnchanged || ['', '/', name].includes(target))
         throw new Error(t('Choose another name.'));
@@ -147,7 +147,7 @@ export async function copy(name, isFolder, moves) {
             other.Flags !== row.Flags ||
             (isFolder && Key.startsWith(name)))
         ) {
-          throw new Error(t('{name} exists already. Nothing was changed.', { name: visible(Key) }));
+          throw new Error(t('{name} already exists. Nothing was changed.', { name: visible(Key) }));
         }
         /** @type {KeyChange} */
         const put = {
@@ -178,7 +178,7 @@ export async function exportFolder(prefix) {
 /** @param {File} file @returns {Promise<Omit<KeyRow, 'ModifyIndex'>[]>} */
 async function readExport(file) {
   const refuse = (/** @type {string} */ why) =>
-    new Error(t('{name} is not an export of keys: {why}', { name: visible(file.name), why }));
+    new Error(t('{name} is not a key export: {why}', { name: visible(file.name), why }));
   if (file.size > FILE_BYTES_MAX) throw refuse('> 256 MiB');
   const content = new Uint8Array(await file.arrayBuffer());
   // PowerShell writes UTF-16.
@@ -246,9 +246,7 @@ export async function importFolder(prefix, file) {
       names(t('New: {n}', { n: added.length }), added),
       names(t('Replaced: {n}', { n: replaced.length }), replaced),
       html`
-        <p>
-          ${t('Equal already: {n}. No key is deleted.', { n: entries.length - changes.length })}
-        </p>
+        <p>${t('Unchanged: {n}. No key is deleted.', { n: entries.length - changes.length })}</p>
       `,
     ],
     button: t('Import'),

@@ -92,7 +92,7 @@ export function WhoHasIt({ name }) {
           rows=${shown}
           columns=${nodeColumns}
           id=${(/** @type {NodeProgress} */ row) => row.Node}
-          empty=${t('No node applies this. A sync block in the configuration of its agent does that.')}
+          empty=${t('No node applies this. Add a sync block to an agent’s configuration.')}
         />
         ${Nodes.length ? pager(Nodes.length, shown?.length ?? 0) : loginHint()}
         <h2>${t('Listeners')}</h2>
@@ -153,7 +153,7 @@ function Push({ push }) {
   return html`
     <section class="push">
       <div class="head">
-        <h2>${t('Push {id} in steps', { id: String(ID) })}</h2>
+        <h2>${t('Staged rollout {id}', { id: String(ID) })}</h2>
         <span role="status">${stateWord(State)}${' · '}${stepOf(push)}</span>
         <div class="actions">
           ${
@@ -201,7 +201,7 @@ export function RunningPushes({ prefix }) {
       (it) => html`
         <p class="notice">
           <a href=${viewLink(isFolderName(it.Prefix) ? it.Prefix : '', { mode: 'applied' })}>
-            ${t('Push {id} in steps', { id: String(it.ID) })}
+            ${t('Staged rollout {id}', { id: String(it.ID) })}
           </a>
           ${' · '}${user(it.Prefix)}${' · '}${stepOf(it)}
         </p>

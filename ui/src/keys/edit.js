@@ -133,9 +133,7 @@ export function Edit({ name, row, isNew }) {
         draft.replaces &&
         !hasConflict &&
         html`
-          <p class="notice warning">
-            ${t('Your text does not have their change. Saving replaces it.')}
-          </p>
+          <p class="notice warning">${t('Your text omits their change. Saving replaces it.')}</p>
         `
       }
       ${
@@ -204,7 +202,7 @@ export function Edit({ name, row, isNew }) {
         valueOf({ ...draft, text: textOf(draft.base) }) !== (toText(draft.base?.Value) ?? '') &&
         html`
           <p class="notice warning">
-            ${t('The value has mixed line ends. Saving makes them equal.')}
+            ${t('The value has mixed line endings. Saving unifies them.')}
           </p>
         `
       }

@@ -278,7 +278,7 @@ function Key({ name, isEditing }) {
     ${
       hasDraft &&
       html`
-        <p class="notice">${t('You have changes that are not saved. “Edit” shows them.')}</p>
+        <p class="notice">${t('You have unsaved changes. “Edit” shows them.')}</p>
       `
     }
     ${

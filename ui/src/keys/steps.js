@@ -26,7 +26,7 @@ export function StepsChoice({ steps, onSteps }) {
         checked=${!!steps}
         onChange=${() => onSteps(steps ? undefined : USUAL_STEPS)}
       />
-      ${t('Release in steps')}
+      ${t('Staged rollout')}
     </label>
     ${
       steps &&

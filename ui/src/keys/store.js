@@ -49,7 +49,7 @@ export class Conflict extends Error {}
 
 /** @param {string} name */
 const conflict = (name) =>
-  new Conflict(t('{name} has changed meanwhile, or exists already.', { name: visible(name) }));
+  new Conflict(t('{name} has changed meanwhile, or already exists.', { name: visible(name) }));
 
 /** @throws {Conflict} @param {KeyChange} change */
 export async function writeOne(change, reason = '') {

@@ -125,7 +125,7 @@ export function LatestChanges() {
   return (
     !!rows?.length &&
     html`
-      <h2>${t('Latest changes of keys')}</h2>
+      <h2>${t('Latest key changes')}</h2>
       <${Table}
         rows=${rows}
         columns=${changeColumns('', href)}

@@ -69,7 +69,7 @@ export function AccessPage() {
       !settings.hasAcl
         ? html`
             <p class="notice warning">
-              ${t('Access control is off: everybody who reaches this agent may do everything.')}
+              ${t('Access control is off: anyone who can reach this agent has full access.')}
             </p>
           `
         : html`
@@ -163,7 +163,7 @@ function Row({ list, id }) {
     ask({
       title: t('Delete {name}?', { name: visible(nameOf(row), 80) }),
       body: html`
-        <p>${t('Whoever depends on it loses these rights at once.')}</p>
+        <p>${t('Whoever depends on it loses these permissions at once.')}</p>
       `,
       button: t('Delete'),
       isDangerous: true,
@@ -267,7 +267,7 @@ function Form({ list, path, row }) {
     `;
   if (secret)
     return html`
-      <p role="status">${t('This is the secret of the new token. This page shows it only now.')}</p>
+      <p role="status">${t('This is the secret of the new token. It is shown only once.')}</p>
       <${Copy} text=${secret} />
     `;
   return html`

@@ -127,7 +127,7 @@ export const deregister = (target) =>
     body: html`
       <${Impact} target=${target} />
       <p>
-        ${t('The instance and its checks are removed, and sessions that depend on them end. It comes back if its program or a file of its agent registers it again.')}
+        ${t('The instance and its checks are removed, and sessions that depend on them end. It comes back if its program or a config file registers it again.')}
       </p>
     `,
     button: t('Deregister'),

@@ -68,7 +68,7 @@ export function BalancersPage() {
           <button onClick=${load}>${t('Refresh')}</button>
         `
       }
-      <${Field} name="node" label=${t('Those of another node')} onEnter />
+      <${Field} name="node" label=${t('On another node')} onEnter />
     <//>
     ${!node && lacks('agent:read') && needs('agent:read')} ${refusal({ error })}
     ${

@@ -9,7 +9,7 @@ import { clock, relative, rich, seconds, t, user } from '../text.js';
 /** @param {Autopilot} servers */
 export const tolerance = ({ FailureTolerance: n, Servers }) =>
   n
-    ? t('{n} server may still fail.|{n} servers may still fail.', { n })
+    ? t('{n} server can safely fail.|{n} servers can safely fail.', { n })
     : Object.keys(Servers).length === 1
       ? t('There is only one server.')
       : t('One more failure stops all writes.');
@@ -25,11 +25,11 @@ export function lastBackup(backup) {
 
 /** @param {Election} election */
 function whyLeader({ Leader, Previous, Since, Cause }) {
-  const values = { name: Previous ? user(Previous) : t('The leader before') };
+  const values = { name: Previous ? user(Previous) : t('Previous leader') };
   const cause =
     {
-      start: t('It was elected after its start.'),
-      silence: rich('{name} could not be reached by a majority any more.', values),
+      start: t('It was elected at startup.'),
+      silence: rich('{name} lost contact with the majority.', values),
       requested: rich('{name} handed over because an operator asked for it.', values),
       leaves: rich('{name} handed over because it stopped or left.', values),
       'stalled-disk': rich('{name} handed over because its disk did not finish writes.', values),
@@ -41,7 +41,7 @@ function whyLeader({ Leader, Previous, Since, Cause }) {
     }[Cause] ?? rich('{name} handed over.', values);
   return html`
     <p>
-      ${rich('{name} leads since {time}.', { name: nodeAnchor(Leader), time: clock(Since) })}${' '}${cause}
+      ${rich('{name} has led since {time}.', { name: nodeAnchor(Leader), time: clock(Since) })}${' '}${cause}
     </p>
   `;
 }
@@ -54,7 +54,7 @@ function serverColumns(known, backup) {
     known?.Servers[row.ID] ? show(known.Servers[row.ID]) : t('unknown');
   /** @type {Record<string, string>} */
   const disks = {
-    full: t('full, or almost'),
+    full: t('(almost) full'),
     stalled: t('stalled'),
     unwritable: t('not writable'),
   };

@@ -62,7 +62,7 @@ export function LoginPage() {
     const secret = String(
       new FormData(/** @type {HTMLFormElement} */ (event.target)).get('secret'),
     ).trim();
-    if (!/^[ -~]+$/.test(secret)) return report(new Error(t('A token has only ASCII characters.')));
+    if (!/^[ -~]+$/.test(secret)) return report(new Error(t('A token must be ASCII.')));
     await send('GET', 'acl/token/self?stale', { secret }).then(() => {
       go(nextPage(), true);
       setToken(secret);
@@ -73,7 +73,7 @@ export function LoginPage() {
     <form class="narrow" onSubmit=${submit}>
       ${failure(error.value)}
       <label>
-        ${t('Secret of your token')}
+        ${t('Token secret')}
         <input name="secret" type="password" required autocomplete="current-password" />
       </label>
       <p class="quiet">${t('It stays in this tab, until you close it or log out.')}</p>

@@ -85,7 +85,7 @@ export function NodePage({ name }) {
     { title: 'ID', class: 'mono', cell: (row) => row.ID },
     { title: 'TTL', cell: (row) => user(row.TTL) },
     {
-      title: t('at its end'),
+      title: t('when it ends'),
       class: 'wide',
       cell: (row) => (row.Behavior === 'delete' ? t('keys are deleted') : t('locks are released')),
     },

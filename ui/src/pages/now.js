@@ -162,7 +162,7 @@ function ofCluster({ data, error }, certificates, backup) {
       problem(
         'certificates',
         false,
-        t('{n} more certificates end soon.', { n: ends.length - SHOWN_MAX }),
+        t('{n} more certificates expire soon.', { n: ends.length - SHOWN_MAX }),
         '',
       ),
     );
@@ -235,7 +235,7 @@ export function NowPage() {
     ? t('{n} thing needs you|{n} things need you', { n: count })
     : isWell
       ? isPartial
-        ? t('All that you may see is well')
+        ? t('All you can see is healthy')
         : t('All is well')
       : t('Now');
   return html`
@@ -248,7 +248,7 @@ export function NowPage() {
           <p>
             ${
               token.value
-                ? t('This token may read no service: it needs node:read and service:read.')
+                ? t('This token cannot read services: it needs node:read and service:read.')
                 : t('Access control is on.')
             }
           </p>

@@ -83,7 +83,7 @@ export const loginHint = () =>
 export const needs = (right) => html`
   <div class="notice">
     <p>
-      ${rich('This needs the right {right}.', {
+      ${rich('This needs permission {right}.', {
         right: html`
           <code>${right}</code>
         `,

@@ -371,7 +371,7 @@ fn remove_service(state: &mut State, id: &CheckId) {
     }
 }
 
-/// The first bytes of a text, up to the end of a character.
+/// The first bytes of a string, up to the end of a character.
 pub(crate) fn cut(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));

@@ -11,7 +11,7 @@ use tribune_state::{Caller, Rights};
 use super::moment::{Moment, STALE_WAIT_MAX};
 
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// While one request renews old rights, others use them for this time.
+/// While one request renews old permissions, others use them for this time.
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
 /// What holds for a token while no server answers, once its time to live is over.
@@ -19,7 +19,7 @@ const RENEWAL_TIME: Duration = Duration::from_secs(2);
 pub enum DownPolicy {
     Allow,
     Deny,
-    /// Its last rights.
+    /// Its last permissions.
     #[default]
     ExtendCache,
     /// The same, and no request waits for new ones.
@@ -54,7 +54,7 @@ impl RightsCache {
         RightsCache { resolver, ttl, down_policy, kept: Cache::default() }
     }
 
-    /// How long rights count; none without access control.
+    /// How long permissions count; none without access control.
     pub(super) fn ttl(&self) -> Option<Duration> {
         self.resolver.settings.is_enabled.then_some(self.ttl)
     }
@@ -63,7 +63,7 @@ impl RightsCache {
         self.resolver.settings.is_enabled && self.resolver.settings.denies_by_default
     }
 
-    /// True if rights that a server has confirmed so long ago still count.
+    /// True if permissions that a server has confirmed so long ago still count.
     pub(super) fn outlast(&self, age: Duration) -> bool {
         self.down_policy != DownPolicy::Deny || self.ttl().is_none_or(|ttl| age <= ttl)
     }
@@ -116,7 +116,7 @@ impl RightsCache {
         self.keep(caller, rights, asked_at.saturating_add(self.ttl));
     }
 
-    /// The last rights of a caller, if they still count. No policy stands in for them.
+    /// The last permissions of a caller, if they still count. No policy stands in for them.
     pub fn last(&mut self, moment: &Moment, caller: &Caller) -> Option<Rights> {
         if self.ttl().is_none() {
             return Some(Rights::All);

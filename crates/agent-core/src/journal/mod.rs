@@ -168,7 +168,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
             Line::Registrations(FORMAT_OF_FIRST_AGENTS) => parse = first_agents::parse_line,
             Line::Registrations(other) => return Err(RestoreError::Format(other)),
             Line::Saved(before) if before != begins_at => {
-                let why = format!("{begins_at} bytes stand before it, not {before}");
+                let why = format!("{begins_at} bytes precede it, not {before}");
                 return Err(RestoreError::Line { line: number + 1, why });
             }
             Line::Saved(_) => {}

@@ -27,8 +27,8 @@ pub enum LostKey {
     #[error("{0:?} is missing, and no server confirms yet that it was deleted")]
     Unconfirmed(String),
     #[error(
-        "the cluster seems to have lost its data: nobody deleted {0:?}, but it is missing. To go \
-         on, restore a backup that has the keys, or write them again"
+        "the cluster seems to have lost its data: nobody deleted {0:?}, but it is missing. To \
+         continue, restore a backup that contains the keys, or write them again"
     )]
     Lost(String),
 }

@@ -21,7 +21,7 @@ pub const ERROR_BYTES_MAX: usize = 1024;
 /// What the driver is to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Write the new files beside the old ones, and make them durable.
+    /// Write the new files next to the old ones, and make them durable.
     Stage,
     /// Run the check command on them.
     Check,

@@ -75,7 +75,7 @@ fn one_invalid_definition_refuses_all_and_is_named() {
             vec![],
             vec![r#"{"ID":"serfHealth","Name":"n","TTL":"1s"}"#],
             "check \"n\"",
-            "check ID \"serfHealth\" is the node's own",
+            "check ID \"serfHealth\" is reserved for the node",
         ),
     ] {
         let error = world.declare(&services, &checks).unwrap_err();

@@ -326,12 +326,12 @@ fn an_ip_address_also_gets_the_tags_lan_and_wan() {
 fn definitions_too_large_for_the_catalog_are_refused() {
     let bytes = |count: usize| "<".repeat(count);
     let many = vec![r#"{"TTL":"1s"}"#; 257].join(",");
-    let tags = "Invalid Tags: they take 65537 bytes, at most 65536 fit";
+    let tags = "Invalid Tags: they take 65537 bytes, but the limit is 65536";
     refuses_services(&[
         (&format!(r#"{{"Name":"x","Tags":["{}"]}}"#, bytes(65_513)), invalid(tags)),
         (
             &format!(r#"{{"Name":"x","Checks":[{many}]}}"#),
-            invalid("Invalid Checks: there are 257, at most 256 are taken"),
+            invalid("Invalid Checks: there are 257, at most 256 are allowed"),
         ),
         (
             &format!(
@@ -339,11 +339,13 @@ fn definitions_too_large_for_the_catalog_are_refused() {
                 "DestinationServiceName":"w"}}}}"#,
                 bytes(262_144)
             ),
-            invalid("Invalid service: it takes 262280 bytes in the catalog, at most 262144 fit"),
+            invalid(
+                "Invalid service: it takes 262280 bytes in the catalog, but the limit is 262144",
+            ),
         ),
         (
             &format!(r#"{{"Name":"x","Check":{{"TTL":"1s","Notes":"{}"}}}}"#, bytes(65_530)),
-            invalid("Invalid check: it takes 65556 bytes in the catalog, at most 65536 fit"),
+            invalid("Invalid check: it takes 65556 bytes in the catalog, but the limit is 65536"),
         ),
     ]);
 }

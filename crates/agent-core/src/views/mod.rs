@@ -1,6 +1,6 @@
 //! The views of a client agent: its copies of the services, nodes and keys that programs ask for.
 //!
-//! A view belongs to a scope, that is to a cluster and a set of rights. One stream of the feed
+//! A view belongs to a scope, that is to a cluster and a set of permissions. One stream of the feed
 //! keeps it current. Each token has a stream too, without topics, on which the server says its
 //! scope. A token reads the views of that scope for which a server has accepted it.
 //!

@@ -36,7 +36,7 @@ impl Token {
         self.is_confirmed_for(view) && self.expires_ms.is_none_or(|at_ms| wall_ms < at_ms)
     }
 
-    /// False if the view has rows from a time in which the token may have lost its rights.
+    /// False if the view has rows from a time in which the token may have lost its permissions.
     pub fn is_confirmed_for(&self, view: &TopicView) -> bool {
         let Stream { is_live, confirmed, .. } = self.stream;
         // A token of an earlier process has no caller.

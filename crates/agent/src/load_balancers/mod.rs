@@ -90,8 +90,8 @@ impl LoadBalancers {
                 Ok(()) => {}
                 Err(error) if settings.is_optional => tracing::warn!(
                     %error,
-                    "balanced services are not served here: set ports.load_balancer to a free \
-                     port, or to -1"
+                    "this agent cannot serve load-balanced services: set ports.load_balancer to a \
+                     free port, or to -1"
                 ),
                 Err(error) => {
                     // They may have requests already.
@@ -134,7 +134,7 @@ impl LoadBalancers {
         let listener = listen(&address, time_max).await.map_err(failed)?;
         prepared.new.push(Running::start(ready, &listener)?);
         let service = &*settings.service;
-        tracing::info!(service, %address, "a load balancer accepts requests");
+        tracing::info!(service, %address, "a load balancer is accepting requests");
         Ok(())
     }
 
@@ -195,8 +195,8 @@ fn cannot_listen(
     let in_use = error.kind() == io::ErrorKind::AddrInUse;
     let hint = match own_addresses.find(|bound| in_use && bound.port() == address.port()) {
         Some(bound) => format!(
-            ". This agent's load balancer at {bound} has the port. To change its address, restart \
-             the agent"
+            ". This agent's load balancer at {bound} is using the port. To change its address, \
+             restart the agent"
         ),
         None => String::new(),
     };
@@ -387,8 +387,8 @@ async fn follow<F>(
             Err(error) if error.status() == Some(403) => {
                 tracing::error!(
                     watch = runner.plan().target, %error,
-                    "a load balancer has no instances: its token is refused. Set a valid one, \
-                     for an agent as its dns token"
+                    "a load balancer has no instances: its token is refused. Set a valid one \
+                     (on an agent, the dns token)"
                 );
                 if instances.hide().is_none() {
                     return;
@@ -444,8 +444,8 @@ mod tests {
             let own_addresses = std::iter::once(bound.parse().unwrap());
             cannot_listen(([127, 0, 0, 1], 8080).into(), &kind.into(), own_addresses)
         };
-        let hint = "load balancer at 0.0.0.0:8080 has the port. To change its address, restart the \
-                    agent";
+        let hint = "load balancer at 0.0.0.0:8080 is using the port. To change its address, \
+                    restart the agent";
         assert!(text(io::ErrorKind::AddrInUse, "0.0.0.0:8080").ends_with(hint));
         assert!(!text(io::ErrorKind::AddrInUse, "0.0.0.0:9090").contains("restart"));
         assert!(!text(io::ErrorKind::PermissionDenied, "0.0.0.0:8080").contains("restart"));

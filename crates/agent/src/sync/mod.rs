@@ -38,7 +38,7 @@ impl Syncs {
         Syncs { handle, running: Vec::new(), ending }
     }
 
-    /// Runs these blocks from now on. Each begins anew, and so reads its template again.
+    /// Runs these blocks from now on. Each starts again, and so reads its template again.
     pub async fn replace(&mut self, blocks: &[SyncSettings]) {
         let reports = self.handle.api().reports.clone();
         for (settings, task) in std::mem::take(&mut self.running) {
@@ -83,6 +83,6 @@ fn log(block: &Block) {
         tracing::info!(path, index, "files are up to date");
     } else {
         let error = block.error_without_values();
-        tracing::warn!(path, prefix, error, "cannot update files from keys: the agent tries again");
+        tracing::warn!(path, prefix, error, "cannot update files from keys: the agent will retry");
     }
 }

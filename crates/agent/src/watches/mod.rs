@@ -60,7 +60,7 @@ async fn run(watching: Watching, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>
             // The next query waits for its time.
             Err(error) => tracing::warn!(
                 watch = runner.plan().target, %error,
-                "a watch cannot read its data: the agent tries again"
+                "a watch cannot read its data: the agent will retry"
             ),
         }
     }

@@ -1,10 +1,10 @@
-//! The answers of Tribune's own routes about rights: who has them, and who uses them.
+//! The answers of Tribune's own routes about permissions: who has them, and who uses them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::GoTime;
 
-/// Whether a token has a right, and by which rule.
+/// Whether a token has a permission, and by which rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Explanation {

@@ -132,7 +132,7 @@ pub struct Link {
     pub name: String,
 }
 
-/// The rights that a service needs.
+/// The permissions that a service needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceIdentity {
@@ -141,7 +141,7 @@ pub struct ServiceIdentity {
     pub datacenters: Vec<String>,
 }
 
-/// The rights that the agent of a node needs.
+/// The permissions that the agent of a node needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeIdentity {
@@ -196,7 +196,7 @@ pub struct AuthMethod {
     pub modify_index: u64,
 }
 
-/// Gives rights to those who log in and match a selector.
+/// Gives permissions to those who log in and match a selector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BindingRule {

@@ -99,11 +99,11 @@ pub fn definition_complaint(tags: Option<&[String]>, checks: usize) -> Option<St
     let bytes: usize = tags.unwrap_or_default().iter().map(held).sum();
     if bytes > TAGS_BYTES_MAX {
         return Some(format!(
-            "Invalid Tags: they take {bytes} bytes, at most {TAGS_BYTES_MAX} fit"
+            "Invalid Tags: they take {bytes} bytes, but the limit is {TAGS_BYTES_MAX}"
         ));
     }
     (checks > CHECKS_MAX)
-        .then(|| format!("Invalid Checks: there are {checks}, at most {CHECKS_MAX} are taken"))
+        .then(|| format!("Invalid Checks: there are {checks}, at most {CHECKS_MAX} are allowed"))
 }
 
 /// The body of `PUT /v1/catalog/deregister`.

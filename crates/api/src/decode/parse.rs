@@ -67,7 +67,7 @@ pub fn parse_into<T: Tree>(
     }
 }
 
-/// Builds a tree from the parts of a text.
+/// Builds a tree from the parts of a string.
 pub trait Tree {
     type Node;
     /// The position of a part.

@@ -81,7 +81,7 @@ impl ValuePath<'_> {
 /// Source: transcripts agent/registration.txt, agent/types.txt.
 const ALIASED: [&str; 3] = ["ServiceDefinition", "CheckDefinition", "CheckRegistration"];
 
-/// Types that clients know under another name than ours.
+/// Types that clients know under a name other than ours.
 ///
 /// Source: transcripts as above, txn/more.txt.
 const GO_NAMES: [(&str, &str); 3] =

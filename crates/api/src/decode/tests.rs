@@ -72,7 +72,7 @@ fn an_unknown_field_is_refused_at_every_level() {
 
 #[test]
 fn a_value_of_another_type_is_named_by_its_field_and_its_place() {
-    let duration = "a duration text or nanoseconds";
+    let duration = "a duration string or nanoseconds";
     for (body, expected) in [
         (r#"{"Port":"80"}"#, "string into Go struct field Sample.Port of type int32"),
         (r#"{"Port":1.5}"#, "number 1.5 into Go struct field Sample.Port of type int32"),

@@ -32,8 +32,8 @@ pub enum NotText {
     Line(usize),
     /// The file is in UTF-16, and this line has half of a character.
     #[error(
-        "the file is in UTF-16, but line {0} has half of a character, as if the file was cut or a \
-         program added text in UTF-8: {ADVICE}"
+        "the file is in UTF-16, but line {0} contains an incomplete character, as if the file was \
+         truncated or a program added text in UTF-8: {ADVICE}"
     )]
     Utf16(usize),
     #[error("the file is in UTF-32: {ADVICE}")]

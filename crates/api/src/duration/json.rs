@@ -1,4 +1,4 @@
-//! Durations in JSON: a text or a number of nanoseconds. Each field chooses how it is written.
+//! Durations in JSON: a string or a number of nanoseconds. Each field chooses how it is written.
 //! Invariant: the output of `as_text` and `as_nanos` reads back as the same duration.
 
 use std::fmt;
@@ -34,7 +34,7 @@ impl Visitor<'_> for SentVisitor {
     type Value = Sent;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a duration text or nanoseconds")
+        out.write_str("a duration string or nanoseconds")
     }
 
     fn visit_unit<E: de::Error>(self) -> Result<Sent, E> {

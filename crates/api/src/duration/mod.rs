@@ -50,14 +50,14 @@ impl From<Duration> for GoDuration {
     }
 }
 
-/// Why a text is not a duration. The texts are Go's.
+/// Why a string is not a duration. The texts are Go's.
 ///
 /// Source: transcripts/session/basic.txt, transcripts/config/validate.txt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("time: {0}")]
 pub struct ParseDurationError(String);
 
-/// Nanoseconds of a text such as `1h30m`, `-1.5s` or `0`.
+/// Nanoseconds of a string such as `1h30m`, `-1.5s` or `0`.
 ///
 /// # Errors
 /// If the text has another form, a unit is missing or unknown, or the value does not fit 64 bits.

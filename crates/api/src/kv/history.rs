@@ -42,7 +42,7 @@ pub struct KeyDiff {
 #[serde(default, rename_all = "PascalCase")]
 pub struct HistoryLimits {
     pub prefix: String,
-    /// The most changes of each key; 0 keeps none.
+    /// How many changes to keep for each key; 0 keeps none.
     pub history: u32,
     pub age: String,
     pub bytes: u64,

@@ -28,13 +28,13 @@ pub struct KeyEdit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Written {
-    /// For a push in steps, this is its id.
+    /// For a staged rollout, this is its id.
     pub index: u64,
     /// The number of keys that differed.
     pub keys: u64,
 }
 
-/// A push in steps.
+/// A staged rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rollout {
@@ -67,12 +67,12 @@ pub enum RolloutState {
     Failed,
 }
 
-/// The keys below a prefix as one node is to use them, with the values of pushes in steps.
+/// The keys below a prefix as one node is to use them, with the values of staged rollouts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeKeys {
     pub version: KeysVersion,
-    /// Rises when a push in steps adds this node, or ends.
+    /// Rises when a staged rollout adds this node, or ends.
     pub steps_index: u64,
     pub keys: Vec<KvPair>,
 }
@@ -102,7 +102,7 @@ pub struct NodeKeysWithOrigin {
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysVersion {
     pub index: u64,
-    /// The ids of the pushes in steps whose values it has.
+    /// The ids of the staged rollouts whose values it has.
     pub pushes: Vec<u64>,
 }
 

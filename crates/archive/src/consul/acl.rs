@@ -1,4 +1,4 @@
-//! Tokens, policies and the like in Consul's archives. They have the fields of the API, but times
+//! Tokens, policies and so on in Consul's archives. They have the fields of the API, but times
 //! and hashes are bytes, and durations are numbers.
 
 use std::io;
@@ -66,7 +66,7 @@ fn time(bytes: &[u8]) -> io::Result<GoTime> {
     let Some((_, rest)) = bytes.split_first() else { return Ok(GoTime::default()) };
     let parts =
         rest.split_first_chunk().and_then(|(seconds, rest)| Some((*seconds, *rest.first_chunk()?)));
-    let (seconds, nanos) = parts.ok_or_else(|| invalid("a time is too short"))?;
+    let (seconds, nanos) = parts.ok_or_else(|| invalid("a timestamp is too short"))?;
     let (seconds, ms) = (u64::from_be_bytes(seconds), u32::from_be_bytes(nanos) / 1_000_000);
     let unix_ms =
         seconds.saturating_sub(SECONDS_BEFORE_1970).saturating_mul(1000).saturating_add(ms.into());
@@ -74,7 +74,7 @@ fn time(bytes: &[u8]) -> io::Result<GoTime> {
 }
 
 pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
-    // Only JSON has this name in lower case. Within a text, its quotes would be escaped.
+    // Only JSON has this name in lower case. Within a string, its quotes would be escaped.
     let text = Value::from(row)
         .to_string()
         .replace("Variables\":{\"name\"", "Variables\":{\"Name\"")

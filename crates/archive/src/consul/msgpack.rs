@@ -41,12 +41,12 @@ impl<'a> Decoder<'a> {
         self.nested(0)
     }
 
-    /// A text that need not be UTF-8.
+    /// A string that need not be UTF-8.
     pub fn bytes(&mut self) -> io::Result<Vec<u8>> {
         match self.head()? {
             Head::Bytes(bytes) => Ok(bytes),
             Head::Plain(Value::Null) => Ok(Vec::new()),
-            _ => Err(invalid("a value has the wrong type: it must be a text")),
+            _ => Err(invalid("a value has the wrong type: it must be a string")),
         }
     }
 
@@ -125,7 +125,7 @@ impl<'a> Decoder<'a> {
 
     fn text(&mut self, length: usize) -> io::Result<Head> {
         if self.bytes.saturating_add(length) > ROW_BYTES_MAX {
-            let limit = format!("the limit of a record is {ROW_BYTES_MAX}");
+            let limit = format!("the record size limit is {ROW_BYTES_MAX}");
             return Err(invalid(format!("a value of {length} bytes is too large: {limit}")));
         }
         let mut bytes = vec![0; length];

@@ -87,7 +87,7 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
     })
 }
 
-/// An entry is a text that holds two values: its kind and its content.
+/// An entry is a string that holds two values: its kind and its content.
 fn config_entry(mut bytes: &[u8]) -> io::Result<()> {
     let mut decoder = Decoder::new(&mut bytes);
     let kind = String::from_utf8_lossy(&decoder.bytes()?).into_owned();

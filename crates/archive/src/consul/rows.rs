@@ -65,7 +65,7 @@ pub(super) fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result
             return Err(invalid("it has a namespace or partition of Consul Enterprise"));
         }
     }
-    from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is wrong: {why}")))
+    from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is invalid: {why}")))
 }
 
 pub(super) fn require(text: &str, what: &str) -> io::Result<()> {

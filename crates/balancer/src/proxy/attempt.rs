@@ -2,7 +2,7 @@
 //!
 //! That is so if the instance did not get it or has not begun with it, or if it is short and
 //! carrying it out twice changes nothing. An instance that is only slow would carry it out twice,
-//! so a request is not sent again after a time-out.
+//! so a request is not sent again after a timeout.
 //! Source: RFC 9110, section 9.2.2.
 
 use std::time::Duration;
@@ -138,12 +138,12 @@ impl Attempt<'_> {
         let time = self.times.1;
         let is_client_slow = copy.body.waits_for_client();
         let status = match is_client_slow {
-            // Clients of gRPC often keep their side open. They know only 504 as a time-out.
+            // Clients of gRPC often keep their side open. They know only 504 as a timeout.
             true if !wants_http2 => StatusCode::REQUEST_TIMEOUT,
             _ => StatusCode::GATEWAY_TIMEOUT,
         };
         let (result, reason) = match is_client_slow {
-            true => (None, format!("no part of the request for {time:?}")),
+            true => (None, format!("no request data received for {time:?}")),
             false => (Some(RequestResult::Failed), format!("no answer within {time:?}")),
         };
         Failed { result, reason, status, again: None, is_refused: false }

@@ -121,7 +121,7 @@ pub async fn serve(worker: Rc<Worker>, stream: ClientStream, address: SocketAddr
     worker.clients.remove(number);
     // The error is the client's: the connection is broken, or what it sends is not HTTP.
     if let Err(error) = ended {
-        tracing::debug!(client = %address, error, "a connection of a client ended early");
+        tracing::debug!(client = %address, error, "a client connection closed early");
     }
 }
 

@@ -221,7 +221,7 @@ impl Worker {
         open: OpenRequest,
     ) -> Result<Response<AnswerBody>, Refusal> {
         let Some((of_client, client)) = upgrade else {
-            let text = format!("{}: it changed the protocol without a request", target.instance.id);
+            let text = format!("{}: it switched protocols without being asked", target.instance.id);
             return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
         };
         let of_instance = hyper::upgrade::on(&mut answer);
@@ -261,7 +261,7 @@ fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, R
     let service = rules.service_of(parts)?;
     if !service.via.add(&mut parts.headers, version) {
         let text = format!(
-            "the request has been here before: an instance of {} sent it back, \
+            "request loop detected: an instance of {} sent it back, \
                             or is this load balancer",
             service.name
         );
@@ -331,7 +331,7 @@ fn learn(
             address,
             reason,
             ?time,
-            "an instance fails and gets no requests for a while"
+            "an instance is failing and will get no requests for a while"
         );
     }
 }
@@ -339,7 +339,7 @@ fn learn(
 /// The answer of an instance, for the client.
 fn pass_on(mut answer: Response<Incoming>, lease: Lease) -> Result<Response<AnswerBody>, Refusal> {
     if has_other_coding(answer.headers(), &["chunked", "identity"]) {
-        let text = "the answer of the instance has a transfer coding other than chunked";
+        let text = "the instance's response uses a transfer coding other than chunked";
         return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
     }
     prepare_answer(answer.headers_mut());

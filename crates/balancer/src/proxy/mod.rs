@@ -143,7 +143,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
-            return tracing::error!(%error, "a load balancer accepts no connections: restart it");
+            return tracing::error!(%error, "a load balancer stopped listening: restart it");
         }
     };
     let worker = Rc::new(Worker::new(shared.clone(), TaskTracker::new()));
@@ -170,7 +170,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     };
     if tokio::time::timeout(time, ends).await.is_err() {
         let open = worker.connections.len();
-        tracing::warn!(open, "the load balancer closes connections: drain_timeout is over");
+        tracing::warn!(open, "the load balancer is closing connections: drain_timeout has expired");
     }
 }
 
@@ -184,13 +184,13 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
             Some(tls) => match tls::accept(tls, stream).await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    return tracing::debug!(%client, %error, "no TLS with a client");
+                    return tracing::debug!(%client, %error, "TLS handshake with a client failed");
                 }
             },
         };
         match rules.settings.protocol {
             Protocol::Http => {
-                // Each request reads them anew.
+                // Each request reads them again.
                 drop(rules);
                 connection::serve(worker, stream, client, permit).await;
             }
@@ -219,7 +219,7 @@ async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
         match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(error) => {
-                tracing::warn!(%error, "a load balancer cannot accept clients; it tries again");
+                tracing::warn!(%error, "a load balancer cannot accept clients; retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

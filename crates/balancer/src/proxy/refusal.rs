@@ -23,7 +23,7 @@ impl Refusal {
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical = selection.out_count();
         let text = if selection.targets().next().is_some() && !selection.is_away() {
-            format!("all instances of {name} have as many requests as max_requests allows")
+            format!("all instances of {name} have reached max_requests")
         } else if !selection.is_known {
             format!(
                 "the instances of {name} are not known: the load balancer cannot read the catalog"

@@ -70,7 +70,7 @@ impl Rules {
         let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let Some(name) = service_of(&self.settings, host, parts.uri.path()) else {
             let text = format!(
-                "no service has the host {host:?}: use the name of a service, such as web or \
+                "no service matches the host {host:?}: use the name of a service, such as web or \
                  web.service.consul"
             );
             return Err(Refusal::new(StatusCode::NOT_FOUND, text));

@@ -426,7 +426,10 @@ fn a_request_that_comes_round_again_is_refused() {
     let world = World::start(LoadBalancer::default(), &[]);
     world.web.set(instances(&[world.proxy.address()]));
     let answer = world.get();
-    assert!(answer.starts_with("HTTP/1.1 508") && answer.contains("been here before"), "{answer}");
+    assert!(
+        answer.starts_with("HTTP/1.1 508") && answer.contains("request loop detected"),
+        "{answer}"
+    );
 }
 
 #[test]

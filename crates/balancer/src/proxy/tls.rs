@@ -106,7 +106,7 @@ impl InstanceTls {
 
 fn name_of(host: &str) -> io::Result<ServerName<'static>> {
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let invalid = || format!("a certificate cannot have the name {host:?}");
+    let invalid = || format!("{host:?} is not a valid name for a certificate");
     ServerName::try_from(host.clone()).map_err(|_| io::Error::other(invalid()))
 }
 

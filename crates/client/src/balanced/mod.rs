@@ -251,7 +251,7 @@ impl BalancedService {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NoInstance`]: none passes its checks, or all have 1024 requests under way. Or the
+    /// [`Error::NoInstance`]: none passes its checks, or all have 1024 requests in flight. Or the
     /// agent has never answered, or refuses to.
     pub async fn pick(&self) -> Result<PickedInstance, Error> {
         self.pick_other(&[]).await
@@ -272,7 +272,7 @@ impl BalancedService {
             None if selection.targets().next().is_none() => {
                 Err(settings.no_instance("none passes its checks".to_owned()))
             }
-            None => Err(settings.no_instance(format!("all have {OPEN_MAX} requests under way"))),
+            None => Err(settings.no_instance(format!("all have {OPEN_MAX} requests in flight"))),
         }
     }
 }

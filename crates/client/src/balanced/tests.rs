@@ -262,7 +262,7 @@ async fn a_service_without_an_instance_for_the_request_is_named() {
         open.push(web.pick().await.unwrap());
     }
     let error = web.pick().await.unwrap_err();
-    assert_eq!(error.to_string(), "no instance of \"web\": all have 1024 requests under way");
+    assert_eq!(error.to_string(), "no instance of \"web\": all have 1024 requests in flight");
     open.pop();
     assert_eq!(web.pick().await.unwrap().address(), "a:80");
 }

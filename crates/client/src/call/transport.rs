@@ -188,7 +188,7 @@ impl Transport {
         // The error leaves out the cause, which could quote the token.
         match request.body(Full::new(call.body.clone())) {
             Ok(request) => Ok((target, request)),
-            Err(_) => Err(Error::Invalid(format!("{:?} makes no valid request", call.path))),
+            Err(_) => Err(Error::Invalid(format!("{:?} does not form a valid request", call.path))),
         }
     }
 }

@@ -57,7 +57,7 @@ pub async fn send(
         let (head, body) = connection.sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, bytes).collect().await;
         let body =
-            body.map_err(|_| format!("its answer is incomplete, or longer than {bytes} bytes"))?;
+            body.map_err(|_| format!("its response is incomplete, or longer than {bytes} bytes"))?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
     timeout(time, exchange).await.map_err(|_| format!("no answer within {time:?}"))?

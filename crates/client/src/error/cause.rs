@@ -1,4 +1,4 @@
-//! Why a request has no usable answer: a text, what a program can match, and the error behind it.
+//! Why a request has no usable answer: a string, what a program can match, and the error behind it.
 
 use std::error::Error;
 use std::ops::Deref;
@@ -59,7 +59,7 @@ impl Cause {
     }
 }
 
-/// A cause that is only a text.
+/// A cause that is only a string.
 impl From<String> for Cause {
     fn from(text: String) -> Cause {
         Cause { text, kind: ErrorKind::Unreadable, source: None }

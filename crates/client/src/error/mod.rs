@@ -88,7 +88,7 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// An answer with another status than 200.
+    /// An answer with a status other than 200.
     #[doc(hidden)]
     pub fn refusal(status: u16, body: &[u8]) -> Self {
         let body = String::from_utf8_lossy(body).trim().to_owned();
@@ -164,7 +164,7 @@ impl fmt::Display for Error {
             }
             Error::Transport { method, url, cause } => write!(out, "{method} \"{url}\": {cause}"),
             Error::Decode { path, cause } => {
-                write!(out, "cannot read the answer of {path}: {cause}")
+                write!(out, "cannot read the response from {path}: {cause}")
             }
             Error::Invalid(text) => out.write_str(text),
             Error::LockConflict(key) => write!(out, "existing key {key:?} does not match lock use"),
@@ -306,7 +306,7 @@ mod tests {
             other => panic!("{other}"),
         }
         let undecodable = Error::Decode { path: "/v1/kv/a".to_owned(), cause: "no JSON".into() };
-        assert_eq!(undecodable.to_string(), "cannot read the answer of /v1/kv/a: no JSON");
+        assert_eq!(undecodable.to_string(), "cannot read the response from /v1/kv/a: no JSON");
     }
 
     /// A new field would keep such programs from compiling.

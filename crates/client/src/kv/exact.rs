@@ -101,7 +101,7 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
 
 /// Why a path is refused.
 pub const SHORTENED: &str =
-    "agents shorten \"//\", \"/./\" and \"/../\" in a path, which then names another";
+    "agents shorten \"//\", \"/./\" and \"/../\" in a path, which then names a different key";
 
 /// The status of a transaction that changed nothing.
 const CONFLICT: u16 = 409;

@@ -38,7 +38,8 @@ impl LockSession {
             let created = Sessions(&lock.transport).create(&lock.session).timeout(time_max).await;
             let _ = sender.send(created.map(|id| LockSession::new(lock, id)));
         });
-        let has_stopped = |_| Err(Error::Invalid("the runtime of the program has ended".into()));
+        let has_stopped =
+            |_| Err(Error::Invalid("the program's async runtime has shut down".into()));
         begun.await.unwrap_or_else(has_stopped)
     }
 

@@ -76,7 +76,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Trusts the certificates of a text; with an empty one, those of the system. None if it is
+    /// Trusts the certificates of a string; with an empty one, those of the system. None if it is
     /// neither.
     pub fn trusting(pem: &str) -> Option<Credentials> {
         let mut roots = RootCertStore::empty();
@@ -202,13 +202,13 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     if !fs::metadata(path).map_err(failed)?.is_file()
         && !is_open.iter().any(|prefix| path.starts_with(prefix))
     {
-        return Err(TlsError::new(path, "it is not a plain file"));
+        return Err(TlsError::new(path, "it is not a regular file"));
     }
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(failed)?;
     if file.take(PEM_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)? as u64 > PEM_BYTES_MAX
     {
-        return Err(TlsError::new(path, format!("it has more than {PEM_BYTES_MAX} bytes")));
+        return Err(TlsError::new(path, format!("it is larger than {PEM_BYTES_MAX} bytes")));
     }
     // Joined files have a byte-order mark each, and text from YAML is indented.
     let Ok(text) = tribune_api::text::read(&bytes) else { return Ok(bytes) };
@@ -223,7 +223,7 @@ const PEM_BYTES_MAX: u64 = 16 << 20;
 fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     match error {
         pem::Error::NoItemsFound => {
-            TlsError::new(path, "no key in it: it must be PEM, not DER or PKCS #12")
+            TlsError::new(path, "it contains no key: it must be PEM, not DER or PKCS #12")
         }
         _ => TlsError::new(path, "it is not in PEM form: check its line breaks"),
     }
@@ -242,7 +242,10 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
     };
     let chain = certificates(cert_file)?;
     if chain.is_empty() {
-        return Err(TlsError::new(cert_file, "no certificate in it: it must be PEM, not DER"));
+        return Err(TlsError::new(
+            cert_file,
+            "it contains no certificate: it must be PEM, not DER",
+        ));
     }
     let text = read(key_file)?;
     let key =

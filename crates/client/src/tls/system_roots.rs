@@ -70,7 +70,7 @@ fn load_from(
     let (count, _) = roots.add_parsable_certificates(found.into_iter().map(CertificateDer::from));
     match (bundle, unread) {
         (Some(bundle), unread) if count == 0 => {
-            Err(unread.unwrap_or_else(|| TlsError::new(&bundle, "no root certificate in it")))
+            Err(unread.unwrap_or_else(|| TlsError::new(&bundle, "it contains no root certificate")))
         }
         _ => Ok(roots),
     }
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(load_from(&root, None, None).unwrap().len(), 1);
         let bundle = put(&root, "own.pem", "no certificate");
         let why = load_from(&root, Some(bundle.clone()), None).map(|_| ()).unwrap_err().to_string();
-        assert_eq!(why, format!("{bundle:?}, for TLS: no root certificate in it"));
+        assert_eq!(why, format!("{bundle:?}, for TLS: it contains no root certificate"));
         put(&root, "folder/a.pem", &certificate);
         put(&root, "folder/b.pem", &certificate);
         let folders = Some(vec![root.join("nosuch"), root.join("folder")]);

@@ -1,6 +1,6 @@
 //! Parses HCL, version 1, to the generic tree: the language of most configuration files
 //! (two attributes on a line, quoted keys, repeated and labelled blocks, heredocs). Not HCL 2: no
-//! expressions; `${...}` stays as it is written. A text that opens with a brace is read as JSON.
+//! expressions; `${...}` stays as it is written. A string that opens with a brace is read as JSON.
 //! Invariant: never panics and never recurses deeper than DEPTH_MAX.
 
 use super::json;

@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
         self.expand(key, &text)
     }
 
-    /// The addresses of a text, with its templates expanded. A template that finds none is a
+    /// The addresses of a string, with its templates expanded. A template that finds none is a
     /// mistake, or its interface is missing: another address in its place would be a surprise.
     fn expand(&mut self, key: &str, text: &str) -> Vec<String> {
         let words = self.found(key, text);

@@ -99,11 +99,11 @@ fn sink(keys: &Json, mut path: Option<PathBuf>) -> Result<AuditSink, SinkError> 
                 let mode = u32::from_str_radix(&text, 8)
                     .ok()
                     .filter(|mode| *mode <= 0o777 && value.is_string());
-                sink.mode = mode.ok_or(must_be("a text such as \"0600\""))?;
+                sink.mode = mode.ok_or(must_be("a string such as \"0600\""))?;
             }
             ("rotate_duration", _) => {
                 let time = text.parse::<GoDuration>().ok().filter(|time| time.0 >= 0);
-                sink.rotate_duration = time.ok_or(must_be("a time such as \"24h\""))?.to_std();
+                sink.rotate_duration = time.ok_or(must_be("a duration such as \"24h\""))?.to_std();
             }
             ("rotate_bytes", _) => {
                 sink.rotate_bytes = text.parse().map_err(|_| must_be("0 or more"))?

@@ -28,7 +28,8 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
             ("leafcertttl", Some(time)) => ca.leaf_ttl = time,
             ("rootcertttl", Some(time)) => ca.root_ttl = time,
             ("leafcertttl" | "rootcertttl", None) => findings.warn(format!(
-                "connect.ca_config.{name} has no effect: it must be a time of at least {TTL_MIN:?}"
+                "connect.ca_config.{name} has no effect: it must be a duration of at least \
+                 {TTL_MIN:?}"
             )),
             _ => findings.warn(format!("connect.ca_config.{name} has no effect in this release")),
         }

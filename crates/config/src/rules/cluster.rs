@@ -15,7 +15,7 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
     if let Some(dir) = role.data_dir.as_ref().filter(|_| settings.is_dev()) {
         findings.warn(format!(
             "-dev keeps all data in memory and does not use data_dir {:?}; for a server that keeps \
-             its data, replace -dev by -server -bootstrap-expect=1",
+             its data, replace -dev with -server -bootstrap-expect=1",
             dir.display()
         ));
     }
@@ -221,8 +221,8 @@ fn refuse_clouds(settings: &Settings, findings: &mut Findings) {
         // The words after the name of the cloud may be a secret.
         let shown = cloud.split_whitespace().next().unwrap_or_default();
         findings.rule(format!(
-            "{key} = {shown:?}: this release cannot ask a cloud for its servers; name their \
-             addresses, or a DNS name that has all of them"
+            "{key} = {shown:?}: this release cannot discover servers through a cloud provider; \
+             list their addresses, or a DNS name that resolves to all of them"
         ));
     }
 }

@@ -36,7 +36,9 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
     }
     if settings.get("enable_script_checks") {
         let origin = settings.origin("enable_script_checks");
-        findings.warn(format!("{origin}: with hardened, only checks of files may run programs"));
+        findings.warn(format!(
+            "{origin}: with hardened, only checks defined in files may run programs"
+        ));
         settings.replace("enable_script_checks", false.into());
         settings.replace("enable_local_script_checks", true.into());
     }
@@ -48,7 +50,7 @@ pub(super) fn complete(config: &RuntimeConfig, findings: &mut Findings) {
         return;
     }
     if config.encrypt.expose().is_empty() && !config.dev {
-        findings.rule("hardened needs a gossip key in encrypt: make one with `tribune keygen`");
+        findings.rule("hardened needs a gossip key in encrypt: generate one with `tribune keygen`");
     }
     if config.security.acl_down_policy == "allow" {
         findings.rule("with hardened, acl.down_policy cannot be \"allow\"");

@@ -277,7 +277,7 @@ fn flap(flap: &FlapConfig, findings: &mut Findings) {
     }
     if flap.reuse_threshold >= flap.suppress_threshold || flap.suppress_threshold >= flap.ceiling {
         findings.rule(
-            "flap.reuse_threshold must be below flap.suppress_threshold, and that below \
+            "flap.reuse_threshold must be below flap.suppress_threshold, which must be below \
              flap.ceiling",
         );
     }
@@ -343,8 +343,8 @@ fn secondary(config: &RuntimeConfig, findings: &mut Findings) {
     let (own, primary) = (&config.node.datacenter, &config.node.primary_datacenter);
     if config.role.server && config.security.acl_enabled && own != primary {
         findings.warn(format!(
-            "primary_datacenter: this release copies no tokens from {primary:?}, and refuses `acl \
-             bootstrap` here. Use acl.tokens.initial_management"
+            "primary_datacenter: this release does not replicate tokens from {primary:?}, and \
+             refuses `acl bootstrap` here. Use acl.tokens.initial_management"
         ));
     }
 }
@@ -382,7 +382,9 @@ pub fn load_balancers(settings: &Settings, findings: &mut Findings) -> Vec<LoadB
         if let Ok(address) = parsed.as_ref().map_err(Clone::clone).and_then(LoadBalancer::check)
             && !addresses.insert(address)
         {
-            findings.rule(format!("load_balancer[{at}]: another one listens on {address} already"));
+            findings.rule(format!(
+                "load_balancer[{at}]: another load balancer already listens on {address}"
+            ));
         }
         parsed.map_err(|error| findings.rule(format!("load_balancer[{at}]: {error}"))).ok()
     });

@@ -20,14 +20,14 @@ pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSett
         match SyncSettings::parse(block) {
             Ok(new) if blocks.iter().any(|other| other.destination() == new.destination()) => {
                 let path = new.destination().display();
-                findings.rule(format!("sync[{at}]: another block writes {path} already"));
+                findings.rule(format!("sync[{at}]: another block already writes {path}"));
             }
             Ok(new) => blocks.push(new),
             Err(why) => findings.rule(format!("sync[{at}]: {why}")),
         }
     }
     if blocks.len() > BLOCKS_MAX {
-        findings.rule(format!("an agent has at most {BLOCKS_MAX} sync blocks"));
+        findings.rule(format!("an agent can have at most {BLOCKS_MAX} sync blocks"));
     }
     blocks
 }

@@ -67,7 +67,7 @@ pub fn collectors(
             _ if address.is_empty() => {}
             None => {
                 let reason = format!(
-                    "{origin}: no metrics can be sent to {address:?}. Write a host and a port, \
+                    "{origin}: no metrics can be sent to {address:?}. Specify a host and a port, \
                      such as 127.0.0.1:{COLLECTOR_PORT}"
                 );
                 if host.is_local { findings.warn(reason) } else { findings.rule(reason) }

@@ -18,7 +18,7 @@ pub fn unknown_key(unknown: &str) -> String {
 }
 
 /// The advice if no key is like the unknown one.
-pub const NONE: &str = "no known key is like it";
+pub const NONE: &str = "no known key is similar";
 
 /// The name that is most like an unknown one, if any is like it.
 pub fn most_like(unknown: &str, names: impl Iterator<Item = String>) -> Option<String> {

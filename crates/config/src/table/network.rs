@@ -4,15 +4,16 @@ use super::row::{KeyType, Row, keys, settings};
 use super::values;
 
 settings! { NodeConfig "The identity of the node."
-    name "node_name" Text "" flag("node") : "name of the node; the name of the host if empty";
-    id "node_id" Text "" flag("node-id") : "id of the node, a UUID; made at first start if empty";
+    name "node_name" Text "" flag("node") : "name of the node; the host name if empty";
+    id "node_id" Text "" flag("node-id")
+        : "id of the node, a UUID; generated at first start if empty";
     meta "node_meta" Map "" flag("node-meta") reload : "names and values that describe the node";
     datacenter "datacenter" Text "dc1" flag("datacenter") : "datacenter the node is in";
     primary_datacenter "primary_datacenter" Text ""
         : "datacenter that holds ACLs, intentions and the root CA";
     region "locality.region" Text "" : "region the node is in";
     zone "locality.zone" Text "" : "zone of the region the node is in";
-    tagged_addresses "tagged_addresses" Map "" : "further addresses of the node by name";
+    tagged_addresses "tagged_addresses" Map "" : "additional addresses of the node by name";
 }
 
 /// The addresses of the agent.
@@ -37,25 +38,25 @@ pub const NETWORK: &[Row] = keys! {
     "advertise_addr_wan_ipv4" Text "" used : "IPv4 address other datacenters reach the node at";
     "advertise_addr_wan_ipv6" Text "" used : "IPv6 address other datacenters reach the node at";
     "serf_lan" Text "" flag("serf-lan-bind") used guards
-        : "address of gossip within the datacenter; bind_addr if empty";
+        : "gossip address within the datacenter; bind_addr if empty";
     "serf_wan" Text "" flag("serf-wan-bind") used guards
-        : "address of gossip between datacenters; bind_addr if empty";
+        : "gossip address between datacenters; bind_addr if empty";
     "translate_wan_addrs" Bool "false" : "answer with WAN addresses for other datacenters";
     "unix_sockets.user" Text "" used guards : "owner of unix sockets, name or number";
     "unix_sockets.group" Text "" used guards : "group of unix sockets, name or number";
     "unix_sockets.mode" Text "" used guards : "permissions of unix sockets, in octal";
-    "ports.dns" Int "8600" flag("dns-port") used : "port of DNS, -1 for none";
-    "ports.http" Int "8500" flag("http-port") used : "port of HTTP, -1 for none";
-    "ports.https" Int "-1" flag("https-port") used : "port of HTTPS, -1 for none";
-    "ports.grpc" Int "-1" dev("8502") flag("grpc-port") : "port of gRPC, -1 for none";
+    "ports.dns" Int "8600" flag("dns-port") used : "DNS port, -1 to disable";
+    "ports.http" Int "8500" flag("http-port") used : "HTTP port, -1 to disable";
+    "ports.https" Int "-1" flag("https-port") used : "HTTPS port, -1 to disable";
+    "ports.grpc" Int "-1" dev("8502") flag("grpc-port") : "gRPC port, -1 to disable";
     "ports.grpc_tls" Int "" flag("grpc-tls-port")
-        : "port of gRPC over TLS, -1 for none; 8503 on servers";
+        : "gRPC TLS port, -1 to disable; 8503 on servers";
     "ports.server" Int "8300" flag("server-port") used
-        : "port of servers for traffic within the cluster";
+        : "server port for traffic within the cluster";
     "ports.serf_lan" Int "8301" flag("serf-lan-port") used
-        : "port of gossip within the datacenter, -1 for none";
+        : "gossip port within the datacenter, -1 to disable";
     "ports.serf_wan" Int "8302" flag("serf-wan-port") used
-        : "port of gossip between datacenters, -1 for none";
+        : "gossip port between datacenters, -1 to disable";
     "ports.load_balancer" Int "8580" used
         : "port for balanced services on client agents, and with -dev; -1 for none";
     "ports.sidecar_min_port" Int "21000" used : "first port given to sidecars";
@@ -75,9 +76,9 @@ settings! { JoinConfig "The agents to join, and gossip."
     retry_interval_wan "retry_interval_wan" Duration "30s" flag("retry-interval-wan")
         : "time between attempts to join other datacenters";
     retry_max "retry_max" Count "0" flag("retry-max")
-        : "attempts to join before the agent gives up, 0 for no end";
+        : "attempts to join before the agent gives up, 0 for no limit";
     "retry_max_wan" Count "0" flag("retry-max-wan")
-        : "attempts to join other datacenters before the agent gives up, 0 for no end";
+        : "attempts to join other datacenters before the agent gives up, 0 for no limit";
     "primary_gateways" List "" flag("primary-gateway") : "mesh gateways of the primary datacenter";
     "primary_gateways_interval" Duration "30s" : "time between attempts to reach primary_gateways";
     rejoins_after_leave "rejoin_after_leave" Bool "false" flag("rejoin")
@@ -87,14 +88,15 @@ settings! { JoinConfig "The agents to join, and gossip."
         : "when a failed server of another datacenter is forgotten";
     "advertise_reconnect_timeout" Duration "0s" : "when others forget this client after it failed";
     "server_rejoin_age_max" Duration "168h" idle("the cluster refuses servers that it removed")
-        : "a server that was away longer does not start";
+        : "a server that was offline for longer than this refuses to start";
     allowed_networks "serf_lan_allowed_cidrs" Cidrs "" flag("serf-lan-allowed-cidrs") guards
         : "networks of the agents that may take part in gossip; all if empty";
     wan_allowed_networks "serf_wan_allowed_cidrs" Cidrs "" flag("serf-wan-allowed-cidrs") guards
         : "as serf_lan_allowed_cidrs, for gossip between datacenters";
     label "gossip_label" Text "tribune"
         : "label of gossip messages; agents with another label are in another pool";
-    "encrypt" Secret "" flag("encrypt") used guards : "key of gossip: 16 or 32 bytes in base64";
+    "encrypt" Secret "" flag("encrypt") used guards
+        : "gossip encryption key: 16 or 32 bytes in base64";
     verifies_incoming "encrypt_verify_incoming" Bool "true" reload guards
         : "refuse incoming gossip that is not encrypted";
     verifies_outgoing "encrypt_verify_outgoing" Bool "true" reload guards

@@ -3,16 +3,16 @@
 use super::row::{KeyType, Row, keys, settings};
 use super::values;
 
-settings! { RoleConfig "What the agent is in its cluster, and how it starts and ends."
+settings! { RoleConfig "What the agent is in its cluster, and how it starts and stops."
     server "server" Bool "false" dev("true") flag("server") : "be a server";
     is_keeper "keeper" Bool "false"
-        : "hold services for other client agents, for the time without a server";
+        : "cache services for other client agents, for use when no server is reachable";
     bootstrap "bootstrap" Bool "false" flag("bootstrap") : "be the first server and elect itself";
     bootstrap_expect "bootstrap_expect" Count "0" flag("bootstrap-expect")
         : "servers to wait for before the first election";
-    data_dir "data_dir" Path "" flag("data-dir") : "folder of all data on disk";
+    data_dir "data_dir" Path "" flag("data-dir") : "directory for all data on disk";
     "paths_relative_to_file" Bool "false" used reload
-        : "relative paths in this file begin at its folder";
+        : "relative paths in this file are resolved from its directory";
     pid_file "pid_file" Path "" flag("pid-file") : "file that holds the process id";
     "protocol" Int "2" flag("protocol") : "version of the cluster protocol";
     "raft_protocol" Int "3" flag("raft-protocol") : "version of the Raft protocol; only 3";
@@ -21,13 +21,13 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
     skip_leave_on_interrupt "skip_leave_on_interrupt" Bool ""
         : "do not leave the cluster on SIGINT; true on servers";
     "disable_host_node_id" Bool "true" flag("disable-host-node-id")
-        : "make the node's id at random, not from the host";
+        : "generate a random node id instead of deriving it from the host";
     auto_reload "auto_reload_config" Bool "false" flag("auto-reload-config") reload
-        : "reload when a file of the configuration or a certificate changes";
+        : "reload when a configuration file or a certificate changes";
     "experiments" List "" : "experimental features";
-    "feature_gates.bootstrap" Object "" used : "feature gates that a new cluster has set";
+    "feature_gates.bootstrap" Object "" used : "initial feature gates of a new cluster";
     raft_multiplier "performance.raft_multiplier" Count "1"
-        : "scale of Raft's time-outs, 1 to 10";
+        : "multiplier for Raft's timeouts, 1 to 10";
     "performance.leave_drain_time" Duration "5s" : "time for open requests when a server leaves";
     rpc_hold_timeout "performance.rpc_hold_timeout" Duration "7s"
         : "how long a request waits for a leader";
@@ -48,7 +48,7 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
     "raft_logstore.verification.enabled" Bool "false" : "check the log against other servers";
     "raft_logstore.verification.interval" Duration "0s" : "how often the log is checked";
     "raft_logstore.boltdb.no_freelist_sync" Bool "false" : "has no effect";
-    "raft_logstore.wal.segment_size_mb" Count "64" : "size of a file of the log, in MiB";
+    "raft_logstore.wal.segment_size_mb" Count "64" : "size of a Raft log file, in MiB";
     "disable_remote_exec" Bool "true" idle("no agent runs commands for others")
         : "refuse to run commands for others";
     "disable_update_check" Bool "false" used
@@ -70,15 +70,15 @@ settings! { LogConfig "Where logs go."
     level "log_level" Level "INFO" dev("DEBUG") flag("log-level") reload
         : "TRACE, DEBUG, INFO, WARN, ERR or ERROR";
     json "log_json" Bool "false" flag("log-json") : "write logs as JSON";
-    file "log_file" Path "" flag("log-file") : "file or folder of logs";
+    file "log_file" Path "" flag("log-file") : "log file or directory";
     rotate_duration "log_rotate_duration" Duration "24h" flag("log-rotate-duration")
-        : "a new log file after this time";
+        : "rotate the log file after this long";
     rotate_bytes "log_rotate_bytes" Count "0" flag("log-rotate-bytes")
-        : "a new log file after this many bytes, 0 for no limit";
+        : "rotate the log file after this many bytes, 0 for no limit";
     rotate_files_max "log_rotate_max_files" Int "0" flag("log-rotate-max-files")
         : "log files that are kept, 0 for all, -1 for none";
     syslog "enable_syslog" Bool "false" flag("syslog") : "write logs to syslog";
-    syslog_facility "syslog_facility" Text "LOCAL0" : "facility of syslog";
+    syslog_facility "syslog_facility" Text "LOCAL0" : "syslog facility";
 }
 
 settings! { TelemetryConfig "Which metrics are reported, and where."
@@ -86,11 +86,11 @@ settings! { TelemetryConfig "Which metrics are reported, and where."
     disable_hostname "telemetry.disable_hostname" Bool "false"
         : "do not put the host's name before gauges";
     filter_default "telemetry.filter_default" Bool "true" reload
-        : "keep metrics that no filter names";
+        : "keep metrics that no filter matches";
     prefix_filter "telemetry.prefix_filter" List "" reload
-        : "+ or - and the start of metrics to keep or drop";
+        : "metric prefixes to keep (+) or drop (-)";
     prometheus_retention "telemetry.prometheus_retention_time" Duration "0s"
-        : "how long metrics are offered to Prometheus, 0 for not";
+        : "how long metrics are offered to Prometheus, 0 to disable";
     statsd_address "telemetry.statsd_address" Text "" : "statsd to send metrics to";
     statsite_address "telemetry.statsite_address" Text "" : "statsite to send metrics to";
     dogstatsd_addr "telemetry.dogstatsd_addr" Text ""
@@ -98,14 +98,16 @@ settings! { TelemetryConfig "Which metrics are reported, and where."
     dogstatsd_tags "telemetry.dogstatsd_tags" List "" : "tags of metrics sent to DogStatsD";
     enable_host_metrics "telemetry.enable_host_metrics" Bool "false"
         : "also report the host's metrics";
-    "telemetry.disable_per_tenancy_usage_metrics" Bool "false" : "report usage in all only";
+    "telemetry.disable_per_tenancy_usage_metrics" Bool "false" : "report only total usage";
     "telemetry.retry_failed_connection" Bool "true" : "try again when a collector does not answer";
     "telemetry.disable_compat_1.9" Bool "true" : "has no effect";
-    "telemetry.certificate.enabled" Bool "true" : "watch when certificates end";
-    "telemetry.certificate.cache_duration" Duration "5m" : "how long the end is remembered";
-    "telemetry.certificate.critical_threshold_days" Count "7" : "days left for an error";
-    "telemetry.certificate.warning_threshold_days" Count "30" : "days left for a warning";
-    "telemetry.certificate.info_threshold_days" Count "90" : "days left for a note";
+    "telemetry.certificate.enabled" Bool "true" : "monitor certificate expiry";
+    "telemetry.certificate.cache_duration" Duration "5m" : "how long an expiry date is cached";
+    "telemetry.certificate.critical_threshold_days" Count "7"
+        : "days before expiry to log an error";
+    "telemetry.certificate.warning_threshold_days" Count "30"
+        : "days before expiry to log a warning";
+    "telemetry.certificate.info_threshold_days" Count "90" : "days before expiry to log a notice";
     "telemetry.certificate.exclude_auto_renewable" Bool "false"
         : "leave out certificates that are renewed on their own";
     "telemetry.circonus_api_app" Text "" : "Circonus: name of the application";
@@ -131,7 +133,7 @@ settings! { AutopilotConfig "The settings of autopilot that a new cluster gets."
     max_trailing_logs "autopilot.max_trailing_logs" Count "250"
         : "a server that is further behind is unhealthy";
     min_quorum "autopilot.min_quorum" Count "0"
-        : "remove no voter if fewer would run; 0 for 3 or bootstrap_expect";
+        : "minimum number of running voters to keep; 0 for 3 or bootstrap_expect";
     server_stabilization_time "autopilot.server_stabilization_time" Duration "10s"
         : "how long a new server must be healthy before it votes";
     redundancy_zone_tag "autopilot.redundancy_zone_tag" Text "" no_effect
@@ -144,10 +146,10 @@ settings! { AutopilotConfig "The settings of autopilot that a new cluster gets."
 
 settings! { BackupConfig "The backups that the leader makes."
     interval "backup.interval" Duration "1h" reload : "time between two backups, 0 for none";
-    directory "backup.directory" Path "" reload : "folder for the archives";
+    directory "backup.directory" Path "" reload : "directory for the archives";
     command "backup.command" List "" reload
         : "program and its arguments; it gets each archive on its standard input";
-    keep "backup.keep" Count "24" reload : "archives that are kept in the folder, 0 for all";
+    keep "backup.keep" Count "24" reload : "archives that are kept in the directory, 0 for all";
     keep_for "backup.keep_for" Duration "0s" reload : "how long they are kept, 0 for no limit";
     timeout "backup.timeout" Duration "10m" reload : "time limit for one backup";
 }

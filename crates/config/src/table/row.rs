@@ -18,9 +18,9 @@ pub enum KeyType {
     Path,
     /// The name of a log level.
     Level,
-    /// A text that is never shown.
+    /// A string that is never shown.
     Secret,
-    /// A text such as `10s`.
+    /// A string such as `10s`.
     Duration,
     /// Texts; lists of several sources are appended.
     List,
@@ -235,7 +235,7 @@ pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, String> {
             json!({ name: value })
         }
         KeyType::Object | KeyType::Objects | KeyType::Services | KeyType::Checks => {
-            return Err("cannot be given as text".to_owned());
+            return Err("cannot be given as a string".to_owned());
         }
     }))
 }

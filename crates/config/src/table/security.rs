@@ -18,7 +18,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     acl_down_policy "acl.down_policy" Text "extend-cache" guards
         one_of("allow, deny, extend-cache, async-cache")
         : "the policy while no server answers: allow, deny, extend-cache or async-cache";
-    acl_token_ttl "acl.token_ttl" Duration "30s" : "how long a client agent keeps a token's rights";
+    acl_token_ttl "acl.token_ttl" Duration "30s"
+        : "how long a client agent caches a token's permissions";
     acl_policy_ttl "acl.policy_ttl" Duration "30s" : "the same, if it is shorter";
     acl_role_ttl "acl.role_ttl" Duration "30s" : "the same, if it is shorter";
     acl_key_list_policy "acl.enable_key_list_policy" Bool "false" guards
@@ -28,24 +29,25 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "keep tokens set by the API on disk";
     acl_initial_file "acl.initial_file" Path ""
         : "server: first policies and tokens of a new cluster; deleted once they are stored";
-    "acl.tokens.initial_management" Secret "" used : "token with all rights, made by the leader";
-    "acl.tokens.agent" Secret "" used reload : "token a client agent writes its node with";
+    "acl.tokens.initial_management" Secret "" used
+        : "token with all permissions, created by the leader";
+    "acl.tokens.agent" Secret "" used reload : "token a client agent uses to update its node";
     "acl.tokens.agent_recovery" Secret "" used reload
         : "token that manages the agent while no server answers";
-    "acl.tokens.default" Secret "" used reload : "token of requests without one";
+    "acl.tokens.default" Secret "" used reload : "token for requests that carry none";
     "acl.tokens.replication" Secret "" reload : "token that copies from the primary datacenter";
     "acl.tokens.config_file_service_registration" Secret "" used reload
-        : "token that registers services of files";
+        : "token that registers services defined in files";
     "acl.tokens.dns" Secret "" used reload : "token for DNS and load balancers";
     "acl.tokens.managed_service_provider" Objects "" : "only in Consul Enterprise";
     "acl.msp_disable_bootstrap" Bool "false" refused(NO_MSP) : "only in Consul Enterprise";
     "tls.defaults.ca_file" Text "" used reload guards : "CA certificate to check peers with";
     "tls.defaults.ca_path" Text "" used reload guards
-        : "folder of CA certificates to check peers with";
-    "tls.defaults.cert_file" Text "" used reload guards : "own certificate";
-    "tls.defaults.key_file" Text "" used reload guards : "key of the own certificate";
+        : "directory of CA certificates to check peers with";
+    "tls.defaults.cert_file" Text "" used reload guards : "the agent's certificate";
+    "tls.defaults.key_file" Text "" used reload guards : "private key of the agent's certificate";
     "tls.defaults.tls_min_version" Text "TLSv1_2" used reload guards
-        : "lowest version of TLS";
+        : "minimum TLS version";
     "tls.defaults.tls_cipher_suites" Text "" used reload guards
         : "cipher suites, separated by commas";
     "tls.defaults.tls_ecdh_curves" Text "" used reload guards
@@ -102,9 +104,9 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     signs_certificates "auto_encrypt.allow_tls" Bool "false" guards
         : "server: give clients certificates";
     certificate_names "auto_encrypt.dns_san" List ""
-        : "further DNS names of the client's certificate";
+        : "additional DNS names of the client's certificate";
     certificate_addresses "auto_encrypt.ip_san" List ""
-        : "further addresses of the client's certificate";
+        : "additional addresses of the client's certificate";
     "auto_encrypt.token" Secret "" used : "client: token that gets the certificate for a new node";
     "audit.enabled" Bool "false" used guards : "log requests that change or refuse something";
     "audit.reads" Bool "false" used guards : "log all reads too";
@@ -116,19 +118,20 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "auto_config.intro_token_file" Text ""
         : "file that holds the token the client introduces itself with";
     "auto_config.server_addresses" List "" : "servers to get the configuration from";
-    "auto_config.dns_sans" List "" : "further DNS names of the client's certificate";
-    "auto_config.ip_sans" List "" : "further addresses of the client's certificate";
+    "auto_config.dns_sans" List "" : "additional DNS names of the client's certificate";
+    "auto_config.ip_sans" List "" : "additional addresses of the client's certificate";
     "auto_config.authorization.enabled" Bool "false" refused(NO_AUTO_CONFIG)
         : "server: give clients their configuration";
     "auto_config.authorization.static.allow_reuse" Bool "false"
-        : "an introduction may be used again";
+        : "allow an intro token to be reused";
     "auto_config.authorization.static.oidc_discovery_url" Text ""
-        : "where the keys of introductions are found";
+        : "OIDC discovery URL for verifying intro tokens";
     "auto_config.authorization.static.oidc_discovery_ca_cert" Text ""
         : "CA certificate of oidc_discovery_url";
-    "auto_config.authorization.static.jwks_url" Text "" : "where the keys of introductions are";
+    "auto_config.authorization.static.jwks_url" Text "" : "JWKS URL for verifying intro tokens";
     "auto_config.authorization.static.jwks_ca_cert" Text "" : "CA certificate of jwks_url";
-    "auto_config.authorization.static.jwt_validation_pub_keys" List "" : "keys of introductions";
+    "auto_config.authorization.static.jwt_validation_pub_keys" List ""
+        : "public keys for verifying intro tokens";
     "auto_config.authorization.static.jwt_supported_algs" List "" : "signatures that are accepted";
     "auto_config.authorization.static.bound_audiences" List "" : "audiences that are accepted";
     "auto_config.authorization.static.bound_issuer" Text "" : "issuer that is accepted";
@@ -141,7 +144,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "auto_config.authorization.static.not_before_leeway" Duration "0s"
         : "tolerance at the start of validity";
     "auto_config.authorization.static.clock_skew_leeway" Duration "0s"
-        : "tolerance for clocks that differ";
+        : "tolerance for clock skew";
     connect_enabled "connect.enabled" Bool "true" : "certificates and intentions of the mesh";
     "connect.ca_provider" Text "consul" one_of("consul, vault, aws-pca")
         : "who signs certificates: consul, vault or aws-pca";

@@ -8,17 +8,19 @@ settings! { DnsConfig "How DNS answers."
     alt_domain "alt_domain" Text "" flag("alt-domain") : "second DNS domain of the agent";
     allow_stale "dns_config.allow_stale" Bool "true" reload : "answer DNS without a leader";
     stale_max "dns_config.max_stale" Duration "87600h" reload
-        : "without a leader, answer DNS only with data of this age";
+        : "without a leader, answer DNS only with data up to this age";
     node_ttl "dns_config.node_ttl" Duration "0s" reload : "TTL of answers about nodes";
     service_ttl "dns_config.service_ttl" Durations "" reload
         : "TTL of answers about services by name; * for all";
     only_passing "dns_config.only_passing" Bool "false" reload : "leave out services with warnings";
-    udp_answers_max "dns_config.udp_answer_limit" Count "3" reload : "answers to a question by UDP";
+    udp_answers_max "dns_config.udp_answer_limit" Count "3" reload
+        : "maximum number of records in a UDP response";
     a_records_max "dns_config.a_record_limit" Count "0" reload
         : "address records of an answer, 0 for no limit";
-    enable_truncate "dns_config.enable_truncate" Bool "false" reload : "mark answers that were cut";
+    enable_truncate "dns_config.enable_truncate" Bool "false" reload
+        : "set the truncated flag on shortened responses";
     disable_compression "dns_config.disable_compression" Bool "false" reload
-        : "write names in full";
+        : "disable name compression";
     node_meta_txt "dns_config.enable_additional_node_meta_txt" Bool "true" reload
         : "TXT records with the node's meta and its address";
     recursor_strategy "dns_config.recursor_strategy" Text "sequential" reload
@@ -43,14 +45,15 @@ settings! { HttpConfig "How HTTP answers."
     allow_write_from "http_config.allow_write_http_from" Cidrs "" flag("allow-write-http-from")
         guards
         : "networks that may write; all if empty";
-    response_headers "http_config.response_headers" Map "" reload : "headers of every answer";
+    response_headers "http_config.response_headers" Map "" reload
+        : "headers added to every response";
     use_cache "http_config.use_cache" Bool "true"
         : "answer from the agent's cache where a request allows it";
     header_bytes_max "http_config.max_header_bytes" Bytes "0" guards
-        : "bytes of a request's head; 128 KiB if 0";
-    "http_config.read_header_timeout" Duration "10s" : "time limit for a request's head";
+        : "maximum size of request headers, in bytes; 128 KiB if 0";
+    "http_config.read_header_timeout" Duration "10s" : "time limit for request headers";
     "http_config.read_timeout" Duration "30s" : "time limit for a request";
-    "http_config.write_timeout" Duration "30s" : "time limit for an answer";
+    "http_config.write_timeout" Duration "30s" : "time limit for a response";
     "http_config.idle_timeout" Duration "120s" : "time limit between two requests";
     disable_unprintable_char_filter "disable_http_unprintable_char_filter" Bool "false" guards
         : "accept paths with unprintable characters";
@@ -67,13 +70,13 @@ settings! { ChecksConfig "Services and checks of this agent."
     enable_scripts "enable_script_checks" Bool "false" flag("enable-script-checks") guards
         : "checks may run programs";
     enable_local_scripts "enable_local_script_checks" Bool "false"
-        flag("enable-local-script-checks") guards : "checks of files may run programs";
+        flag("enable-local-script-checks") guards : "checks defined in files may run programs";
     "service" Services "" used reload : "one service to register";
     "services" Services "" used reload : "services to register";
     "check" Checks "" used reload : "one check to register";
     "checks" Checks "" used reload : "checks to register";
     "watches" Objects "" used reload : "what to watch, and what to run or call when it changes";
-    "sync" Objects "" used reload : "keeps a folder or a file up to date from keys and services";
+    "sync" Objects "" used reload : "keeps a directory or a file up to date from keys and services";
     "load_balancer" Objects "" used reload : "balances the requests for a service";
     sync_interval "ae_interval" Duration "1m" : "time between full comparisons with the servers";
 }
@@ -82,7 +85,7 @@ settings! { FlapConfig "How checks that keep changing are held."
     enabled "flap.enabled" Bool "false" : "hold checks that keep changing at their worse state";
     penalty "flap.penalty" Count "1000" : "points for each change of a check's state";
     half_life "flap.half_life" Duration "60s" : "the half-life of points";
-    ceiling "flap.ceiling" Count "8000" : "no check has more points";
+    ceiling "flap.ceiling" Count "8000" : "maximum points for a check";
     suppress_threshold "flap.suppress_threshold" Count "2500" : "a check with more points is held";
     reuse_threshold "flap.reuse_threshold" Count "1000"
         : "a held check is released at this many points";
@@ -90,7 +93,7 @@ settings! { FlapConfig "How checks that keep changing are held."
 
 settings! { UiConfig "The UI."
     enabled "ui_config.enabled" Bool "false" dev("true") flag("ui") : "serve the UI";
-    dir "ui_config.dir" Text "" flag("ui-dir") : "folder from which the UI's files are served";
+    dir "ui_config.dir" Text "" flag("ui-dir") : "directory from which the UI's files are served";
     is_read_only "ui_config.read_only" Bool "false" reload : "hide the UI's buttons that write";
     content_path "ui_config.content_path" Text "/ui/" flag("ui-content-path") : "path of the UI";
     "ui_config.metrics_provider" Text "" reload : "where the UI finds metrics";
@@ -110,21 +113,23 @@ settings! { UiConfig "The UI."
 
 settings! { LimitsConfig "What clients may ask for."
     http_conns_per_client_max "limits.http_max_conns_per_client" Count "200" reload guards
-        : "HTTP connections of one address";
+        : "HTTP connections per address";
     https_handshake_timeout "limits.https_handshake_timeout" Duration "5s" guards
-        : "time limit of a TLS handshake by HTTPS";
+        : "time limit for an HTTPS handshake";
     "limits.rpc_handshake_timeout" Duration "5s"
         : "time limit of a handshake within the cluster";
     "limits.rpc_client_timeout" Duration "60s" reload
         : "time a request within the cluster may take";
     agents_per_address_max "limits.rpc_max_conns_per_client" Count "0" reload
-        : "connections of client agents with one address to a server, 0 for no limit";
+        : "client agent connections to a server per address, 0 for no limit";
     agent_requests_per_s "limits.rpc_rate" Float "-1" reload
         : "requests per second of a client agent to servers, -1 for no limit";
     agent_requests_at_once "limits.rpc_max_burst" Count "1000" reload
-        : "requests at once of a client agent to servers";
-    kv_value_bytes_max "limits.kv_max_value_size" Bytes "524288" guards : "bytes of a value in KV";
-    txn_bytes_max "limits.txn_max_req_len" Bytes "524288" guards : "bytes of a transaction";
+        : "burst size for a client agent's requests to servers";
+    kv_value_bytes_max "limits.kv_max_value_size" Bytes "524288" guards
+        : "maximum size of a KV value, in bytes";
+    txn_bytes_max "limits.txn_max_req_len" Bytes "524288" guards
+        : "maximum size of a transaction, in bytes";
     request_mode "limits.request_limits.mode" Text "disabled"
         one_of("disabled, permissive, enforcing") reload guards
         : "limit of requests on a server: disabled, permissive or enforcing";
@@ -133,7 +138,7 @@ settings! { LimitsConfig "What clients may ask for."
     writes_per_s "limits.request_limits.write_rate" Float "-1" reload guards
         : "writes per second on a server, -1 for no limit";
     "cache.entry_fetch_rate" Float "" reload : "fetches per second of one entry of the cache";
-    "cache.entry_fetch_max_burst" Int "2" reload : "fetches at once of one entry of the cache";
+    "cache.entry_fetch_max_burst" Int "2" reload : "burst size for fetches of one cache entry";
     query_time_default "default_query_time" Duration "300s" flag("default-query-time")
         : "default wait of a blocking query";
     query_time_max "max_query_time" Duration "600s" flag("max-query-time")

@@ -144,7 +144,9 @@ fn math(property: &str, value: &str, entry: &InterfaceAddress) -> Result<Interfa
         return Ok(result);
     }
     if !matches!(lower.as_str(), "address" | "network") {
-        return Err(format!("\"math\" does not know {property:?}, but address, network and mask"));
+        return Err(format!(
+            "\"math\" does not support {property:?}; use address, network or mask"
+        ));
     }
     let number = value.parse::<i64>().ok().filter(|_| value.starts_with(['+', '-']));
     let number =

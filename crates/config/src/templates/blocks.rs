@@ -109,7 +109,7 @@ pub fn of_rfc(number: &str) -> Result<&'static [&'static str], String> {
     found.map(|(_, blocks)| *blocks).ok_or_else(|| {
         let known = BLOCKS.iter().map(|(known, _)| known).filter(|known| **known != u32::MAX);
         let known: Vec<String> = known.map(ToString::to_string).collect();
-        format!("{number:?} is not the number of a known RFC; there are {}", known.join(", "))
+        format!("{number:?} is not the number of a known RFC; choose from {}", known.join(", "))
     })
 }
 

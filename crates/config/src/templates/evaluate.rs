@@ -36,7 +36,7 @@ const DEPTH_MAX: usize = 100;
 
 /// Says that texts and lists take more than [`VALUE_BYTES_MAX`].
 pub(super) fn too_large() -> String {
-    format!("its texts and lists have more than {VALUE_BYTES_MAX} bytes: make it simpler")
+    format!("its strings and lists exceed {VALUE_BYTES_MAX} bytes: make it simpler")
 }
 
 struct Run<'a> {
@@ -62,7 +62,7 @@ enum Flow {
 impl Run<'_> {
     fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, String> {
         if self.depth == DEPTH_MAX {
-            return Err(format!("more than {DEPTH_MAX} blocks are within each other"));
+            return Err(format!("more than {DEPTH_MAX} blocks are nested"));
         }
         self.depth += 1;
         let outer = self.variables.len();

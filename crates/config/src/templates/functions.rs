@@ -65,7 +65,7 @@ pub fn unknown(name: &str) -> String {
     let known = FUNCTIONS.iter().map(|(known, _)| *known);
     let known = known.filter(|known| known.starts_with("Get") == is_source);
     let known: Vec<&str> = known.collect();
-    format!("the function {name:?} is not known; there are {}", known.join(", "))
+    format!("the function {name:?} is not known; choose from {}", known.join(", "))
 }
 
 /// # Errors
@@ -201,7 +201,7 @@ fn slice(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, Stri
 }
 
 fn beyond(at: i64, length: usize) -> String {
-    format!("there is no number {at}: the list has {length}, counted from 0")
+    format!("there is no element {at}: the list has {length}, counted from 0")
 }
 
 /// As in the query of a URL.

@@ -94,7 +94,7 @@ fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), String> {
     }
 }
 
-/// The first token of a text, and the text after it.
+/// The first token of a string, and the text after it.
 fn token(text: &str) -> Result<(TokenKind, &str), String> {
     let sign = |sign| Some((TokenKind::Sign(sign), text.strip_prefix(sign)?));
     if let Some(found) = SIGNS.into_iter().find_map(sign) {
@@ -106,7 +106,7 @@ fn token(text: &str) -> Result<(TokenKind, &str), String> {
     Ok(match first {
         '"' => quoted(after)?,
         '`' => {
-            let (raw, after) = after.split_once('`').ok_or("a \"`\" has no second one")?;
+            let (raw, after) = after.split_once('`').ok_or("a \"`\" is not closed")?;
             (TokenKind::Literal(Value::Text(raw.to_owned())), after)
         }
         '$' => {
@@ -127,7 +127,7 @@ fn token(text: &str) -> Result<(TokenKind, &str), String> {
             };
             (kind, after)
         }
-        '\'' => return Err("text needs double quotes or \"`\", not \"'\"".to_owned()),
+        '\'' => return Err("a string needs double quotes or \"`\", not \"'\"".to_owned()),
         other => return Err(format!("{:?} has no meaning here", other.to_string())),
     })
 }
@@ -164,13 +164,13 @@ fn quoted(text: &str) -> Result<(TokenKind, &str), String> {
     let (mut bytes, mut rest) = (Vec::new(), text.chars());
     loop {
         match rest.next() {
-            None | Some('\n') => return Err("a quote has no second one".to_owned()),
+            None | Some('\n') => return Err("a quote is not closed".to_owned()),
             Some('"') => break,
             Some('\\') => escaped(&mut rest, &mut bytes)?,
             Some(other) => bytes.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    let text = String::from_utf8(bytes).map_err(|_| "quoted text is not UTF-8")?;
+    let text = String::from_utf8(bytes).map_err(|_| "a quoted string is not UTF-8")?;
     Ok((TokenKind::Literal(Value::Text(text)), rest.as_str()))
 }
 

@@ -26,7 +26,7 @@ pub fn is_template(text: &str) -> bool {
     text.contains("{{")
 }
 
-/// A text without its templates.
+/// A string without its templates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expanded {
     pub text: String,

@@ -65,8 +65,8 @@ fn order(key: &str) -> Result<Order, String> {
         "port" => |_, _| Ordering::Equal,
         _ => {
             return Err(format!(
-                "addresses cannot be sorted by {key:?}, but by address, default, name, port, \
-                 private, size and type"
+                "addresses cannot be sorted by {key:?}; use address, default, name, port, \
+                 private, size or type"
             ));
         }
     })

@@ -84,8 +84,8 @@ pub fn parse(template: &str) -> Result<Template, String> {
         Parser { pieces: split(template)?.into_iter(), named: BTreeMap::new(), depth: 0 };
     match parser.nodes()? {
         (nodes, Ending::Text) => Ok(Template { nodes, named: parser.named }),
-        (_, Ending::End) => Err("\"end\" ends nothing".to_owned()),
-        (_, Ending::Else(_)) => Err("\"else\" belongs to nothing".to_owned()),
+        (_, Ending::End) => Err("\"end\" has no matching block".to_owned()),
+        (_, Ending::Else(_)) => Err("\"else\" has no matching block".to_owned()),
     }
 }
 
@@ -110,7 +110,7 @@ impl Parser {
     fn nodes(&mut self) -> Result<(Vec<Node>, Ending), String> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(format!("more than {DEPTH_MAX} blocks are within each other"));
+            return Err(format!("more than {DEPTH_MAX} blocks are nested"));
         }
         let mut nodes = Vec::new();
         let ending = loop {
@@ -186,7 +186,7 @@ impl Parser {
     fn until_end(&mut self) -> Result<Vec<Node>, String> {
         match self.nodes()? {
             (nodes, Ending::End) => Ok(nodes),
-            (_, Ending::Else(_)) => Err("there is an \"else\" too many".to_owned()),
+            (_, Ending::Else(_)) => Err("there is one \"else\" too many".to_owned()),
             (_, Ending::Text) => Err(NO_END.to_owned()),
         }
     }

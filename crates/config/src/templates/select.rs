@@ -35,8 +35,8 @@ pub fn select(
         "rfc" => values.split('|').map(rfc).collect::<Result<_, _>>()?,
         _ => {
             return Err(format!(
-                "addresses cannot be selected by {property:?}, but by address, flags, name, \
-                 network, port, rfc, size and type"
+                "addresses cannot be selected by {property:?}; use address, flags, name, \
+                 network, port, rfc, size or type"
             ));
         }
     };
@@ -90,7 +90,7 @@ fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, String> {
         "unspecified" => |entry| entry.address.is_unspecified(),
         _ => {
             return Err(format!(
-                "{name:?} is not a known flag; there are broadcast, down, forwardable, global \
+                "{name:?} is not a known flag; choose from broadcast, down, forwardable, global \
                  unicast, interface-local multicast, link-local multicast, link-local unicast, \
                  loopback, multicast, point-to-point, unspecified and up"
             ));
@@ -106,7 +106,9 @@ fn types(values: &str, includes: bool) -> Result<Test, String> {
             "ipv4" => IpAddr::is_ipv4,
             "ipv6" => IpAddr::is_ipv6,
             "unix" => |_| false,
-            _ => return Err(format!("{name:?} is not a type: there are IP, IPv4, IPv6 and unix")),
+            _ => {
+                return Err(format!("{name:?} is not a type: choose from IP, IPv4, IPv6 and unix"));
+            }
         })
     };
     let types = values.split('|').map(parse).collect::<Result<Vec<_>, _>>()?;

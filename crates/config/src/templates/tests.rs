@@ -96,38 +96,41 @@ fn mistakes_are_named() {
     let cases = [
         ("{{ GetPrivateIP", "\"{{\" has no \"}}\""),
         ("{{ }}", "is empty"),
-        ("{{ Nonsense }}", "the function \"Nonsense\" is not known; there are GetAllInterfaces,"),
+        ("{{ Nonsense }}", "the function \"Nonsense\" is not known; choose from GetAllInterfaces,"),
         ("{{ getprivateip }}", "write \"GetPrivateIP\""),
         ("{{ GetPrivateIP | attr \"address\" }}", "use it as in \"{{ GetAllInterfaces | attr"),
         ("{{ GetInterfaceIP }}", "\"GetInterfaceIP\" does not take nothing; use it as in"),
-        ("{{ GetInterfaceIP \"eth0 }}", "a quote has no second one"),
+        ("{{ GetInterfaceIP \"eth0 }}", "a quote is not closed"),
         ("{{ GetInterfaceIP 'eth0' }}", "double quotes"),
         ("{{ GetInterfaceIP “eth0” }}", "\"“\" has no meaning here"),
         ("{{ GetInterfaceIP \"[\" }}", "\"[\" is not a regular expression: unclosed"),
         ("{{ GetInterfaceIP \"\\.\" }}", "write a backslash as \"\\\\\""),
-        ("{{ GetAllInterfaces | include \"x\" \"y\" }}", "cannot be selected by \"x\", but by"),
+        ("{{ GetAllInterfaces | include \"x\" \"y\" }}", "cannot be selected by \"x\"; use"),
         ("{{ GetAllInterfaces | include \"flags\" \"running\" }}", "is not a known flag"),
         ("{{ GetAllInterfaces | include \"type\" \"v4\" }}", "is not a type"),
         ("{{ GetAllInterfaces | include \"size\" \"64\" }}", "include a type of addresses first"),
         ("{{ GetAllInterfaces | include \"network\" \"10\" }}", "is not a network"),
         ("{{ GetAllInterfaces | include \"rfc\" \"1\" }}", "not the number of a known RFC"),
-        ("{{ GetAllInterfaces | sort \"speed\" }}", "cannot be sorted by \"speed\", but by"),
+        ("{{ GetAllInterfaces | sort \"speed\" }}", "cannot be sorted by \"speed\"; use"),
         ("{{ GetAllInterfaces | unique \"type\" }}", "is not \"address\" or \"name\""),
         ("{{ GetAllInterfaces | limit -1 }}", "\"limit\" cannot be -1"),
         ("{{ GetAllInterfaces | offset 16 }}", "the list, which has 15 addresses"),
         ("{{ GetAllInterfaces | math \"address\" \"5\" }}", "begins with \"+\" or \"-\""),
-        ("{{ GetAllInterfaces | attr \"mac\" }}", "addresses have no property \"mac\", but"),
+        (
+            "{{ GetAllInterfaces | attr \"mac\" }}",
+            "addresses have no property \"mac\"; choose from",
+        ),
         ("{{ GetAllInterfaces | join \"broadcast\" \" \" }}", "of the other family"),
         ("{{ $x }}", "the variable \"$x\" has no value"),
         ("{{ if true }}", "a block has no \"{{ end }}\""),
-        ("{{ end }}", "\"end\" ends nothing"),
+        ("{{ end }}", "\"end\" has no matching block"),
         ("{{ GetPrivateIP ) }}", "\")\" is not expected here"),
         ("{{ (GetPrivateIP }}", "a parenthesis is not closed"),
         ("{{ eq 1 \"a\" }}", "cannot be compared"),
         ("{{ GetPrivateIP.Name }}", "has no field \".Name\""),
         (
             "{{ define \"a\" }}{{ template \"a\" }}{{ end }}{{ template \"a\" }}",
-            "within each other",
+            "blocks are nested",
         ),
         ("{{ range GetPrivateIP }}{{ end }}", "\"range\" needs addresses"),
         ("{{ printf \"%9999d\" 1 }}", "a width of 9999"),
@@ -174,7 +177,7 @@ fn texts_and_lists_cannot_grow_without_an_end() {
         format!("{mega}{{{{ $b := print $a $a }}}}{{{{ . | join \"name\" $b }}}}"),
     ] {
         let error = expand(&template, &machine()).unwrap_err();
-        assert!(error.contains("texts and lists have more than"), "{error}");
+        assert!(error.contains("strings and lists exceed"), "{error}");
     }
 }
 

@@ -27,7 +27,7 @@ impl Value {
         }
     }
 
-    /// The memory of a text or a list, about.
+    /// The memory of a string or a list, about.
     pub fn bytes(&self) -> usize {
         match self {
             Value::Text(text) => text.len(),

@@ -145,7 +145,7 @@ fn long_and_many_unknown_keys_take_no_time_and_little_text() {
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (&**name, &**text)).collect();
     let error = agent(&["-config-dir=d"], &files).unwrap_err().to_string();
     assert_eq!(error.matches("invalid config key").count(), 5_000);
-    assert_eq!(error.matches("no known key is like it").count(), 100);
+    assert_eq!(error.matches("no known key is similar").count(), 100);
 }
 
 #[test]
@@ -416,7 +416,7 @@ fn files_are_read_as_people_save_them() {
             assert_eq!(read(name, &bytes), Ok(("a".to_owned(), String::new())), "{name} {bytes:?}");
         }
     }
-    let encoding = "line 2 is not in UTF-8: save the file in the encoding UTF-8";
+    let encoding = "line 2 is not in UTF-8: save the file as UTF-8";
     let (name, warning) = read("a.json", b"{\"node_name\":\n\"caf\xe9\"}").unwrap();
     assert_eq!((&*name, warning), ("caf\u{fffd}", format!("a.json: {encoding}")));
     let refusal = read("a.hcl", b"\nnode_name = \"caf\xe9\"").unwrap_err().to_string();
@@ -695,7 +695,7 @@ fn flags_are_validated_like_files() {
         (
             &["-dev", "-hcl", "nosuch = 1"],
             "failed to parse -hcl[0]: 1 error occurred:\n\t* invalid config key nosuch, at \
-             -hcl[0]:1:1; no known key is like it",
+             -hcl[0]:1:1; no known key is similar",
         ),
     ];
     for (line, complaint) in cases {

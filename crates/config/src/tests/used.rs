@@ -238,7 +238,7 @@ fn difference(
     fields.filter(|field| field.name != "settings").collect()
 }
 
-/// A line of HCL that gives the key another value than its default.
+/// A line of HCL that gives the key a value other than its default.
 pub fn fragment(row: &Row) -> String {
     if let Some((_, hcl)) = VALUES.iter().find(|(key, _)| *key == row.key) {
         return (*hcl).to_owned();

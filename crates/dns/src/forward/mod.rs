@@ -135,16 +135,16 @@ impl Forwarder {
                         found = Some(answer);
                         break;
                     }
-                    debug!(%server, code, "a recursor refused a question");
+                    debug!(%server, code, "a recursor refused a query");
                 }
                 Err(error) => debug!(%server, %error, "a recursor did not answer"),
             }
         }
         if self.is_failing.swap(is_failing, Ordering::Relaxed) != is_failing {
             if is_failing {
-                warn!(?servers, "no recursor answers: names of other domains are not resolved");
+                warn!(?servers, "no recursor answers: names in other domains are not resolved");
             } else {
-                info!("recursors answer again: names of other domains are resolved");
+                info!("recursors answer again: names in other domains are resolved");
             }
         }
         found

@@ -58,7 +58,7 @@ fn a_list_of_members_that_comes_twice_is_refused() {
         let mut repeated = [&bytes[..], field].concat();
         // The number of fields.
         repeated[1] += 1;
-        assert_eq!(SerfState::decode(&repeated), Err(WireError::Malformed("a list comes twice")));
+        assert_eq!(SerfState::decode(&repeated), Err(WireError::Malformed("a list appears twice")));
     }
 }
 

@@ -330,7 +330,7 @@ fn another_spelling_of_a_name_does_not_join() {
     world.join(at, 0);
     world.run(seconds(5.0));
     let (_, reason) = &world.nodes[at].joins[0].failures[0];
-    assert_eq!(reason, "the node refuses: N1 has the same name as n1, in another spelling");
+    assert_eq!(reason, "the node refuses: N1 has the same name as n1, apart from case");
     assert_eq!(world.nodes[0].pool.members().count(), 3);
 }
 
@@ -573,7 +573,7 @@ fn other_pools_change_nothing() {
     // Those who could know it learn the reason.
     let reason = |at: usize| world.nodes[at].joins[0].failures[0].1.clone();
     assert!(reason(3).contains("this agent has no key"), "{}", reason(3));
-    assert!(reason(2).contains("another gossip key"), "{}", reason(2));
+    assert!(reason(2).contains("a different gossip key"), "{}", reason(2));
     assert_eq!(reason(1), "closed");
 }
 

@@ -17,19 +17,19 @@ mod tests;
 /// Why received bytes are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    #[error("the message is cut off")]
+    #[error("the message is truncated")]
     Truncated,
     #[error("the message is malformed: {0}")]
     Malformed(&'static str),
     #[error("the message has the type {0}, which this agent does not know")]
     UnknownType(u8),
-    #[error("the sender is in a pool with another label")]
+    #[error("the sender is in a pool with a different label")]
     OtherLabel,
     #[error("the sender does not encrypt, but this agent has a key")]
     NotEncrypted,
     #[error("the sender encrypts, but this agent has no key")]
     NoKey,
-    #[error("the sender has another gossip key; compare encrypt with `tribune keyring -list`")]
+    #[error("the sender has a different gossip key; compare encrypt with `tribune keyring -list`")]
     OtherKey,
 }
 

@@ -179,7 +179,7 @@ impl<'a> SerfState<'a> {
 
 /// A list that comes again would add to the first one, without a limit.
 fn refuse_repeated<T>(list: &[T]) -> Result<(), WireError> {
-    if list.is_empty() { Ok(()) } else { Err(WireError::Malformed("a list comes twice")) }
+    if list.is_empty() { Ok(()) } else { Err(WireError::Malformed("a list appears twice")) }
 }
 
 /// Members that have left are listed for a day, so there are more of them than nodes.

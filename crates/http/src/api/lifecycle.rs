@@ -44,7 +44,8 @@ impl Lifecycle {
         self.open.take(client, self.ending.child_token())
     }
 
-    /// Waits for a change of data or rights. False if the deadline passes or the agent stops first.
+    /// Waits for a change of data or permissions. False if the deadline passes or the agent stops
+    /// first.
     pub async fn changed<T>(
         &self,
         deadline: Instant,

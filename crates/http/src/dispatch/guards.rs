@@ -27,7 +27,9 @@ pub(crate) fn action(
         return forbidden(messages::ENDPOINT_BLOCKED);
     }
     if api.config.security.is_hardened && !call.params.get("token").is_empty() {
-        return forbidden("a hardened agent takes no token in the URL: use X-Consul-Token");
+        return forbidden(
+            "a hardened agent does not accept a token in the URL: use X-Consul-Token",
+        );
     }
     let writes = !matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
     if writes && !may_write(api, call.transfer.client) {

@@ -66,7 +66,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 /// An event passes no server, and starts programs on other nodes. So neither the settings of this
-/// agent nor the rights that it remembers suffice.
+/// agent nor the permissions that it remembers suffice.
 async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
     let has_acl = |member: &gossip::Member| {
         member.tags.get(ROLE) == Some(ROLE_SERVER) && member.tags.get("acls") == Some("1")
@@ -83,7 +83,9 @@ async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpEr
 }
 
 fn too_long(bytes: usize) -> String {
-    format!("the event has {bytes} bytes with its name and filters, of at most {EVENT_BYTES_MAX}")
+    format!(
+        "the event has {bytes} bytes with its name and filters, but the limit is {EVENT_BYTES_MAX}"
+    )
 }
 
 /// Remembers the events of other agents that concern this one, until the shutdown.
@@ -101,7 +103,7 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             }
             Ok(event) => remember(&api, event).await,
             Err(RecvError::Lagged(lost)) => {
-                tracing::warn!(lost, "this agent missed user events: too many came at a time");
+                tracing::warn!(lost, "this agent missed user events: too many arrived at once");
             }
             Err(RecvError::Closed) => return,
         }

@@ -138,7 +138,7 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     };
     let search = params.get("search").to_owned();
     if search.len() > SEARCH_BYTES_MAX {
-        return Err(HttpError::bad(format!("search has more than {SEARCH_BYTES_MAX} bytes")));
+        return Err(HttpError::bad(format!("search is longer than {SEARCH_BYTES_MAX} bytes")));
     }
     let (first, (offset, limit)) = (ListQuery::of(list), page_range(params)?);
     let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);

@@ -83,7 +83,7 @@ struct Sampling;
 impl Sampling {
     fn start() -> io::Result<Sampling> {
         match &mut *SAMPLES.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(_) => return Err(io::Error::other("another CPU profile is being made")),
+            Some(_) => return Err(io::Error::other("another CPU profile is already running")),
             samples => *samples = Some(Vec::with_capacity(WAITING_MAX)),
         }
         let sampling = Sampling;

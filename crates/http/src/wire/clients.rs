@@ -62,7 +62,7 @@ const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\n\
 /// The response when all clients together have too many connections.
 const TOO_MANY_IN_ALL: &str = "HTTP/1.1 503 Service Unavailable\r\n\
     Content-Type: text/plain\r\nConnection: close\r\nRetry-After: 1\r\n\r\n\
-    too many connections in all: the agent may open no more files (ulimit -n)\n";
+    too many connections in total: the agent cannot open more files (ulimit -n)\n";
 
 #[cfg(test)]
 mod tests {

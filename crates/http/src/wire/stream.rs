@@ -153,7 +153,7 @@ impl Heads {
         let new = || self.budget.reservation(transfer);
         match self.reservation.get_or_insert_with(new).grow_to(self.bytes) {
             true => Ok(()),
-            false => Err(io::Error::other("too many long request heads at a time")),
+            false => Err(io::Error::other("too many large request headers at a time")),
         }
     }
 }

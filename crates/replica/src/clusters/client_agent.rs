@@ -456,7 +456,7 @@ mod tests {
             numbers.iter().map(|number| ([10, 0, 0, *number], 8300).into()).collect()
         };
         assert_eq!(own_cluster.foreign_addresses, foreign(&[0, 1]));
-        // The new server of this address has another name than the one that has failed.
+        // The new server of this address has a name other than the one that has failed.
         let successor = pool(&[("c0", A), ("s4", A)]).remove("s4").unwrap();
         members.insert("s4".into(), successor);
         own_cluster.update(&members, "dc1");

@@ -1,7 +1,7 @@
 //! Prepares a command for the log. Every server must get the same result from an entry, so applying
 //! it cannot use a clock or random numbers. The leader settles such things beforehand: it checks
-//! the command against the caller's rights and its own data, such as lock delays, and adds ids and
-//! the time.
+//! the command against the caller's permissions and its own data, such as lock delays, and adds ids
+//! and the time.
 //!
 //! Wall time and random values enter the log only here.
 

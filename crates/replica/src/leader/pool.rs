@@ -58,7 +58,7 @@ pub enum PoolStatus {
 }
 
 impl PoolMember {
-    /// False if it says that it belongs to another cluster than this one.
+    /// False if it says that it belongs to a cluster other than this one.
     pub(crate) fn may_be_of(&self, cluster: uuid::Uuid) -> bool {
         cluster.is_nil() || self.cluster.cluster().is_none_or(|known| known.id == cluster)
     }

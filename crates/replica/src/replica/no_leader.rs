@@ -66,8 +66,8 @@ fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) 
     NoLeaderCause::TooFew { expected, found }
 }
 
-/// Names the voters that do not answer, if the others are no majority. While the voters change, the
-/// earlier ones are needed too.
+/// Names the voters that do not answer, if the others are not a majority. While the voters change,
+/// the earlier ones are needed too.
 fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
     let (view, now) = (replica.log.view(), replica.clock.now());
     let is_unwritable = |id: u64| match view.server(id) {

@@ -38,7 +38,7 @@ pub struct Write {
     pub datacenter: Option<String>,
     /// The interface that received the command.
     pub source: Source,
-    /// Admission checks its rights. The entry has only its accessor.
+    /// Admission checks its permissions. The entry has only its accessor.
     pub caller: Caller,
     /// The address of the client, for the limits of the server that gets it. It is not sent.
     pub client: Option<IpAddr>,
@@ -120,7 +120,7 @@ impl From<SentWrite> for Write {
 pub struct Read {
     /// The datacenter; none is that of this server.
     pub datacenter: Option<String>,
-    /// The server that answers works out its rights.
+    /// The server that answers works out its permissions.
     pub caller: Caller,
     /// The consistency mode.
     pub consistency: Consistency,

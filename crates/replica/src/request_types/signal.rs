@@ -28,7 +28,7 @@ pub enum Signal {
         /// The Raft id of the next leader, if it matters.
         to: Option<u64>,
     },
-    /// Keep the rights that an agent has counted.
+    /// Keep the permissions that an agent has counted.
     ReportUsage(Box<UsageReport>),
     /// Return what all agents have counted for this accessor.
     Usage(String),
@@ -141,7 +141,7 @@ pub struct MemberStatus {
     pub is_alive: bool,
     /// The time since the leader last heard it, in milliseconds.
     pub silence_ms: u64,
-    /// How long it has been healthy, in milliseconds; none if it is not, or if another server than
+    /// How long it has been healthy, in milliseconds; none if it is not, or if a server other than
     /// the leader reports it.
     pub stable_ms: Option<u64>,
 }

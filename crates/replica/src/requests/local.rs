@@ -19,7 +19,7 @@ pub struct LocalServer<W> {
     pub answers: RefCell<AnswerCache<CountedAnswer>>,
     /// The waiting queries.
     pub waiters: RefCell<Waiters<W>>,
-    /// Finds the rights of callers.
+    /// Finds the permissions of callers.
     pub acl: Resolver,
     view: RefCell<Arc<View>>,
 }

@@ -42,7 +42,7 @@ pub trait ServerAccess {
     /// The time in milliseconds since 1970, for tokens that expire.
     fn wall_ms(&self) -> u64;
 
-    /// Finds the rights of callers.
+    /// Finds the permissions of callers.
     fn acl(&self) -> &Resolver;
 
     /// The current role.
@@ -66,8 +66,8 @@ pub enum Wakeup<S> {
     Answer(Arc<S>),
     /// The index of its answer is high enough. The query must compute the answer itself.
     Change,
-    /// The state of this server becomes old, or the query's rights have changed. It begins again
-    /// without a wait, since this state may be older than its client knows.
+    /// The state of this server becomes old, or the query's permissions have changed. It begins
+    /// again without a wait, since this state may be older than its client knows.
     Restart,
 }
 
@@ -84,7 +84,7 @@ pub fn check_datacenter(requested: Option<&str>, own_datacenter: &str) -> Result
     }
 }
 
-/// The rights of a caller, if they allow a query.
+/// The permissions of a caller, if they allow a query.
 ///
 /// # Errors
 /// If they do not.
@@ -151,7 +151,7 @@ pub fn announce<S: ServerAccess>(
         |event: &Event| matches!(event, Event::Acl { changes_rights: true } | Event::Reset);
     if server.acl().settings.is_enabled && events.iter().any(changes_rights) {
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // A group may have its rights from a newer state than that of the events.
+        // A group may have its permissions from a newer state than that of the events.
         let newest = server.view();
         let has_changed = |rights| !server.acl().still_hold(&newest, rights, server.wall_ms());
         for group in groups.iter().filter(|group| has_changed(&group.rights)) {

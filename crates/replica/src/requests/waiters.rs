@@ -17,7 +17,7 @@ use crate::requests::answer_cache::query_bytes;
 #[derive(Debug)]
 pub struct Waiters<W> {
     groups: BTreeMap<u64, Group<W>>,
-    /// With the accessor: tokens with equal rights lose them one by one.
+    /// With the accessor: tokens with equal permissions lose them one by one.
     by_query: BTreeMap<((Query, Rights), String), u64>,
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
     /// The number of groups that wait for a prefix of each length. Only these lengths are looked

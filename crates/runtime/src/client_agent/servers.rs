@@ -40,7 +40,7 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
                 cluster = before.map(tracing::field::display),
                 successor = own_cluster.id().map(tracing::field::display),
                 "no server of this agent's cluster answers, and retry_join leads to another one: \
-                 the agent uses that until a server of its cluster is back"
+                 the agent uses that cluster until a server of its cluster is back"
             );
         } else if before.is_some_and(|id| {
             !id.is_temporary && own_cluster.id().is_some_and(|current| current.id != id.id)

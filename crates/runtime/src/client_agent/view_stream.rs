@@ -1,5 +1,5 @@
-//! One stream of the feed from a server, for a view or for the rights of a token. After a loss it
-//! goes on at the next server, from the position that it has reached.
+//! One stream of the feed from a server, for a view or for the permissions of a token. After a loss
+//! it goes on at the next server, from the position that it has reached.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,10 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
                     copies.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
                 }
                 Err(error) => {
-                    tracing::debug!(?topic, %error, "no view for now: servers answer its reads");
+                    tracing::debug!(
+                        ?topic, %error,
+                        "no local view for now: its reads go to the servers"
+                    );
                     copies.views.refuse(moment.now, &id);
                 }
             }

@@ -28,7 +28,7 @@ const PREFILL_BYTES: usize = 4 << 10;
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
 
 /// A clonable handle of one directory. Clones share the open files, so a snapshot can be written on
-/// another thread than the log.
+/// a thread other than the log.
 #[derive(Debug, Clone)]
 pub struct FileDisk {
     shared: Arc<Shared>,
@@ -312,7 +312,7 @@ impl Disk for FileDisk {
     }
 }
 
-/// True if a path leads to a file. After another error than a missing one, nobody knows.
+/// True if a path leads to a file. After an error other than a missing one, nobody knows.
 fn is_same(statuses: [io::Result<Status>; 2]) -> bool {
     match statuses {
         [Ok(there), Ok(opened)] => there.id == opened.id,

@@ -54,7 +54,7 @@ pub(crate) fn write_cached(file: &Path, value: &impl Serialize) {
 fn read_up_to(file: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
     match fs::symlink_metadata(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Ok(found) if !found.is_file() => Err(io::Error::other("it is not a plain file")),
+        Ok(found) if !found.is_file() => Err(io::Error::other("it is not a regular file")),
         Ok(found) if found.len() > bytes_max => Err(io::Error::other("it is too long")),
         _ => fs::read(file).map(Some),
     }

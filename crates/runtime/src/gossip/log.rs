@@ -83,7 +83,7 @@ impl Log {
     /// Such an agent goes on trying, so it is named only once.
     fn not_allowed(&mut self, address: IpAddr, setting: &str) {
         if self.not_allowed.len() >= NOT_ALLOWED_MAX || !self.not_allowed.insert(address) {
-            return debug!(%address, "ignored gossip of an address that is not allowed");
+            return debug!(%address, "ignored gossip from an address that is not allowed");
         }
         warn!(
             %address,

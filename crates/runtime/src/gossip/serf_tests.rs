@@ -46,7 +46,7 @@ impl Serf {
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     }
 
-    /// Waits until the line of a member contains a text.
+    /// Waits until the line of a member contains a string.
     fn wait_for(&self, name: &str, text: &str) {
         let deadline = Instant::now() + TIME_MAX;
         loop {

@@ -122,8 +122,8 @@ pub(super) async fn exchange(
     };
     result.map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => {
-            "it closed the connection without an answer: it may be in a pool with another label \
-             or key"
+            "it closed the connection without an answer: it may be in a pool with a different \
+             label or key"
                 .to_owned()
         }
         _ => error.to_string(),

@@ -72,7 +72,8 @@ impl Driver {
                     }
                     Err(error) => error!(
                         %error,
-                        "a check or a write of this agent ended by a bug: restart the agent"
+                        "a check or a write of this agent crashed because of a bug: restart the \
+                         agent"
                     ),
                 },
                 followed = self.watches.next(), if !self.watches.is_empty() => {
@@ -161,7 +162,7 @@ impl Driver {
             let began = Instant::now();
             let found = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| ProbeOutcome {
                 status: CheckStatus::Critical,
-                output: "probe did not end in its time".to_owned(),
+                output: "probe did not finish in time".to_owned(),
             });
             Input::Probed(Box::new(ProbeResult {
                 check,
@@ -194,7 +195,7 @@ impl Driver {
                 Err(error) => {
                     warn!(
                         %error,
-                        "cannot write services and checks to the catalog: the agent tries again"
+                        "cannot write services and checks to the catalog: the agent will retry"
                     );
                     WriteResult::Failed
                 }
@@ -213,7 +214,7 @@ impl Driver {
                 // Without the directory, the agent says so once.
                 warn!(
                     %error, data_dir = ?disk.root(),
-                    "cannot save the registered services and checks: the agent tries again"
+                    "cannot save the registered services and checks: the agent will retry"
                 );
             }
             Input::Persisted(saved.map_err(|error| error.to_string()))
@@ -234,7 +235,7 @@ impl Driver {
                     warn!(
                         %error,
                         "cannot read the services and checks of this node from the catalog: the \
-                         agent tries again"
+                         agent will retry"
                     );
                     Input::CatalogUnavailable
                 }

@@ -51,7 +51,10 @@ impl NodeWatches {
         let (target, found) = match self.tasks.join_next().await {
             Some(Ok(ended)) => ended,
             Some(Err(error)) => {
-                warn!(%error, "the read of another node for an alias check ended by a bug");
+                warn!(
+                    %error,
+                    "the read of another node for an alias check crashed because of a bug"
+                );
                 return Vec::new();
             }
             None => return Vec::new(),

@@ -108,7 +108,7 @@ pub(super) fn note(note: Note) {
         Note::Held { check, points } => {
             warn!(%check, points, "check changes too often: it keeps its worse status for now");
         }
-        Note::Released { check } => info!(%check, "check is stable again: its real status counts"),
+        Note::Released { check } => info!(%check, "check is stable again: its real status applies"),
         Note::CheckReplaced { check, from, by } => replaced(&check, &from, &by),
         Note::CheckRedefined { check, changed } => {
             info!(%check, changed = changed.join(", "), "check registration changed");
@@ -146,7 +146,7 @@ pub(super) fn note(note: Note) {
         Note::NameTaken { address } => {
             warn!(
                 %address,
-                "another agent has the name of this one, so this one's services are not in the \
+                "another agent has the same node name, so this one's services are not in the \
                  catalog: change node_name"
             );
         }

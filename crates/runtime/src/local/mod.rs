@@ -141,10 +141,10 @@ impl Local {
         self.request_with(request, Rights::All).await
     }
 
-    /// The same for a client with these rights.
+    /// The same for a client with these permissions.
     ///
     /// # Errors
-    /// Also if a right is missing.
+    /// Also if a permission is missing.
     pub async fn request_with(&self, request: Request, rights: Rights) -> Result<(), RequestError> {
         self.send(|answer| Message::Request(request, rights, answer)).await?
     }

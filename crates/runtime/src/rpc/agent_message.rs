@@ -106,7 +106,7 @@ pub(crate) struct AgentRead {
     pub seen_at: u64,
 }
 
-/// The begin of an answer, or of a part of one. The content follows.
+/// The start of an answer, or of a part of one. The content follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AnswerHead {
     /// As in the request.
@@ -163,7 +163,7 @@ pub(crate) const PART_BYTES: usize = 64 << 10;
 /// The format that this program writes.
 const FORMAT: u8 = 1;
 
-/// The bytes of a message or of its begin.
+/// The bytes of a message or of its start.
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
     // Most are short.
     let mut bytes = Vec::with_capacity(64);
@@ -182,7 +182,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Messa
     }
 }
 
-/// Reads the begin of a message back, and returns it with the rest.
+/// Reads the start of a message back, and returns it with the rest.
 ///
 /// # Errors
 /// If the format is unknown, or the bytes do not begin with a message.

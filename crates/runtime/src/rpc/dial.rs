@@ -118,7 +118,7 @@ async fn end(stream: &TcpStream) -> io::Error {
     loop {
         match stream.readable().await.and_then(|()| stream.try_read(&mut [0])) {
             Ok(0) => return io::Error::other("it closed the connection"),
-            Ok(_) => return io::Error::other("it broke the protocol"),
+            Ok(_) => return io::Error::other("it violated the protocol"),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return error,
         }

@@ -98,8 +98,9 @@ async fn receive(
         // The agent tries another server if this one has no time.
         Work::Agent(first) => {
             let passed = shared.agents.try_send(ClientConnection { stream, session, first });
-            passed
-                .map_err(|_| io::Error::other("too many client agents wait, or this server stops"))
+            passed.map_err(|_| {
+                io::Error::other("too many client agents are waiting, or this server is stopping")
+            })
         }
     }
 }
@@ -119,13 +120,13 @@ async fn receive_messages(
                 tracing::debug!(to = received.message.to, "ignored a message to another server");
             }
             Ok(received) => shared.replica.send(ReplicaJob::Received(received)),
-            Err(error) if is_reported => tracing::debug!(%error, "ignored a message of a server"),
+            Err(error) if is_reported => tracing::debug!(%error, "ignored a message from a server"),
             Err(error) => {
                 is_reported = true;
                 tracing::warn!(
                     %address,
                     %error,
-                    "cannot read a message of a server: do both run the same version?"
+                    "cannot read a message from a server: do both run the same version?"
                 );
             }
         }

@@ -41,7 +41,7 @@ impl ClientConnections {
             let place = place.and_then(|place| match agents.len() < AGENTS_MAX {
                 true => Ok(place),
                 false => {
-                    Err(format!("this server serves {AGENTS_MAX} agents already. Add servers"))
+                    Err(format!("this server already serves {AGENTS_MAX} agents. Add servers"))
                 }
             });
             let (server, memory, reports) = (server.clone(), memory.clone(), reports.clone());
@@ -49,7 +49,7 @@ impl ClientConnections {
             match place {
                 Ok(place) => drop(agents.spawn(async move {
                     if let Err(error) = visit.serve(connection).await {
-                        tracing::debug!(%address, %error, "lost the connection of a client agent");
+                        tracing::debug!(%address, %error, "lost the connection to a client agent");
                     }
                     drop(place);
                 })),
@@ -106,7 +106,7 @@ impl Visit {
         let own_datacenter = &self.server.profile.datacenter;
         match &session.admitted {
             _ if !is_same_datacenter(datacenter, own_datacenter) => Some(format!(
-                "its datacenter is {datacenter:?}, that of the server {own_datacenter:?}"
+                "its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}"
             )),
             Some((_, PeerRole::Node(certificate))) if !built_in::is_of_node(certificate, node) => {
                 Some(format!("its certificate is not for the node {node:?}"))

@@ -13,7 +13,7 @@ use tribune_state::{
 use super::Server;
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Signal};
 
-/// The rights of a caller by the state of this server.
+/// The permissions of a caller by the state of this server.
 pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
     let shared = &server.shared;
     shared.acl().rights(&shared.view(), caller, || shared.wall_ms()).ok()
@@ -43,8 +43,8 @@ pub(super) fn refuse_bootstrap(server: &Server, command: &Command) -> Option<Ref
     let primary = server.profile.calls.other_primary.as_ref()?;
     matches!(command, Command::Acl(AclCommand::Bootstrap { .. })).then(|| {
         Refusal::Invalid(format!(
-            "no bootstrap while primary_datacenter is {primary:?}: this release does not copy its \
-             tokens. Remove that setting, or set acl.tokens.initial_management"
+            "cannot bootstrap while primary_datacenter is {primary:?}: this release does not copy \
+             its tokens. Remove that setting, or set acl.tokens.initial_management"
         ))
     })
 }

@@ -93,7 +93,7 @@ fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Opti
     let life_ms = if is_checked { CHECKED_NOTE_MS } else { OPEN_NOTE_MS };
     let (note, view) =
         (Note { certificate, until_ms: wall_ms() + life_ms, is_checked }, server.view());
-    // A server without a leader may not know that a token has lost its rights.
+    // A server without a leader may not know that a token has lost its permissions.
     let root = view.connect().active().filter(|_| server.contact().known_leader)?;
     let signature = signatures::sign(root, &note)?;
     let keys = ServerKeys::of(view.connect().roots().iter().map(|root| &**root));
@@ -130,7 +130,7 @@ pub(super) async fn sign(server: &Server, request: &CertificateRequest) -> Resul
     let own_datacenter = &server.profile.datacenter;
     if !is_same_datacenter(datacenter, own_datacenter) {
         return Err(format!(
-            "its datacenter is {datacenter:?}, that of the server {own_datacenter:?}"
+            "its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}"
         ));
     }
     let caller = caller.clone().of_client_agent();
@@ -196,7 +196,7 @@ async fn add_node(
         let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
         match cluster.propose(command, Write::of_server()).await.map_err(|why| why.to_string())? {
             Outcome::Acl(_) => {
-                tracing::info!(node, accessor, "made the token of a new node");
+                tracing::info!(node, accessor, "created a token for a new node");
                 return Ok(());
             }
             Outcome::Refused(why) => return Err(why.to_string()),
@@ -204,7 +204,7 @@ async fn add_node(
         }
     }
     Err(format!(
-        "the node name {node:?} is not new; choose another one, or set acl.tokens.agent to a \
+        "the node name {node:?} is already taken; choose another one, or set acl.tokens.agent to a \
          token with node:write for it. If this machine replaces one that was set up in the same \
          way, run `tribune operator readmit {node}`"
     ))

@@ -70,7 +70,7 @@ pub enum DataDirError {
     /// It belongs to Consul.
     #[error(
         "data directory {path:?} belongs to Consul ({file} is in it), whose data Tribune cannot \
-         read: use an empty directory. To take the data along, run `consul snapshot save` while \
+         read: use an empty directory. To migrate the data, run `consul snapshot save` while \
          Consul runs, and `tribune snapshot restore` afterwards"
     )]
     Consul {
@@ -109,7 +109,7 @@ pub enum DataDirError {
     },
     /// The file of registrations is shorter or longer than when the agent ended.
     #[error(
-        "{file:?} is damaged: it has {found} bytes, but had {expected} when the agent ended. \
+        "{file:?} is damaged: it has {found} bytes, but had {expected} when the agent stopped. \
          Restore it from a copy, or start once with -accept-missing={REGISTRATIONS_FILE} to \
          continue with the rest"
     )]
@@ -124,7 +124,7 @@ pub enum DataDirError {
     /// Somebody removed it while the agent ran.
     #[error(
         "{path:?} was removed or truncated while the agent ran: put it back before the next \
-         start, which lacks its data otherwise"
+         start, or its data will be missing"
     )]
     Removed {
         /// The directory, or the part that is missing.

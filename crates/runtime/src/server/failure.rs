@@ -21,7 +21,7 @@ pub enum ServerFailure {
     #[error("the leader's snapshot cannot be loaded: {0}")]
     LeaderSnapshot(#[from] BootError),
     /// A thread panicked.
-    #[error("the {0} thread of the server ended because of a bug")]
+    #[error("the {0} thread of the server stopped because of a bug")]
     Thread(&'static str),
 }
 

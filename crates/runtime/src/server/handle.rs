@@ -96,7 +96,7 @@ impl Server {
         let limit = if is_write { "global/write" } else { "global/read" };
         self.metrics.exceeded.incr(limit);
         let is_refused = verdict == RateVerdict::Refused;
-        tracing::debug!(limit, is_refused, "a request is above limits.request_limits");
+        tracing::debug!(limit, is_refused, "a request exceeds limits.request_limits");
         if is_refused { Err(ClusterError::RateLimited) } else { Ok(()) }
     }
 
@@ -294,13 +294,15 @@ impl Server {
             Ok(_) => {
                 let until = self.shared.now() + LEAVE_MAX;
                 let _ = self.await_role(until, |role| !role.is_member).await;
-                tracing::info!("this server leaves the cluster; its next start brings it back");
+                tracing::info!(
+                    "this server is leaving the cluster; it will rejoin at its next start"
+                );
                 return;
             }
         };
         tracing::warn!(
             why,
-            "this server stops but stays a member of its cluster: start it again, or run \
+            "this server is stopping but remains a member of its cluster: start it again, or run \
              force-leave on another server"
         );
     }

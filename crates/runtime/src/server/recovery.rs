@@ -38,7 +38,7 @@ pub enum RecoverError {
     Lock(#[from] LockError),
     /// Another user owns it.
     #[error(
-        "{path:?} belongs to the user {owner}: run this command as that user, such as by \
+        "{path:?} belongs to the user {owner}: run this command as that user, for example with \
          `sudo -u '#{owner}'`, because the agent must read the new files"
     )]
     Owner {

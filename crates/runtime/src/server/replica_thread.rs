@@ -211,9 +211,14 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
             Effect::Role(role) => {
                 let before = self.shared.set_role(role);
                 match (before.is_leader, role.is_leader) {
-                    (false, true) => tracing::info!(term = role.term, "this server now leads"),
+                    (false, true) => {
+                        tracing::info!(term = role.term, "this server is now the leader")
+                    }
                     (true, false) => {
-                        tracing::warn!(term = role.term, "another server leads now, or none does");
+                        tracing::warn!(
+                            term = role.term,
+                            "another server is now the leader, or there is none"
+                        );
                     }
                     _ => {}
                 }
@@ -234,7 +239,7 @@ impl<D: Disk + Clone + 'static> ReplicaThread<D> {
         let is_replaced = published.events.contains(&Event::Reset)
             || restore(&previous) != restore(&published.view);
         if published.events.contains(&Event::Restored) {
-            tracing::info!("applied the restore of a backup");
+            tracing::info!("restored a backup");
         }
         if requests::publish(&*self.shared, published) {
             let _ = self.notifier.send(());
@@ -330,7 +335,7 @@ fn report(notice: Notice) {
                 DiskHealth::Unwritable => {
                     "a server cannot write its data directory: see its log"
                 }
-                _ => "the disk of a server is full, or almost: free some space there",
+                _ => "the disk of a server is full or almost full: free some space there",
             }
         ),
         Notice::HandsOver(why) => report_hand_over(why),
@@ -343,18 +348,20 @@ fn report(notice: Notice) {
 fn report_hand_over(why: HandOver) {
     match why {
         HandOver::Requested => {
-            tracing::info!("another server is to lead: an operator asked for it")
+            tracing::info!("transferring leadership: an operator asked for it")
         }
-        HandOver::Leaves => tracing::info!("another server is to lead: this one stops or leaves"),
+        HandOver::Leaves => {
+            tracing::info!("transferring leadership: this server is stopping or leaving")
+        }
         HandOver::StalledDisk => tracing::warn!(
-            "another server is to lead: the disk of this one has not finished a write for two \
+            "transferring leadership: this server's disk has not finished a write for two \
              seconds. Check the disk"
         ),
         HandOver::FullDisk => {
-            tracing::warn!("another server is to lead: the disk of this one is full");
+            tracing::warn!("transferring leadership: this server's disk is full");
         }
         HandOver::UnwritableDisk => {
-            tracing::warn!("another server is to lead: this one cannot write its data directory");
+            tracing::warn!("transferring leadership: this server cannot write its data directory");
         }
     }
 }

@@ -48,9 +48,9 @@ pub struct ServerConfig {
     pub joins: bool,
     /// The cluster that this agent remembers, for the case that its log is lost.
     pub remembered_cluster: Option<ClusterId>,
-    /// The factor of Raft's time-outs, from 1 to 10.
+    /// The factor of Raft's timeouts, from 1 to 10.
     pub raft_multiplier: u32,
-    /// Finds the rights of callers.
+    /// Finds the permissions of callers.
     pub acl: Arc<tribune_state::acl::Resolver>,
     /// The registration of this server in the catalog.
     pub own: Register,

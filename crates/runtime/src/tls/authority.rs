@@ -27,11 +27,11 @@ pub(super) const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    #[error("cannot make the certificate: {0}")]
+    #[error("cannot create the certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     #[error("the CA cannot sign: {0}")]
     Unusable(&'static str),
-    #[error("the certificate would end after the year 9999")]
+    #[error("the certificate would expire after the year 9999")]
     TooLong,
     #[error("no peer would accept it: {0}")]
     Refused(String),
@@ -116,7 +116,8 @@ impl Authority {
         };
         let der =
             CertificateDer::pem_slice_iter(certificates).map_while(Result::ok).find(is_of_key);
-        let der = der.ok_or(AuthorityError::Unusable("its file has no CA that fits the key"))?;
+        let der =
+            der.ok_or(AuthorityError::Unusable("its file contains no CA that matches the key"))?;
         let not_after_s = CertificateInfo::parse(&der).map_or(0, |info| info.not_after_s);
         if not_after_s <= OffsetDateTime::now_utc().unix_timestamp() {
             return Err(AuthorityError::Unusable("it has expired"));

@@ -103,7 +103,7 @@ pub fn renew_at_s(not_before_s: i64, not_after_s: i64) -> i64 {
     made_at_s(not_before_s).midpoint(not_after_s)
 }
 
-/// The certificate for a request whose rights are checked.
+/// The certificate for a request whose permissions are checked.
 ///
 /// # Errors
 /// The reason for the agent.
@@ -118,7 +118,7 @@ pub(crate) fn sign(
     }
     if let Some(name) = dns_names.iter().find(|name| !may_be_of_client(name)) {
         return Err(format!(
-            "{name:?} is the name of a server, or no plain DNS name: remove it from \
+            "{name:?} is the name of a server, or is not a plain DNS name: remove it from \
              auto_encrypt.dns_san"
         ));
     }

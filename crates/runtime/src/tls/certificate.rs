@@ -45,7 +45,7 @@ impl CertificateInfo {
         })
     }
 
-    /// The certificates in a text, up to the first damage.
+    /// The certificates in a string, up to the first damage.
     pub fn parse_pem(pem: &[u8]) -> Vec<CertificateInfo> {
         CertificateDer::pem_slice_iter(pem).map_while(|der| Self::parse(&der.ok()?)).collect()
     }

@@ -75,7 +75,7 @@ impl TlsFault {
         let (datacenter, domain) = (labels.next().unwrap_or(""), labels.next().unwrap_or(""));
         match self {
             TlsFault::NoTls => format!(
-                "{who} has no TLS and no certificate, and the server demands both; give it \
+                "{who} has no TLS and no certificate, and the server requires both; give it \
                  ca_file, and a certificate or auto_encrypt"
             ),
             TlsFault::NoCertificate => format!(
@@ -91,8 +91,8 @@ impl TlsFault {
                  replace it and reload"
             ),
             TlsFault::NotServer => format!(
-                "the certificate of {who} lacks the name {server_name}, so it is not that of a \
-                 server; make one with `tribune tls cert create -server -dc={datacenter} \
+                "the certificate of {who} lacks the name {server_name}, so it is not a server \
+                 certificate; create one with `tribune tls cert create -server -dc={datacenter} \
                  -domain={domain}`"
             ),
             TlsFault::Usage => format!(
@@ -114,8 +114,8 @@ impl TlsFault {
             TlsFault::NoAutoEncrypt => {
                 format!("{who} asks for a certificate; set auto_encrypt.allow_tls on the servers")
             }
-            TlsFault::NoCommonSettings => "both have no version, cipher suite or curve of TLS in \
-                 common; compare their tls.internal_rpc"
+            TlsFault::NoCommonSettings => "the two agents have no TLS version, cipher suite or \
+                 curve in common; compare their tls.internal_rpc"
                 .to_owned(),
         }
     }

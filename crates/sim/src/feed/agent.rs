@@ -120,7 +120,7 @@ impl Agent {
         hold("views never go back", before <= Some(position.index), || {
             format!("{topic:?} was at {before:?}")
         })?;
-        // The agent may not know yet that the token has other rights, but it had these, and
+        // The agent may not know yet that the token has other permissions, but it had these, and
         // not only before the last batch of its stream.
         let since = self.told.streamed.get(&StreamId::Token(caller.digest())).map_or(1, |it| it.0);
         let all_rights =

@@ -55,7 +55,7 @@ struct SentWrite {
 /// So many entries with equal content are remembered.
 const EQUAL_MAX: usize = 64;
 
-/// The begin of a key that makes transactions differ. No such key exists.
+/// The start of a key that makes transactions differ. No such key exists.
 const TXN_KEYS: &str = "txn/";
 
 /// The operation that makes the transaction with this number differ from others.

@@ -1,9 +1,9 @@
-//! The rights that each write needs. A write that replaces a row needs the right for the old row
-//! too, and needs the same rights alone as in a transaction.
+//! The permissions that each write needs. A write that replaces a row needs the right for the old
+//! row too, and needs the same permissions alone as in a transaction.
 //!
 //! Source: Consul 2.1 documentation, "ACL Required" of each route; recording acl/denied.
 
-// A new command does not compile until it has its rights.
+// A new command does not compile until it has its permissions.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
@@ -29,7 +29,7 @@ use crate::{Command, Outcome, Refusal, View};
 /// Checks a write before it enters the log. Returns its outcome if it ends here.
 ///
 /// # Errors
-/// If a right is missing.
+/// If a permission is missing.
 pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<Outcome>, Denial> {
     if *rights == Rights::All {
         return Ok(None);
@@ -42,7 +42,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Session(SessionCommand::Destroy(id)) => match view.sessions().get(*id) {
             Some(row) => rights.require(Session.write(&row.node))?,
             None if rights.allows(Session.write("").and_below()) => {}
-            // A caller without rights must not be able to fill the log.
+            // A caller without permissions must not be able to fill the log.
             None => return Ok(Some(Outcome::Flag(true))),
         },
         Command::Catalog(command) => {
@@ -95,7 +95,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
 /// A proxy gets the requests for its destination, so it needs the right for that too.
 ///
 /// # Errors
-/// If a right is missing.
+/// If a permission is missing.
 pub fn may_write_service(rights: &Rights, row: &ServiceRow) -> Result<(), Denial> {
     rights.require(Service.write(&row.service))?;
     if row.kind == KIND_CONNECT_PROXY {
@@ -160,7 +160,7 @@ struct CatalogWrite<'a> {
 }
 
 impl CatalogWrite<'_> {
-    /// The rights for a row that does not exist are unknown, so such a write is refused.
+    /// The permissions for a row that does not exist are unknown, so such a write is refused.
     fn command(&self, command: &CatalogCommand) -> Result<Option<Refusal>, Denial> {
         match command {
             CatalogCommand::Register(register) => self.register(register),

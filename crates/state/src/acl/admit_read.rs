@@ -1,4 +1,5 @@
-//! The rights that each read needs. A read of one named thing is refused; a list leaves rows out.
+//! The permissions that each read needs. A read of one named thing is refused; a list leaves rows
+//! out.
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
 use super::{Access, AclQuery, AclSettings, Denial, Need, Resource, Rights};
@@ -11,10 +12,10 @@ use crate::listing::List;
 use crate::push::PushQuery;
 use crate::session::SessionQuery;
 
-/// Checks a read before it begins, and counts the rights that its rows need.
+/// Checks a read before it begins, and counts the permissions that its rows need.
 ///
 /// # Errors
-/// If a right is missing.
+/// If a permission is missing.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result<(), Denial> {
     let all = |resource: Resource| resource.read("").and_below();

@@ -1,4 +1,4 @@
-//! Turns a caller into its rights. Every request needs this, so the results are kept.
+//! Turns a caller into its permissions. Every request needs this, so the results are kept.
 //!
 //! Invariant: a kept result is used only for a state with the same tokens, roles and policies.
 
@@ -15,7 +15,7 @@ use crate::cache::Cache;
 use crate::level::LEVEL_ACL;
 use crate::{Index, View};
 
-/// The memory for the rights of tokens, and again that for compiled rules.
+/// The memory for the permissions of tokens, and again that for compiled rules.
 const RIGHTS_BYTES_MAX: usize = 32 << 20;
 /// The memory of an entry besides its rules.
 const ENTRY_BYTES: usize = 512;
@@ -33,7 +33,7 @@ impl Resolver {
         Resolver { settings, ..Resolver::default() }
     }
 
-    /// The rights of a caller in a state. `wall_ms` is called only for a token that expires.
+    /// The permissions of a caller in a state. `wall_ms` is called only for a token that expires.
     ///
     /// # Errors
     /// If its token is unknown.
@@ -67,20 +67,20 @@ impl Resolver {
         if is_new { Denial::NotBootstrapped } else { Denial::UnknownToken }
     }
 
-    /// True if rights from an earlier state are the same in this one.
+    /// True if permissions from an earlier state are the same in this one.
     pub fn still_hold(&self, view: &View, rights: &Rights, wall_ms: u64) -> bool {
         let now = |token: &TokenRights| self.rights(view, &token.caller, || wall_ms);
         rights.token().is_none_or(|token| now(token).as_ref() == Ok(rights))
     }
 
-    /// The rights on this agent's own data, from the rules that a server has sent.
+    /// The permissions on this agent's own data, from the rules that a server has sent.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Rights {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
         self.compile(caller, TokenRules { allows_by_default, ..rules })
     }
 
-    /// The rights that these rules give.
+    /// The permissions that these rules give.
     pub fn compile(&self, caller: &Caller, rules: TokenRules) -> Rights {
         let digest = digest(&(&rules.policies, rules.allows_by_default));
         let all = || self.authorizers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,7 +94,7 @@ impl Resolver {
         Rights::Of(Arc::new(TokenRights { caller, rules, digest, authorizer, usage }))
     }
 
-    /// The memory that rights may keep in use.
+    /// The memory that permissions may keep in use.
     pub fn bytes(rights: &Rights) -> usize {
         let Some(token) = rights.token() else { return ENTRY_BYTES };
         let rules = token

@@ -1,6 +1,6 @@
 //! What the sender of a request may do, and the refusal if it may not.
 //!
-//! Invariant: rights cannot be encoded, so that no agent can send a server a verdict.
+//! Invariant: permissions cannot be encoded, so that no agent can send a server a verdict.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::table::compare_by_key;
 
-/// The rights of a caller. Equal ones see the same rows, and may share an answer.
+/// The permissions of a caller. Equal ones see the same rows, and may share an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rights {
     /// Access control is off, or a server works for itself.
@@ -44,7 +44,7 @@ impl Rights {
         Ok(())
     }
 
-    /// Counts a right as used.
+    /// Counts a permission as used.
     pub fn count(&self, need: Need<'_>) {
         if let Some(token) = self.token() {
             token.usage.count(&token.rules.accessor, None, need);
@@ -56,7 +56,7 @@ impl Rights {
         self.token().map(|token| token.authorizer.reason(need)).unwrap_or_default()
     }
 
-    /// The refusal for a right that is missing.
+    /// The refusal for a permission that is missing.
     pub fn denial(&self, need: Need<'_>) -> Denial {
         let (accessor, reason) = (self.accessor().to_owned(), self.reason(need));
         Denial::Missing(Box::new(MissingRight { accessor, need: need.rule(), reason }))
@@ -87,12 +87,12 @@ impl Rights {
         [Resource::Service, Resource::Node].iter().all(|all| self.allows(all.read("").and_below()))
     }
 
-    /// Equal for equal rights. As the key of a cache, it keeps no compiled rules in memory.
+    /// Equal for equal permissions. As the key of a cache, it keeps no compiled rules in memory.
     pub fn id(&self) -> RightsId {
         RightsId(self.token().map(|token| (token.digest, token.caller.is_anonymous())))
     }
 
-    /// The same number for equal rights; 0 only if they need no token.
+    /// The same number for equal permissions; 0 only if they need no token.
     pub fn fingerprint(&self) -> u64 {
         self.token().map_or(0, |token| {
             let hash = u64::from_be_bytes(token.digest.first_chunk().copied().unwrap_or_default());
@@ -134,7 +134,7 @@ impl TokenRules {
     }
 }
 
-/// The rights of one token.
+/// The permissions of one token.
 #[derive(Debug)]
 pub struct TokenRights {
     pub(super) caller: Caller,

@@ -10,7 +10,7 @@ pub struct AclSettings {
     /// True if a list of keys needs the right `list`.
     pub has_key_list_policy: bool,
     pub datacenter: String,
-    /// The leader makes a token with this secret and all rights.
+    /// The leader makes a token with this secret and all permissions.
     pub initial_management: Caller,
     /// The first leader of a new cluster writes these policies and tokens.
     pub initial_rows: Vec<AclRow>,

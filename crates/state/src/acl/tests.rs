@@ -1,4 +1,4 @@
-//! The authorizer against a plain model, and the counts of used rights.
+//! The authorizer against a plain model, and the counts of used permissions.
 
 use proptest::prelude::*;
 

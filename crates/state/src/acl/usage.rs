@@ -1,5 +1,5 @@
-//! Counts which rights each token uses, so that a policy can be written from them. A program may
-//! touch millions of keys: once a token has many names, new ones count for their folder.
+//! Counts which permissions each token uses, so that a policy can be written from them. A program
+//! may touch millions of keys: once a token has many names, new ones count for their folder.
 //!
 //! Invariant: the counts are complete since they last began. At their limit they begin again.
 

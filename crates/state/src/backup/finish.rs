@@ -54,7 +54,7 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     writer.events.extend([Event::Restored, Event::Reset]);
 }
 
-/// Replaces only the tokens, policies and the like.
+/// Replaces only the tokens, policies and so on.
 pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged);

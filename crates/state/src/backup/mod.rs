@@ -51,7 +51,7 @@ pub enum RestoreScope {
     All(Index),
     /// The keys with a prefix.
     Keys(Key),
-    /// Tokens, policies and the like, from a backup with this index.
+    /// Tokens, policies and so on, from a backup with this index.
     Acl(Index),
 }
 

@@ -121,7 +121,7 @@ impl Row {
     /// Refuses numbers that no cluster writes, and that servers could not compute with.
     ///
     /// # Errors
-    /// A text that names the table.
+    /// A string that names the table.
     pub fn check(&self) -> Result<(), String> {
         let is_valid = match self {
             Row::Key(row) => row.lock().lock_index <= INDEX_MAX,

@@ -207,7 +207,7 @@ pub struct CheckRow {
     pub kind: String,
     /// Its interval as a Go duration, empty if it has none.
     pub interval: String,
-    /// Its time-out as a Go duration, empty if it has none.
+    /// Its timeout as a Go duration, empty if it has none.
     pub timeout: String,
     /// The index of its creation.
     pub create_index: Index,

@@ -31,7 +31,7 @@ use crate::query::Query;
 /// One read of the feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FeedQuery {
-    /// Without any, the reader learns only of its rights.
+    /// Without any, the reader learns only of its permissions.
     pub topics: Vec<FeedTopic>,
     /// Where the reader stopped; none for a snapshot.
     pub after: Option<Position>,

@@ -33,7 +33,7 @@ pub(super) enum Step {
 /// The condition of a test.
 #[derive(Debug)]
 pub(super) enum Check {
-    /// A text that is equal.
+    /// A string that is equal.
     EqualText(String),
     EqualBool(bool),
     EqualInt(i128),
@@ -156,7 +156,7 @@ fn misfit(test: &Test) -> FilterError {
     FilterError::Invalid(format!("Invalid match operator {operator:?} for selector {selector:?}"))
 }
 
-/// Why a text is not a number or boolean: the name of Go's function, and its text.
+/// Why a string is not a number or boolean: the name of Go's function, and its text.
 type CoercionError = (&'static str, &'static str);
 
 const SYNTAX: &str = "invalid syntax";

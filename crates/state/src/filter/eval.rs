@@ -43,7 +43,7 @@ struct ValueTest<'a> {
 #[derive(Clone, Copy)]
 enum Test<'a> {
     Check(&'a Check),
-    /// Whether a text is this one.
+    /// Whether a string is this one.
     Is(&'a str),
     /// The text is JSON, and the check is for a value in it.
     Json(&'a Check),

@@ -73,7 +73,7 @@ impl Pattern {
         Ok(Pattern { regex, elements })
     }
 
-    /// True if it matches some part of a text. False if that exceeds the budget.
+    /// True if it matches some part of a string. False if that exceeds the budget.
     pub fn is_match(&self, text: &str, budget: &Budget) -> bool {
         let bytes = u64::try_from(text.len()).unwrap_or(u64::MAX).saturating_add(1);
         budget.spend(self.elements.saturating_mul(bytes)) && self.regex.is_match(text)

@@ -106,7 +106,7 @@ impl<'a> Scanner<'a> {
         self.rest().starts_with(text)
     }
 
-    /// Reads up to a text, without it. False if it is missing.
+    /// Reads up to a string, without it. False if it is missing.
     pub fn until(&mut self, stop: &str) -> bool {
         match self.rest().find(stop) {
             Some(length) => {

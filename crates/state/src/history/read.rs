@@ -24,7 +24,8 @@ pub(crate) fn answer(
     | HistoryQuery::At(target, _)
     | HistoryQuery::Diff { target, .. } = query
     {
-        // This marks the answer as filtered by the rights alone, whether hidden keys exist or not.
+        // This marks the answer as filtered by the permissions alone, whether hidden keys exist or
+        // not.
         filter.shows_all_of(target);
     }
     let versions = |target, (after, before), limit: usize, has_values| {

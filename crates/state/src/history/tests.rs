@@ -1,4 +1,4 @@
-//! The limits of the history, undo, backups and rights. The store restarts after each entry.
+//! The limits of the history, undo, backups and permissions. The store restarts after each entry.
 
 use super::*;
 use crate::acl::{self, Access};

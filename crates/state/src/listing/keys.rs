@@ -1,4 +1,4 @@
-//! The lists of keys: the content of a folder, or the keys whose names or values have a text.
+//! The lists of keys: the content of a folder, or the keys whose names or values have a string.
 
 use std::sync::Arc;
 

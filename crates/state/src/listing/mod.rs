@@ -33,7 +33,7 @@ const PAGE_BYTES_MAX: usize = 512 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ListQuery {
     pub list: List,
-    /// A text that rows must contain, in any case of ASCII letters.
+    /// A string that rows must contain, in any case of ASCII letters.
     pub search: String,
     /// A filter over instances, nodes or checks.
     pub filter: Option<Filter>,
@@ -89,7 +89,7 @@ pub enum ListSource {
 }
 
 impl ListSource {
-    /// It also moves with the rights of tokens.
+    /// It also moves with the permissions of tokens.
     pub(crate) fn index(self, tables: &Tables) -> Index {
         let all = tables.catalog.indexes.all;
         tables.acl.index().max(match self {

@@ -124,7 +124,7 @@ pub(crate) fn answer(
             let all = pushes.rollouts.values().rev();
             let found = all.filter(|rollout| longer(&rollout.prefix, prefix).is_some());
             let shows = |prefix: &Key| filter.shows_all_of(&Target::prefix(prefix.clone()));
-            // This marks the answer as filtered by the rights alone.
+            // This marks the answer as filtered by the permissions alone.
             shows(prefix);
             let found = found.filter(|rollout| shows(&rollout.prefix));
             let found = Vec::from_iter(found.map(|it| Arc::new(errors::filtered(it, filter))));

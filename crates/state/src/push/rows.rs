@@ -28,7 +28,7 @@ impl Edit {
         (!self.is_delete).then_some(&self.row)
     }
 
-    /// False if the key has another index than expected.
+    /// False if the key has an index other than expected.
     pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
         self.expected.is_none_or(|index| index == row.map_or(Index(0), |row| row.modify_index))
     }
@@ -45,7 +45,7 @@ pub struct Plan {
     pub timeout_ms: u64,
 }
 
-/// A push in steps.
+/// A staged rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
     /// The index at which it began.

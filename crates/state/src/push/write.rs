@@ -199,7 +199,7 @@ fn take_edits(
 /// The edits that change a key, in the order of the keys.
 ///
 /// # Errors
-/// If they are too large or invalid, or a key has another index than expected.
+/// If they are too large or invalid, or a key has an index other than expected.
 pub fn check_edits<'a>(
     prefix: &Key,
     mut edits: Vec<Edit>,

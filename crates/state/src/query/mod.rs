@@ -41,7 +41,7 @@ pub enum Query {
     FeatureGates,
     /// How scheduled backups go.
     BackupSchedule,
-    /// Tokens, policies and the like.
+    /// Tokens, policies and so on.
     Acl(acl::AclQuery),
     /// A page of a list for people.
     List(Box<listing::ListQuery>),
@@ -53,7 +53,7 @@ pub enum Query {
     Feed(Box<feed::FeedQuery>),
     /// The past of keys, or a dry run.
     History(Box<history::HistoryQuery>),
-    /// Pushes in steps, or the nodes that apply keys.
+    /// Staged rollouts, or the nodes that apply keys.
     Push(Box<push::PushQuery>),
 }
 
@@ -163,7 +163,7 @@ pub enum Body {
     FeatureGates(Option<system::FeatureGates>),
     /// How scheduled backups go; none without them.
     BackupSchedule(Option<std::sync::Arc<backup::Schedule>>),
-    /// Tokens, policies and the like.
+    /// Tokens, policies and so on.
     Acl(Vec<acl::AclRow>),
     /// The rules of the caller; none if the server has access control off.
     Rules(Option<acl::TokenRules>),
@@ -177,7 +177,7 @@ pub enum Body {
     Feed(Box<feed::Batch>),
     /// The past of keys, or a dry run.
     History(history::HistoryBody),
-    /// Pushes in steps, or the nodes that apply keys.
+    /// Staged rollouts, or the nodes that apply keys.
     Push(push::PushBody),
 }
 

@@ -256,7 +256,7 @@ impl SnapshotReader {
                 self.read_end(disk)?;
                 Ok(None)
             }
-            _ => Err(self.corrupt("it has neither a chunk nor its end here")),
+            _ => Err(self.corrupt("expected a chunk or the end marker here")),
         }
     }
 

@@ -46,8 +46,8 @@ impl Ledger {
                 let (path, first) =
                     (folder.tree.path.display(), first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first));
                 return Err(FolderError(format!(
-                    "{path} has the files of the prefix {first}: use another folder, or delete \
-                     {name}"
+                    "{path} holds the files of the prefix {first}: use another directory, or \
+                     delete {name}"
                 )));
             }
             let is_plain =

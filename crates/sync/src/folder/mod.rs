@@ -44,16 +44,18 @@ pub fn check_names(files: &Files) -> Result<(), String> {
     for name in files.keys() {
         let why = match () {
             () if name.split('/').any(|part| matches!(part, "" | "." | "..")) => {
-                "it has an empty part, \".\" or \"..\""
+                "it has an empty path segment, \".\" or \"..\""
             }
-            () if name.split('/').any(|part| part.len() > PART_BYTES_MAX) => "a part is too long",
-            () if name.split('/').count() > PARTS_MAX => "it has too many parts",
+            () if name.split('/').any(|part| part.len() > PART_BYTES_MAX) => {
+                "a path segment is too long"
+            }
+            () if name.split('/').count() > PARTS_MAX => "it has too many path segments",
             () if name.contains(char::is_control) => "it has a control character",
             () if name.split('/').any(|part| part.starts_with(RESERVED)) => {
-                "Tribune needs that name itself"
+                "that name is reserved for Tribune"
             }
             () if parents(name).any(|parent| files.contains_key(parent)) => {
-                "one of its folders is a key too"
+                "one of its parent directories is also a key"
             }
             () => continue,
         };

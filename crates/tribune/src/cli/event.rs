@@ -7,14 +7,14 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Fires a user event",
     arguments: "[options] [payload]",
     help: "
-Sends a small message to every agent, or to those that the filters name.
+Sends a small message to every agent, or to those that match the filters.
 Each agent remembers the latest events that it received. The servers do not
 store them.
 
     $ {program} event -name=deploy 1.2.3
 ",
     flags: &[
-        Flag::text("name", "The event's name; needed."),
+        Flag::text("name", "The event's name; required."),
         Flag::text("node", "Only nodes whose name matches this regular expression."),
         Flag::text("service", "Only nodes with a service that matches this."),
         Flag::text("tag", "Only services with a tag that matches this; needs -service."),

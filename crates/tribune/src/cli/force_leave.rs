@@ -4,17 +4,17 @@ use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "force-leave",
-    synopsis: "Marks a failed member as one that left",
+    synopsis: "Marks a failed member as having left",
     arguments: "[options] NODE",
     help: "
-Marks a failed member as one that left, so that the others do not wait for it.
-A member that still runs is not removed.
+Marks a failed member as having left, so that the others do not wait for it.
+A member that is still running is not removed.
 
     $ {program} force-leave node7
 ",
     flags: &[
         Flag::bool("prune", "Remove the member at once."),
-        Flag::bool("wan", "A member of the pool of all datacenters' servers."),
+        Flag::bool("wan", "Remove a server from the WAN pool."),
     ],
     api: Api::Agent,
     run: Run::Flags(run),

@@ -25,10 +25,10 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Balances the requests for a service over its instances",
     arguments: "[options]",
     help: "
-Listens at an address, and passes each request on to an instance of a service
+Listens on an address, and passes each request on to an instance of a service
 whose checks pass. It follows the catalog: instances come and go without a
 lost request. Without a reachable agent it uses the last known instances.
-SIGHUP reads the certificates again.
+SIGHUP reloads the certificates.
 
     $ {program} lb -service=web -listen=:8080
     $ {program} lb -service=api -tag=v2 -policy=least_requests -listen=:9000
@@ -37,26 +37,35 @@ SIGHUP reads the certificates again.
     flags: &[
         Flag::text("cert-file", "A certificate (PEM): clients connect by TLS, with -key-file."),
         Flag::text("connect-timeout", "How long an instance may take to connect; 1s by default."),
-        Flag::text("drain-timeout", "How long requests may take at the end; 30s by default."),
+        Flag::text(
+            "drain-timeout",
+            "How long requests may take to finish at shutdown; 30s by default.",
+        ),
         Flag::text("filter", "Only instances for which this filter expression is true."),
         Flag::text("hash-on", "client, header:NAME or cookie:NAME, for -policy=hash."),
-        Flag::text("instance-ca-file", "The roots for -instance-tls; by default the system's."),
+        Flag::text(
+            "instance-ca-file",
+            "The CA certificates for -instance-tls; by default the system's.",
+        ),
         Flag::text("instance-server-name", "The name in the certificates of instances."),
         Flag::bool("instance-skip-verify", "Accept any certificate of an instance."),
-        Flag::bool("instance-tls", "Reach the instances by TLS."),
+        Flag::bool("instance-tls", "Connect to the instances over TLS."),
         Flag::text("key-file", "The key of -cert-file (PEM)."),
         Flag::text("listen", "The address for clients, such as :8080 or 127.0.0.1:8080."),
-        Flag::uint("max-requests", "The most requests at an instance at a time; 1024 by default."),
+        Flag::uint("max-requests", "Maximum concurrent requests per instance; 1024 by default."),
         Flag::text("policy", "round_robin (the default), least_requests or hash."),
         Flag::text("prefer", "any (the default), or the same region, zone or node."),
         Flag::text("protocol", "http (the default) or tcp."),
-        Flag::text("response-timeout", "How long an answer may take to begin; 60s by default."),
-        Flag::uint("retries", "How often a request is repeated, if that is safe; 2 by default."),
+        Flag::text("response-timeout", "How long to wait for a response to start; 60s by default."),
+        Flag::uint("retries", "How many times to retry a request, if that is safe; 2 by default."),
         Flag::text("service", "The name of the service; * for the one that the host names."),
-        Flag::text("slow-start", "The time in which a new instance gets its whole share."),
+        Flag::text("slow-start", "How long a new instance takes to reach its full share."),
         Flag::text("status-listen", "Where to show the status, such as 127.0.0.1:8081."),
-        Flag::list("tag", "A tag that instances must have; may be given again."),
-        Flag::list("trusted-proxy", "A network whose X-Forwarded-For counts, such as 10.0.0.0/8."),
+        Flag::list("tag", "A tag that instances must have; may be repeated."),
+        Flag::list(
+            "trusted-proxy",
+            "A network whose X-Forwarded-For is trusted, such as 10.0.0.0/8.",
+        ),
     ],
     api: Api::Servers,
     run: Run::Flags(run),
@@ -110,7 +119,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }
             match prepare(&place) {
                 Ok(ready) => running.change(ready),
-                Err(error) => console.error(&format!("The old certificates stay: {error}")),
+                Err(error) => console.error(&format!("Keeping the old certificates: {error}")),
             }
         }
         tokio::select! {

@@ -23,7 +23,7 @@ member matches.
         Flag::bool("detailed", "Show every tag of each member."),
         Flag::text("filter", "Only members for which this filter expression is true."),
         Flag::text("segment", "Only members of this network segment (Consul Enterprise)."),
-        Flag::text("status", "Only members whose status has a match of this regular expression."),
+        Flag::text("status", "Only members whose status matches this regular expression."),
         Flag::bool("wan", "Ask for the servers of all datacenters instead."),
     ],
     api: Api::Agent,

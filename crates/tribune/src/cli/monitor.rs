@@ -8,7 +8,7 @@ use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "monitor",
-    synopsis: "Shows the agent's log while it is written",
+    synopsis: "Streams the agent's log",
     arguments: "[options]",
     help: "
 Shows what the agent logs from now on, until it is interrupted. The level may

@@ -13,21 +13,21 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Continues with one server after most were lost",
     arguments: "-data-dir=DIR [-lead]",
     help: "
-For the day when the data of most servers of a cluster is lost for good. If
+Use this when the data of most servers of a cluster is lost for good. If
 the data still exists, start those servers instead: then nothing is lost.
 
 Shows the data of a stopped server, and changes nothing:
 
     $ {program} recover -data-dir=/var/lib/tribune
 
-Makes this server lead alone when it starts. The others join it again, with
+Makes this server the leader when it starts. The others join it again, with
 empty data directories:
 
     $ {program} recover -data-dir=/var/lib/tribune -lead
 ",
     flags: &[
         Flag::text("data-dir", "The data directory of a stopped server."),
-        Flag::bool("lead", "Make this server the only one of its cluster. It cannot be undone."),
+        Flag::bool("lead", "Make this server the only one in its cluster. It cannot be undone."),
     ],
     api: Api::None,
     run: Run::Flags(run),

@@ -13,7 +13,7 @@ pub(crate) const COMMAND: Command = Command {
     arguments: "[options] NODE1 [NODE2]",
     help: "
 Estimates the round-trip time between two nodes from their coordinates.
-Nothing is sent between them. The second node is that of the agent if absent.
+Nothing is sent between them. The second node defaults to the agent's own.
 
     $ {program} rtt node1 node2
     $ {program} rtt -wan server1.dc1 server2.dc2
@@ -61,7 +61,7 @@ async fn estimate(
     };
     let (from, to) = (find(first)?, find(&second)?);
     let seconds = round_trip_s(from, to).ok_or_else(|| {
-        Failure::text(format!("the coordinates of {first:?} and {second:?} do not compare"))
+        Failure::text(format!("the coordinates of {first:?} and {second:?} are not comparable"))
     })?;
     let source = if wan { "WAN" } else { "LAN" };
     let ms = seconds * 1000.0;

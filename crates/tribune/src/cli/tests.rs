@@ -175,7 +175,7 @@ fn flags_without_an_effect_are_refused() {
     none("kv put -session=s a 1", "Error! Missing -acquire or -release (required with -session)");
     none(
         "services register -name=a -port=99999",
-        "invalid value \"99999\" for flag -port: a port is 65535 at most",
+        "invalid value \"99999\" for flag -port: a port must be at most 65535",
     );
 }
 
@@ -198,8 +198,8 @@ fn no_text_from_outside_commands_a_terminal() {
 fn missing_commands_of_consul_print_one_line() {
     for (line, name) in [("config list", "config"), ("services export -h", "services export")] {
         let text = format!(
-            "\"{name}\" is a command of Consul that Tribune does not have yet; see consul --help \
-             for those it has\n"
+            "\"{name}\" is a Consul command that Tribune does not have yet; see consul --help \
+             for the available commands\n"
         );
         assert_eq!(run(line), (1, String::new(), text));
     }

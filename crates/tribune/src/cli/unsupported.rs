@@ -37,8 +37,8 @@ pub(crate) fn refusal(program: &str, name: &str) -> String {
         // Source: transcripts/cli/operator.txt.
         "operator utilization" => messages::UTILIZATION_ENTERPRISE.to_owned(),
         _ => format!(
-            "{name:?} is a command of Consul that Tribune does not have yet; see {program} --help \
-             for those it has"
+            "{name:?} is a Consul command that Tribune does not have yet; see {program} --help \
+             for the available commands"
         ),
     }
 }

@@ -9,8 +9,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Checks configuration files",
     arguments: "[options] FILE_OR_DIRECTORY...",
     help: "
-Reads configuration files, and folders of them, as an agent would, and says
-what is wrong with them. Exits 0 if nothing is.
+Reads configuration files, and directories of them, as an agent would, and
+says what is wrong with them. Exits 0 if nothing is.
 
     $ {program} validate /etc/tribune.d
 ",

@@ -159,7 +159,7 @@ fn a_transaction_that_reads_a_large_tree_again_and_again_is_refused() {
                         [txn, list].map(|answer| answer.expect("an answer"))
                     {
                         assert!(matches!(status, 200 | 429), "{status}");
-                        assert!(status == 200 || body.starts_with(b"too many large answers"));
+                        assert!(status == 200 || body.starts_with(b"too many large responses"));
                     }
                 });
             }

@@ -187,7 +187,7 @@ fn the_demonstration_has_services_one_of_which_fails_now_and_then() {
 fn the_demonstration_writes_nothing_to_an_agent_that_has_its_port() {
     let agent = start(&tribune_testkit::AgentCommand::dev(crate::program_path()));
     for (port, why) in
-        [(i32::from(agent.http.port()), "Another program listens"), (-1, "HTTP port")]
+        [(i32::from(agent.http.port()), "Another program is listening"), (-1, "HTTP port")]
     {
         let mut command = program(&["demo", &format!("-http-port={port}")]);
         let mut demo = Process::spawn("demo", &mut command, None).expect("it starts");

@@ -32,7 +32,7 @@ fn a_client_agent_is_ready_once_it_uses_a_server() {
         AgentCommand::client(program_path(), "c1", data.path(), std::slice::from_ref(&command));
     let mut client = client.config("retry_interval = \"1s\"").spawn().expect("the agent starts");
     let waits = client.next_notice().expect("a notice");
-    assert!(waits.starts_with("STATUS=waits for a server"), "{waits}");
+    assert!(waits.starts_with("STATUS=waiting for a server"), "{waits}");
     // Its own API answers meanwhile.
     assert!(get(&client, "/v1/agent/self").contains("\"c1\""));
     let server = start(&command);

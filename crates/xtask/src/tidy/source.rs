@@ -9,7 +9,7 @@ use regex::{Captures, Regex};
 use super::Complaint;
 use super::crates::is_core;
 
-/// One file. Only Rust sources and manifests have a text.
+/// One file. Only Rust sources and manifests have a string.
 pub struct Source {
     pub path: String,
     pub text: String,
@@ -88,7 +88,7 @@ fn head_and_length(source: &Source) -> Vec<Complaint> {
     complaints
 }
 
-/// A text that is forbidden in some lines.
+/// A string that is forbidden in some lines.
 struct Banned {
     /// A part of every match. Expressions are slow in a debug build.
     clue: &'static str,

@@ -18,7 +18,7 @@ use super::Ring;
 
 impl KeyProvider for Ring {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        let unusable = "the key must be of RSA with 2048 bits or more, P-256, P-384 or Ed25519";
+        let unusable = "the key must be RSA with 2048 bits or more, P-256, P-384 or Ed25519";
         let pair = Pair::read(&key).ok_or_else(|| Error::General(unusable.to_owned()))?;
         Ok(Arc::new(ClientKey(Arc::new(pair))))
     }

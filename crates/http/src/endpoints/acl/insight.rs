@@ -1,5 +1,5 @@
-//! Questions about rights, before a request is refused: what may this token do, who may do that,
-//! and what does a token use? They get the authorizer that decides on requests.
+//! Questions about permissions, before a request is refused: what may this token do, who may do
+//! that, and what does a token use? They get the authorizer that decides on requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! `/v1/acl/`: tokens, policies, roles, auth methods and binding rules, and what tells of rights.
+//! `/v1/acl/`: tokens, policies, roles, auth methods and binding rules, and what tells of
+//! permissions.
 //!
 //! Source: recordings acl/*; Consul 2.1 documentation, "ACL HTTP API".
 
@@ -24,7 +25,7 @@ use crate::error::undecodable;
 use crate::wire::body::{BODY_BYTES_FREE, too_large};
 use crate::{Api, Call, HttpError, Reply, json_body, options};
 
-/// The longest policy, and the like. It has room for thousands of rules.
+/// The longest policy, and so on. It has room for thousands of rules.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -48,7 +49,7 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         outcome = propose(&api, command, write).await;
     }
     let token = written(outcome?);
-    tracing::info!(client = %call.transfer.client, "made the first management token");
+    tracing::info!(client = %call.transfer.client, "created the first management token");
     Ok(Reply::json(&merged(json!({ "ID": id }), token), api.layout(&call.params)))
 }
 
@@ -80,8 +81,8 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
             Err(HttpError::new(StatusCode::FORBIDDEN, why.to_string()))
         }
         Outcome::Refused(Refusal::Level { .. }) => Err(HttpError::internal(
-            "access control is not ready: the cluster is still starting, or a server has an \
-             earlier version",
+            "access control is not ready: the cluster is still starting, or a server runs an \
+             older version",
         )),
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         outcome => Ok(outcome),

@@ -156,7 +156,7 @@ mod tests {
     }
 
     proptest! {
-        /// The order of tags counts, and so does every change of a text. Metadata has no order.
+        /// The order of tags counts, and so does every change of a string. Metadata has no order.
         #[test]
         fn a_change_changes_the_hash(
             tags in prop::collection::vec("[a-c]{0,3}", 2..5),

@@ -33,14 +33,15 @@ pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let slot = api.lifecycle.open_stream(call.transfer.client);
     let answer = slot.ended.run_until_cancelled(answer(api.clone(), call)).await;
-    answer.unwrap_or(Err(HttpError::busy("the agent stops, or makes too many profiles")))
+    answer
+        .unwrap_or(Err(HttpError::busy("the agent is stopping, or too many profiles are running")))
 }
 
 async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let seconds = call.params.get("seconds").parse().ok().filter(|seconds| *seconds > 0);
     let duration = |default| match Duration::from_secs(seconds.unwrap_or(default)) {
         time if time <= PROFILE_TIME_MAX => Ok(time),
-        _ => Err(HttpError::bad(format!("a profile takes at most {PROFILE_TIME_MAX:?}"))),
+        _ => Err(HttpError::bad(format!("a profile can last at most {PROFILE_TIME_MAX:?}"))),
     };
     let profile = match call.rest.as_slice() {
         b"" => return Ok(Reply::text(StatusCode::OK, INDEX)),

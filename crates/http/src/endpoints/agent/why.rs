@@ -45,7 +45,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let dns_only_passing = api.config.dns.only_passing;
     let mut instances: Vec<WhyInstance> =
         found.iter().map(|entry| instance(entry, &tags, dns_only_passing)).collect();
-    // The rights may have changed during a wait.
+    // The permissions may have changed during a wait.
     let rights = access::rights(&api, &call.caller).await?;
     let local = api.local.as_ref().filter(|_| rights.allows(Resource::Node.read(own_node)));
     if let Some(local) = local {
@@ -159,7 +159,8 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
             let is_about = item.service.as_ref().is_none_or(|row| row.id.as_str() == instance.id);
             if is_about && missing::is_refused(&*api.cluster, &api.config.node.name, item).await {
                 instance.passing.notes.push(format!(
-                    "the catalog gets no changes of {}: register it again with a valid token",
+                    "the catalog is not receiving updates for {}: register it again with a valid \
+                     token",
                     item.label
                 ));
             }

@@ -81,7 +81,7 @@ impl FeedRequest {
         let has_filter =
             [&filters.instances, &filters.nodes, &filters.checks].iter().any(|it| it.is_some());
         if !has_filter && !call.params.get("filter").is_empty() {
-            return Err(HttpError::bad("keys have no filter: use a longer prefix"));
+            return Err(HttpError::bad("keys cannot be filtered: use a longer prefix"));
         }
         let values = match call.params.get("values") {
             "" | "new" => Values::New,

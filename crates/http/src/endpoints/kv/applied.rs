@@ -13,7 +13,7 @@ use crate::options::Options;
 use crate::{Api, Call, HttpError, Reply};
 
 /// A node is current if it has the newest keys, those up to the index of `applied`, or the values
-/// of the push in steps with the id `push`. `written` is the number of keys that changed at that
+/// of the staged rollout with the id `push`. `written` is the number of keys that changed at that
 /// index: they must not have been replaced.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     if call.params.is_on("failed") {

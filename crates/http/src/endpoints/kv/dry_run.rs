@@ -1,4 +1,4 @@
-//! `/v1/dry-run/kv/`: what a write of `/v1/kv/` would do. It needs the rights of the write.
+//! `/v1/dry-run/kv/`: what a write of `/v1/kv/` would do. It needs the permissions of the write.
 
 use std::sync::Arc;
 

@@ -34,7 +34,8 @@ pub(super) async fn versions(
 ) -> Result<Reply, HttpError> {
     let limit = number(call, "limit")?.unwrap_or(VERSIONS_DEFAULT);
     let limit = usize::try_from(limit).ok().filter(|limit| (1..=VERSIONS_MAX).contains(limit));
-    let limit = limit.ok_or_else(|| HttpError::bad(format!("limit is 1 to {VERSIONS_MAX}")))?;
+    let limit =
+        limit.ok_or_else(|| HttpError::bad(format!("limit must be 1 to {VERSIONS_MAX}")))?;
     let before = Index(number(call, "before")?.unwrap_or(u64::MAX));
     let has_values = !call.params.is_off("values");
     let all = query::kv_versions(target(call), before, limit, has_values);

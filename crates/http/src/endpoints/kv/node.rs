@@ -71,7 +71,7 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     answer(&api, &call, NodeKeysWithOrigin { keys, origin }, &rows).await
 }
 
-/// Returns if the servers may have another cluster than `known`, whose indexes mean nothing there.
+/// Returns if the servers may have a cluster other than `known`, whose indexes mean nothing there.
 async fn cluster_replaced(api: &Api, known: &str, read: Read) {
     // The tags of this agent name the cluster that it uses.
     let own_tags =
@@ -114,17 +114,18 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
     let status: SyncStatus = json_body(body, 4 * STATUS_BYTES_MAX).await?;
     if status.name.is_empty() || tribune_state::codec::encoded_bytes(&status) > STATUS_BYTES_MAX {
-        let why = format!("a status needs a name, and has at most {STATUS_BYTES_MAX} bytes");
+        let why = format!("a status needs a name, and can have at most {STATUS_BYTES_MAX} bytes");
         return Err(HttpError::bad(why));
     }
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
-    // A report can fail a push in steps. So can a health check, which needs one of these rights.
+    // A report can fail a staged rollout. So can a health check, which needs one of these
+    // permissions.
     let rights = access::rights(&api, &call.caller).await?;
     if !rights.allows_any(Resource::Service, Access::Write) {
         rights.require(Resource::Node.write(&api.config.node.name))?;
     }
     if !api.reports.set_program(status, time) {
-        let why = format!("{PROGRAMS_MAX} programs report to this agent already");
+        let why = format!("{PROGRAMS_MAX} programs already report to this agent");
         return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, why));
     }
     Ok(Reply::done())

@@ -21,7 +21,7 @@ use crate::options::parse_u64;
 use crate::wire::mux::clean;
 use crate::{Api, Call, HttpError, Reply, access};
 
-const EARLIER_VERSION: &str = "a server has an earlier version: upgrade all servers";
+const EARLIER_VERSION: &str = "a server runs an older version: upgrade all servers";
 /// How long a new cluster may take to learn the versions of its servers.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
@@ -56,7 +56,7 @@ pub(super) fn duration(call: &Call, name: &str) -> Result<Option<u64>, HttpError
     let parse = |text: &str| {
         let time = text.parse::<GoDuration>().ok().filter(|time| time.0 >= 0);
         let invalid =
-            || HttpError::bad(format!("{name} is not a time such as 30s or 48h: {text:?}"));
+            || HttpError::bad(format!("{name} is not a duration such as 30s or 48h: {text:?}"));
         time.map(|time| whole_ms(time.to_std())).ok_or_else(invalid)
     };
     call.params.find(name).map(parse).transpose()

@@ -38,7 +38,7 @@ const STEPS_MAX: usize = 20;
 const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
 
 const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
-const ALL_CRITICAL: &str = "have a critical check already, so a step would prove nothing. Repair \
+const ALL_CRITICAL: &str = "already have a critical check, so a step would prove nothing. Repair \
                             one, or push without steps";
 
 /// A push, or its dry run.
@@ -56,7 +56,7 @@ impl Push {
             (own::allowed_target(api, &call)?.key, options::write_of_keys(&call, &api.config)?);
         let (steps, cas) = (Steps::parse(&call)?, number(&call, "cas")?.map(Index));
         if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
-            return Err(HttpError::bad("the prefix of a push in steps must end with a slash"));
+            return Err(HttpError::bad("the prefix of a staged rollout must end with a slash"));
         }
         let sent: Vec<KeyEdit> = json_body(call.body, BODY_BYTES_MAX).await?;
         sent.iter().for_each(|it| {
@@ -132,7 +132,7 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
         }
         if name.len() > PUSH_KEY_BYTES_MAX && !delete {
             let begin = key.chars().take(80).collect::<String>();
-            return Err(too_large(format!("the key {begin:?}... has more than 4 KiB")));
+            return Err(too_large(format!("the key {begin:?}... is longer than 4 KiB")));
         }
         if value.0.len() > bytes_max {
             let have = value.0.len();
@@ -145,7 +145,7 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
     sent.into_iter().map(edit).collect()
 }
 
-/// The parameters of a push in steps.
+/// The parameters of a staged rollout.
 struct Steps {
     filter: Option<Filter>,
     /// Of the nodes that match the filter. The last step, for all nodes, is not among them.
@@ -160,7 +160,7 @@ impl Steps {
         let (to, percent) = (call.params.find("to"), call.params.find("percent"));
         let (hold_ms, timeout_ms) = (duration(call, "hold")?, duration(call, "timeout")?);
         if to.is_none() && percent.is_none() {
-            let why = "hold and timeout are for a push in steps: give to or percent";
+            let why = "hold and timeout are for a staged rollout: give to or percent";
             return hold_ms.or(timeout_ms).map_or(Ok(None), |_| Err(HttpError::bad(why)));
         }
         if to.is_some_and(|text| text.trim().is_empty()) {
@@ -174,7 +174,8 @@ impl Steps {
                 && all.len() <= STEPS_MAX
                 && all.iter().all(|percent| (1..=100).contains(percent))
         };
-        let why = "percent is a list of at most 20 rising numbers up to 100, such as 10,50,100";
+        let why =
+            "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
         let percents = percents.collect::<Option<_>>().filter(is_valid);
         let mut percents = percents.ok_or(HttpError::bad(why))?;
         percents.retain(|percent| filter.is_some() || *percent < 100);
@@ -210,8 +211,8 @@ impl Steps {
         let matching: BTreeSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
         let followers = api.cluster.read(query::followers(prefix.clone()), read).await?;
         if followers.iter().any(Follower::is_hidden) {
-            let why =
-                "a push in steps needs to read all nodes that apply these keys, and their prefixes";
+            let why = "a staged rollout needs to read all nodes that apply these keys, and their \
+                       prefixes";
             return Err(HttpError::new(StatusCode::FORBIDDEN, why));
         }
         let nodes = followers.iter().filter(|it| {
@@ -235,7 +236,7 @@ impl Steps {
     }
 }
 
-/// The pushes in steps that overlap a prefix, the newest first. It can wait for a change.
+/// The staged rollouts that overlap a prefix, the newest first. It can wait for a change.
 pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let found = api.read(query::rollouts(own::target(&call).key), &options).await?;
@@ -265,7 +266,7 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
     }
 }
 
-/// Stops and undoes the push in steps of a prefix.
+/// Stops and undoes the staged rollout of a prefix.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (prefix, id) = (own::allowed_target(&api, &call)?.key, number(&call, "id")?.map(Index));
     let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;

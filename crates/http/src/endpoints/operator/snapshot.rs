@@ -61,7 +61,7 @@ fn prefix(call: &Call) -> Result<Key, HttpError> {
     prefix.ok_or(HttpError::bad("the parameter prefix is missing"))
 }
 
-/// Tribune's own route: replaces only the tokens, policies and the like.
+/// Tribune's own route: replaces only the tokens, policies and so on.
 pub async fn restore_acl(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     restore_rows(api, call, RestoreScope::Acl(Index(0))).await
 }
@@ -73,7 +73,9 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         (None, false) => RestoreScope::All(Index(0)),
         (None, true) => RestoreScope::Keys(prefix(&call)?),
         (Some("acl"), false) => RestoreScope::Acl(Index(0)),
-        _ => return Err(HttpError::bad("`only` must be acl, and excludes `prefix`")),
+        _ => {
+            return Err(HttpError::bad("`only` must be acl, and cannot be combined with `prefix`"));
+        }
     };
     let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await?;
     if let RestoreScope::Keys(prefix) = scope {
@@ -94,7 +96,7 @@ async fn read_archive(
     scope: RestoreScope,
 ) -> Result<(CheckedArchive, SemaphorePermit<'static>), HttpError> {
     static RUNNING: Semaphore = Semaphore::const_new(RESTORES_MAX);
-    let busy = |_| HttpError::busy("other restores are under way: try again later");
+    let busy = |_| HttpError::busy("other restores are in progress: try again later");
     let permit = RUNNING.try_acquire().map_err(busy)?;
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     let folder = data_dir.unwrap_or_else(std::env::temp_dir);

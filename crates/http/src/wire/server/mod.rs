@@ -112,7 +112,7 @@ impl<S: Service> Server<S> {
                         tasks.spawn(self.clone().connection(socket, tls, client));
                     }
                     Err(error) => {
-                        warn!(%error, "cannot accept HTTP connections: the agent tries again");
+                        warn!(%error, "cannot accept HTTP connections: the agent will retry");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -243,7 +243,7 @@ async fn refuse(mut stream: impl Stream, answer: &str) {
 /// The response to a head that is incomplete after [`HEAD_TIME_MAX`].
 const HEAD_TOO_SLOW: &str = "HTTP/1.1 408 Request Timeout\r\n\
     Content-Type: text/plain\r\nConnection: close\r\n\r\n\
-    a request's head must be whole within 10 seconds of its first byte\n";
+    the request headers must arrive within 10 seconds of the first byte\n";
 
 #[cfg(test)]
 mod tests;

@@ -256,11 +256,11 @@ async fn an_incomplete_head_times_out_also_after_another_request() {
         assert_eq!(start.elapsed(), HEAD_TIME_MAX * times, "{before}");
         assert_eq!(text.matches("HTTP/1.1 200").count(), usize::from(!before.is_empty()));
         assert!(text.contains("HTTP/1.1 408 Request Timeout"), "{text}");
-        assert!(text.ends_with("within 10 seconds of its first byte\n"), "{text}");
+        assert!(text.ends_with("within 10 seconds of the first byte\n"), "{text}");
     }
 }
 
-/// Reads until the answers contain a text.
+/// Reads until the answers contain a string.
 async fn read_until(stream: &mut DuplexStream, answers: &mut Vec<u8>, text: &[u8]) {
     while !answers.windows(text.len()).any(|part| part == text) {
         let bytes = stream.read_buf(answers).await.unwrap();

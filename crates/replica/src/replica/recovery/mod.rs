@@ -49,10 +49,13 @@ pub struct FormerMember {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// It never belonged to a cluster, or has no data yet.
-    #[error("the directory has no data of a cluster: choose that of a server that was a member")]
+    #[error(
+        "the directory contains no cluster data: choose the directory of a server that was a \
+         member"
+    )]
     NoCluster,
     /// It has a majority.
-    #[error("this server is the only one of its cluster: start it, and it leads")]
+    #[error("this server is the only one in its cluster: start it, and it will become the leader")]
     Alone,
     /// The indexes would not fit into the numbers of JSON.
     #[error("the cluster was recovered too often, and has no indexes left: start a new cluster")]

@@ -109,8 +109,11 @@ impl Keeper {
     }
 
     async fn answer(self, socket: TcpStream) -> io::Result<()> {
-        let pass =
-            self.keepers.pass.load_full().ok_or_else(|| io::Error::other("it has no note"))?;
+        let pass = self
+            .keepers
+            .pass
+            .load_full()
+            .ok_or_else(|| io::Error::other("it has no signed note from the servers"))?;
         let mut stream = pass.accept(socket).await?;
         let service: ServiceName = pass::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();

@@ -1,5 +1,5 @@
 //! Saves the rules of the agent's tokens for DNS and for requests without a token. Without a
-//! server only known rights count, so a restart must not forget them. The file has no secret.
+//! server only known permissions count, so a restart must not forget them. The file has no secret.
 
 use std::collections::BTreeMap;
 use std::path::Path;

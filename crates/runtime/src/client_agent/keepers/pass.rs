@@ -116,7 +116,9 @@ impl Pass {
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         match certificate.is_some_and(|it| self.admits(it, &note, &signature, wall_ms())) {
             true => Ok(stream),
-            false => Err(io::Error::other("the other agent has no valid note of the servers")),
+            false => {
+                Err(io::Error::other("the other agent has no valid signed note from the servers"))
+            }
         }
     }
 

@@ -83,7 +83,7 @@ impl Dialer {
             }
         }
         let why = refusal.unwrap_or(failure);
-        *lock(&self.refusal) = Some(format!("this agent gets no certificate: {why}"));
+        *lock(&self.refusal) = Some(format!("this agent cannot get a certificate: {why}"));
         Err(why)
     }
 

@@ -399,7 +399,7 @@ impl ServerLink {
                 "no server is reachable: the agent tries all of them until one answers"
             );
         } else {
-            tracing::debug!(%address, %error, "the connection to a server has ended");
+            tracing::debug!(%address, %error, "the connection to a server was closed");
         }
     }
 }

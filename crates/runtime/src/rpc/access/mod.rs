@@ -301,7 +301,7 @@ impl PortAccess {
         if claim.is_proven(&self.keyring.borrow(), proof) {
             return Ok(());
         }
-        let why = "another agent has a different gossip key, or only one of both has a key; set \
+        let why = "another agent has a different gossip key, or only one of the two has a key; set \
                    encrypt to the same key on all agents";
         Err(self.report(address, REFUSAL, why))
     }

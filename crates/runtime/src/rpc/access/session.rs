@@ -42,7 +42,7 @@ impl Session {
                 Some((purpose, _)) => tls.admit(chain, *purpose, self.began_at, &[]).is_ok(),
             };
             if !is_allowed {
-                return io::Error::other("the settings of TLS have changed");
+                return io::Error::other("the TLS settings have changed");
             }
         }
         pending().await

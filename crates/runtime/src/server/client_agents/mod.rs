@@ -265,7 +265,7 @@ impl Answering {
         let wait = (after.0 > 0).then_some(Wait { index: after, max: remaining });
         let client = Some(self.agent.address);
         let read = Read { consistency, wait, source, client, ..Read::of(&caller) };
-        // Other rights give another answer at the same index.
+        // Other permissions give another answer at the same index.
         let rights = || wait.and_then(|_| known_rights(&self.agent.server, &caller));
         let before = rights();
         let limit = if after.0 > 0 { Duration::MAX } else { remaining };

@@ -13,7 +13,7 @@ use crate::agent::model::Check;
 
 const RULE: &str = "critical after its time";
 
-/// The begin of the output of an expired check.
+/// The start of the output of an expired check.
 const EXPIRED: &str = "TTL expired";
 
 /// The precision of timers.

@@ -40,7 +40,7 @@ pub struct Locks {
 struct Delay {
     /// The session whose end caused the delay.
     session: SessionId,
-    /// The begin in running time.
+    /// The start in running time.
     from: Duration,
     to: Duration,
     /// The number of clock gaps before the delay.

@@ -96,7 +96,7 @@ pub struct DiskThread {
     pub jobs: VecDeque<LogJob>,
     /// The segment that another thread prefills.
     pub prefill: Option<SegmentPlan>,
-    /// The number of jobs and time-outs so far. A time-out is valid only if the number has not
+    /// The number of jobs and timeouts so far. A timeout is valid only if the number has not
     /// changed.
     pub round: u64,
 }

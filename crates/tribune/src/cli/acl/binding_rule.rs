@@ -1,4 +1,4 @@
-//! `acl binding-rule`: which login gets which rights.
+//! `acl binding-rule`: which login gets which permissions.
 
 use serde_json::{Value, json};
 
@@ -12,15 +12,16 @@ const METHOD: Flag = Flag::text("method", "The name of the auth method.");
 const SELECTOR: Flag = Flag::text("selector", "A filter on the claims. Without one, all match.");
 const TYPE: Flag =
     Flag::text("bind-type", "service (the default), node, role, policy or templated-policy.");
-const BIND_NAME: Flag = Flag::text("bind-name", "The name of that, with variables for claims.");
+const BIND_NAME: Flag =
+    Flag::text("bind-name", "The name to bind to; may contain variables for claims.");
 const VARIABLES: Flag = Flag::list("bind-vars", "For a templated policy: name=VALUE.");
 
 pub(crate) const COMMAND: Command = Command {
     name: "acl binding-rule",
     synopsis: "Manages binding rules",
     help: "
-A binding rule gives rights to those who log in by an auth method and
-match its selector.
+A binding rule grants permissions to clients that log in with an auth method
+and match its selector.
 ",
     ..Command::PARENT
 };
@@ -80,7 +81,7 @@ pub(crate) const UPDATE: Command = Command {
     synopsis: "Changes a binding rule",
     arguments: "[options]",
     help: "
-Changes a binding rule. What no flag names stays as it is.
+Changes a binding rule. Fields that you omit are left unchanged.
 ",
     flags: &[ID, NO_MERGE, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
     api: Api::Servers,

@@ -1,4 +1,4 @@
-//! The flags that give rights to a token or role.
+//! The flags that give permissions to a token or role.
 
 use serde_json::{Value, json};
 
@@ -11,11 +11,11 @@ macro_rules! with_grants {
     ($($flag:expr),* $(,)?) => {
         &[
             $($flag,)*
-            Flag::text("description", "A text for people."),
-            Flag::list("policy-id", "A policy, by its id. May be repeated, as the next ones."),
+            Flag::text("description", "A human-readable description."),
+            Flag::list("policy-id", "A policy, by its id. May be repeated."),
             Flag::list("policy-name", "A policy, by its name."),
-            Flag::list("service-identity", "The rights of a service: NAME or NAME:DC1,DC2."),
-            Flag::list("node-identity", "The rights of a node's agent: NAME:DATACENTER."),
+            Flag::list("service-identity", "The permissions of a service: NAME or NAME:DC1,DC2."),
+            Flag::list("node-identity", "The permissions of a node's agent: NAME:DATACENTER."),
             Flag::list("var", "The variable of the templated policy: name:VALUE."),
             FORMAT_FLAG,
             META,
@@ -31,11 +31,13 @@ pub(super) const TEMPLATE_FILE: Flag =
 pub(super) const APPEND_TEMPLATE: Flag =
     Flag::text("append-templated-policy", "Adds a templated policy.");
 pub(super) const APPEND_TEMPLATE_FILE: Flag =
-    Flag::text("append-templated-policy-file", "Adds the templated policies of a file.");
+    Flag::text("append-templated-policy-file", "Adds the templated policies in a file.");
 pub(super) const REPLACE_TEMPLATE: Flag =
-    Flag::text("replace-templated-policy", "Replaces all templated policies by one.");
-pub(super) const REPLACE_TEMPLATE_FILE: Flag =
-    Flag::text("replace-templated-policy-file", "Replaces them by those of a file.");
+    Flag::text("replace-templated-policy", "Replaces all templated policies with this one.");
+pub(super) const REPLACE_TEMPLATE_FILE: Flag = Flag::text(
+    "replace-templated-policy-file",
+    "Replaces all templated policies with the ones in a file.",
+);
 
 /// Puts the grants of the flags into a token or role. False if there are none. A plain flag
 /// replaces the grants of its kind, unless `adds` says otherwise.

@@ -1,4 +1,4 @@
-//! Tribune's own commands about rights: who has them, why, and who uses them.
+//! Tribune's own commands about permissions: who has them, why, and who uses them.
 
 use tribune_api::acl::insight::{Explanation, Usage};
 use tribune_api::json::recode;
@@ -9,19 +9,19 @@ use crate::cli::base::output::{FORMAT_FLAG, table};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 const ACCESSOR: Flag =
-    Flag::text("accessor-id", "The accessor of the token, its beginning, or \"anonymous\".");
+    Flag::text("accessor-id", "The accessor of the token, a prefix of it, or \"anonymous\".");
 const RECURSE: Flag = Flag::bool("recurse", "Ask for every name that begins with NAME.");
 /// The exit code for the answer no.
 const EXIT_NO: u8 = 2;
 
 pub(crate) const EXPLAIN: Command = Command {
     name: "acl explain",
-    synopsis: "Says whether a token has a right, and why",
+    synopsis: "Says whether a token has a permission, and why",
     arguments: "[options] RESOURCE ACCESS [NAME]",
     help: "
-Says whether a token has a right, and by which rule. Without -accessor-id
-it is your own token. Exits 2 if the right is missing. RESOURCE is kv,
-service, node or another kind of rule; ACCESS is read, list or write.
+Says whether a token has a permission, and by which rule. Without -accessor-id
+it checks your own token. Exits 2 if the permission is missing. RESOURCE is
+kv, service, node or another kind of rule; ACCESS is read, list or write.
 
     $ {program} acl explain kv write app/x
 ",
@@ -32,10 +32,10 @@ service, node or another kind of rule; ACCESS is read, list or write.
 
 pub(crate) const WHO_CAN: Command = Command {
     name: "acl who-can",
-    synopsis: "Lists the tokens that have a right",
+    synopsis: "Lists the tokens that have a permission",
     arguments: "[options] RESOURCE ACCESS [NAME]",
     help: "
-Lists the tokens that have a right, each with the rule that gives it.
+Lists the tokens that have a permission, each with the rule that grants it.
 
     $ {program} acl who-can kv write app/x
 ",
@@ -49,8 +49,8 @@ pub(crate) const SUGGEST: Command = Command {
     synopsis: "Prints the narrowest policy for what a token did",
     arguments: "[options]",
     help: "
-Prints the narrowest policy for what a token did since the counts began.
-Without -accessor-id, -token has the accessor, and your own token comes
+Prints the narrowest policy for what a token did since counting began.
+Without -accessor-id, -token takes the accessor, and your own token comes
 from -token-file or the environment.
 
     $ {program} acl suggest -token ACCESSOR > app.hcl
@@ -62,10 +62,10 @@ from -token-file or the environment.
 
 pub(crate) const REPORT: Command = Command {
     name: "acl report",
-    synopsis: "Shows who still works without a token",
+    synopsis: "Shows who still sends requests without a token",
     arguments: "[options]",
     help: "
-Shows who uses which rights without a token, and the agents that lack
+Shows who uses which permissions without a token, and the agents that lack
 tokens or are too old to send them. Read it before you set the default
 policy to deny.
 ",
@@ -79,7 +79,7 @@ fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let accessor =
         given(flags, "accessor-id").map(|id| requests.whole_id(Noun::Token, id)).transpose()?;
     params.extend(accessor.as_deref().map(|id| ("accessor", id)));
-    let answer = requests.get("explain", &params, "Error reading the rights")?;
+    let answer = requests.get("explain", &params, "Error reading the permissions")?;
     let Explanation { allow, reason, .. } = recode(&answer);
     show::print(
         console,
@@ -94,7 +94,7 @@ fn who_can(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let answer = Requests::with_words(console, flags)?.get(
         "who-can",
         &question(flags)?,
-        "Error reading the rights",
+        "Error reading the permissions",
     )?;
     let rows = recode::<Vec<Explanation>>(&answer)
         .into_iter()
@@ -125,7 +125,7 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let requests = Requests::new(console, flags)?;
     // Somebody may pass a secret by mistake. The agent hides this parameter in its log.
     let params = [("accessor", &*requests.whole_id(Noun::Token, accessor)?)];
-    let answer = requests.get("usage", &params, "Error reading the used rights")?;
+    let answer = requests.get("usage", &params, "Error reading the used permissions")?;
     let usage: Usage = recode(&answer);
     let mut notes = completeness(&usage);
     if usage.rules.contains("_prefix ") {
@@ -137,7 +137,7 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let answer =
-        Requests::new(console, flags)?.get("usage", &[], "Error reading the used rights")?;
+        Requests::new(console, flags)?.get("usage", &[], "Error reading the used permissions")?;
     let usage: Usage = recode(&answer);
     let mut shown = completeness(&usage);
     for agent in &usage.missing_tokens {

@@ -14,11 +14,11 @@ use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const LOGIN: Command = Command {
     name: "login",
-    synopsis: "Trades a credential for a token",
+    synopsis: "Exchanges a credential for a token",
     arguments: "[options]",
     help: "
-Logs in by an auth method, and writes the new token to a file that only
-you can read. A program shows a JWT; a person logs in by browser.
+Logs in with an auth method, and writes the new token to a file that only
+you can read. A program presents a JWT; a person logs in with a browser.
 
     $ {program} login -method=ci -bearer-token-file=jwt -token-sink-file=token
     $ {program} login -method=sso -type=oidc -token-sink-file=token
@@ -37,10 +37,10 @@ you can read. A program shows a JWT; a person logs in by browser.
 
 pub(crate) const LOGOUT: Command = Command {
     name: "logout",
-    synopsis: "Deletes a token from a login",
+    synopsis: "Deletes a token created by a login",
     arguments: "[options]",
     help: "
-Deletes the token of this request, if a login has made it.
+Deletes the token of this request, if it was created by a login.
 
     $ {program} logout -token-file=token
 ",

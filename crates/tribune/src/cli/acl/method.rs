@@ -15,13 +15,13 @@ macro_rules! with_settings {
             $flag,
             NAME,
             DESCRIPTION,
-            Flag::text("display-name", "Its name on a page."),
+            Flag::text("display-name", "Its display name."),
             Flag::text("max-token-ttl", "How long its tokens last, such as 8h."),
             Flag::text("token-locality", "Whether its tokens are local or global."),
             Flag::text("token-name-format", "The name of its tokens, with variables."),
-            Flag::text("config", "Its settings in JSON: a text, @FILE, or - for stdin."),
+            Flag::text("config", "Its settings in JSON: a string, @FILE, or - for stdin."),
             Flag::text("kubernetes-host", "The URL of the Kubernetes API."),
-            Flag::text("kubernetes-ca-cert", "Its CA certificate: a text, or @FILE."),
+            Flag::text("kubernetes-ca-cert", "Its CA certificate: a string, or @FILE."),
             Flag::text("kubernetes-service-account-jwt", "A token that may review tokens."),
             FORMAT_FLAG,
             META,
@@ -33,7 +33,7 @@ pub(crate) const COMMAND: Command = Command {
     name: "acl auth-method",
     synopsis: "Manages auth methods",
     help: "
-An auth method lets programs and people trade the credential of another
+An auth method lets programs and people exchange a credential from another
 system for a token.
 ",
     ..Command::PARENT
@@ -94,7 +94,7 @@ pub(crate) const UPDATE: Command = Command {
     synopsis: "Changes an auth method",
     arguments: "[options]",
     help: "
-Changes an auth method. What no flag names stays as it is.
+Changes an auth method. Fields that you omit are left unchanged.
 ",
     flags: with_settings![NO_MERGE],
     api: Api::Servers,

@@ -22,10 +22,10 @@ use crate::cli::base::input::load_text;
 use crate::cli::base::output::FORMAT_FLAG;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
-const ID: Flag = Flag::text("id", "Its id, or the beginning of it.");
+const ID: Flag = Flag::text("id", "Its id, or a prefix of it.");
 const NAME: Flag = Flag::text("name", "Its name.");
-const DESCRIPTION: Flag = Flag::text("description", "A text for people.");
-const NO_MERGE: Flag = Flag::bool("no-merge", "Drop what no flag names.");
+const DESCRIPTION: Flag = Flag::text("description", "A human-readable description.");
+const NO_MERGE: Flag = Flag::bool("no-merge", "Clear the fields that you do not specify.");
 
 pub(crate) const COMMAND: Command = Command {
     name: "acl",
@@ -46,8 +46,8 @@ pub(crate) const BOOTSTRAP: Command = Command {
     synopsis: "Creates the first management token",
     arguments: "[options] [FILE]",
     help: "
-Creates the first token with all rights. This works once. FILE, or - for
-stdin, may have its secret: a UUID.
+Creates the first token with all permissions. This works once. FILE, or - for
+stdin, may contain its secret: a UUID.
 ",
     flags: &[FORMAT_FLAG],
     api: Api::Servers,
@@ -61,7 +61,7 @@ pub(crate) const SET_AGENT_TOKEN: Command = Command {
     help: "
 Gives an agent one of its own tokens. TYPE is default, agent, dns,
 config_file_service_registration, recovery or replication. TOKEN is the
-secret, @FILE, or - for stdin. It outlasts a restart only with
+secret, @FILE, or - for stdin. It survives a restart only with
 acl.enable_token_persistence.
 ",
     flags: &[],
@@ -80,9 +80,7 @@ fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
     };
     if !flags.words.is_empty() && secret.trim().is_empty() {
-        return Err(Failure::text(
-            "The file of the secret is empty. Leave it out for a random one",
-        ));
+        return Err(Failure::text("The secret file is empty. Leave it out for a random one"));
     }
     let body = json!({ "BootstrapSecret": secret.trim() });
     let token = Requests::with_words(console, flags)?.send(

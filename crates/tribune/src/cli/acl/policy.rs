@@ -11,9 +11,12 @@ use crate::cli::base::input::load_text;
 use crate::cli::base::output::FORMAT_FLAG;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
-const RULES: Flag = Flag::text("rules", "The rules in HCL or JSON: a text, @FILE, or - for stdin.");
-const DATACENTER: Flag =
-    Flag::list("valid-datacenter", "A datacenter in which it holds. Without one, it holds in all.");
+const RULES: Flag =
+    Flag::text("rules", "The rules in HCL or JSON: a string, @FILE, or - for stdin.");
+const DATACENTER: Flag = Flag::list(
+    "valid-datacenter",
+    "A datacenter in which it applies. Without one, it applies in all.",
+);
 
 pub(crate) const COMMAND: Command = Command {
     name: "acl policy",
@@ -79,7 +82,7 @@ pub(crate) const UPDATE: Command = Command {
     synopsis: "Changes a policy",
     arguments: "[options]",
     help: "
-Changes a policy. What no flag names stays as it is.
+Changes a policy. Fields that you omit are left unchanged.
 ",
     flags: &[ID, NAME, DESCRIPTION, RULES, DATACENTER, NO_MERGE, FORMAT_FLAG, META],
     api: Api::Servers,
@@ -105,7 +108,7 @@ fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failu
         let rules = load_text(requests.console, word, "rules")?;
         let warnings = match tribune_config::policy::parse(&rules) {
             Ok(_) if rules.trim().is_empty() && !word.is_empty() => {
-                vec!["the rules are empty, so the policy gives no rights".to_owned()]
+                vec!["the rules are empty, so the policy grants no permissions".to_owned()]
             }
             Ok(parsed) => parsed.warnings,
             Err(_) if Path::new(word).is_file() => vec![format!("for a file, write @{word}")],

@@ -13,8 +13,8 @@ pub(crate) const COMMAND: Command = Command {
     name: "acl role",
     synopsis: "Manages roles",
     help: "
-A role is a set of policies and identities under a name. A change of it
-holds for all its tokens.
+A role is a set of policies and identities under a name. A change to it
+applies to all its tokens.
 ",
     ..Command::PARENT
 };
@@ -74,8 +74,8 @@ pub(crate) const UPDATE: Command = Command {
     synopsis: "Changes a role",
     arguments: "[options]",
     help: "
-Changes a role. What no flag names stays as it is. Policies and identities
-are added.
+Changes a role. Fields that you omit are left unchanged. Policies and
+identities are added.
 ",
     flags: with_grants![
         ID,

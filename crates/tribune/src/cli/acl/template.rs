@@ -10,7 +10,7 @@ pub(crate) const COMMAND: Command = Command {
     name: "acl templated-policy",
     synopsis: "Shows the templated policies",
     help: "
-A templated policy has the rules for a common job, such as DNS.
+A templated policy provides the rules for a common job, such as DNS.
 ",
     ..Command::PARENT
 };
@@ -32,7 +32,7 @@ pub(crate) const PREVIEW: Command = Command {
     synopsis: "Shows the policy for a name",
     arguments: "[options]",
     help: "
-Shows the rules that a templated policy gives for a name.
+Shows the rules that a templated policy generates for a name.
 ",
     flags: &[
         NAME,

@@ -10,7 +10,7 @@ use crate::cli::base::output::FORMAT_FLAG;
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 const ACCESSOR: Flag =
-    Flag::text("accessor-id", "The accessor of the token, its beginning, or \"anonymous\".");
+    Flag::text("accessor-id", "The accessor of the token, a prefix of it, or \"anonymous\".");
 const OLD_ID: Flag = Flag::text("id", "The old name of -accessor-id.");
 const ROLE_ID: Flag = Flag::list("role-id", "A role, by its id.");
 const ROLE_NAME: Flag = Flag::list("role-name", "A role, by its name.");
@@ -38,7 +38,7 @@ Creates a token, and prints it.
         Flag::text("accessor", "Its accessor, a UUID. Random by default."),
         Flag::text("secret", "Its secret, a UUID. Random by default."),
         Flag::text("expires-ttl", "How long it lasts, such as 8h. Forever by default."),
-        Flag::bool("local", "It holds only in this datacenter."),
+        Flag::bool("local", "It is valid only in this datacenter."),
         NAME,
         ROLE_ID,
         ROLE_NAME,
@@ -97,8 +97,8 @@ pub(crate) const UPDATE: Command = Command {
     synopsis: "Changes a token",
     arguments: "[options]",
     help: "
-Changes a token. What no flag names stays as it is. -policy-name and the
-like replace all of their kind.
+Changes a token. Fields that you omit are left unchanged. -policy-name and
+similar flags replace the whole list.
 ",
     flags: with_grants![
         ACCESSOR,
@@ -106,16 +106,16 @@ like replace all of their kind.
         NAME,
         ROLE_ID,
         ROLE_NAME,
-        Flag::list("append-policy-id", "As -policy-id, but adds."),
-        Flag::list("append-policy-name", "As -policy-name, but adds."),
-        Flag::list("append-role-id", "As -role-id, but adds."),
-        Flag::list("append-role-name", "As -role-name, but adds."),
-        Flag::list("append-service-identity", "As -service-identity, but adds."),
-        Flag::list("append-node-identity", "As -node-identity, but adds."),
-        Flag::bool("merge-policies", "Keep the policies that it has."),
-        Flag::bool("merge-roles", "Keep the roles that it has."),
-        Flag::bool("merge-service-identities", "Keep the service identities that it has."),
-        Flag::bool("merge-node-identities", "Keep the node identities that it has."),
+        Flag::list("append-policy-id", "Like -policy-id, but appends."),
+        Flag::list("append-policy-name", "Like -policy-name, but appends."),
+        Flag::list("append-role-id", "Like -role-id, but appends."),
+        Flag::list("append-role-name", "Like -role-name, but appends."),
+        Flag::list("append-service-identity", "Like -service-identity, but appends."),
+        Flag::list("append-node-identity", "Like -node-identity, but appends."),
+        Flag::bool("merge-policies", "Keep its existing policies."),
+        Flag::bool("merge-roles", "Keep its existing roles."),
+        Flag::bool("merge-service-identities", "Keep its existing service identities."),
+        Flag::bool("merge-node-identities", "Keep its existing node identities."),
         grants::APPEND_TEMPLATE,
         grants::APPEND_TEMPLATE_FILE,
         grants::REPLACE_TEMPLATE,
@@ -130,7 +130,7 @@ pub(crate) const CLONE: Command = Command {
     synopsis: "Copies a token",
     arguments: "[options]",
     help: "
-Creates a token with the rights of another one, and a new secret.
+Creates a token with the permissions of another one, and a new secret.
 ",
     flags: &[ACCESSOR, OLD_ID, DESCRIPTION, FORMAT_FLAG],
     api: Api::Servers,

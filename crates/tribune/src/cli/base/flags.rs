@@ -172,7 +172,7 @@ fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
         Kind::Count => Ok(()),
         Kind::Port => match go_uint(value).map(u16::try_from) {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => refuse("a port is 65535 at most".to_string()),
+            Ok(Err(_)) => refuse("a port must be at most 65535".to_string()),
             Err(why) => refuse(why.to_string()),
         },
         Kind::Map if value.contains('=') => Ok(()),
@@ -263,7 +263,10 @@ mod tests {
             "-flags=99999999999999999999",
             "invalid value \"99999999999999999999\" for flag -flags: value out of range",
         );
-        check("-port=99999", "invalid value \"99999\" for flag -port: a port is 65535 at most");
+        check(
+            "-port=99999",
+            "invalid value \"99999\" for flag -port: a port must be at most 65535",
+        );
         check("-port=-1", "invalid value \"-1\" for flag -port: parse error");
         check("-flags", "flag needs an argument: -flags");
         check("-stale=x", "invalid boolean value \"x\" for -stale: parse error");

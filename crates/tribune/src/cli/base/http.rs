@@ -17,8 +17,8 @@ pub(crate) const AGENT_FLAGS: &[Flag] = &[
     Flag::text("token", "Token to send with the request. Also CONSUL_HTTP_TOKEN."),
     Flag::text("token-file", "File that holds the token. Also CONSUL_HTTP_TOKEN_FILE."),
     Flag::text("ca-file", "Certificate authority of the agent, for TLS. Also CONSUL_CACERT."),
-    Flag::text("ca-path", "Folder of certificate authorities, for TLS. Also CONSUL_CAPATH."),
-    Flag::text("client-cert", "Certificate to show to the agent. Also CONSUL_CLIENT_CERT."),
+    Flag::text("ca-path", "Directory of certificate authorities, for TLS. Also CONSUL_CAPATH."),
+    Flag::text("client-cert", "Certificate to present to the agent. Also CONSUL_CLIENT_CERT."),
     Flag::text("client-key", "Key of that certificate. Also CONSUL_CLIENT_KEY."),
     Flag::text("tls-server-name", "Name to expect in TLS. Also CONSUL_TLS_SERVER_NAME."),
     Flag::text("namespace", "Namespace to work in (Consul Enterprise). Also CONSUL_NAMESPACE."),
@@ -26,8 +26,8 @@ pub(crate) const AGENT_FLAGS: &[Flag] = &[
 ];
 
 pub(crate) const SERVER_FLAGS: &[Flag] = &[
-    Flag::text("datacenter", "Datacenter to ask; that of the agent by default."),
-    Flag::bool("stale", "Let any server answer, also one that lags behind the leader."),
+    Flag::text("datacenter", "Datacenter to query; the agent's own by default."),
+    Flag::bool("stale", "Let any server answer, even one that lags behind the leader."),
 ];
 
 /// The flags that replace a variable.

@@ -24,7 +24,7 @@ instance of the service.
         Flag::bool("detailed", "Show addresses and metadata too."),
         Flag::text("filter", "Only nodes for which this filter expression is true."),
         Flag::text("near", "Sort by round-trip time from this node; _agent is the agent."),
-        Flag::map("node-meta", "Only nodes with this metadata; may be given again."),
+        Flag::map("node-meta", "Only nodes with this metadata; may be repeated."),
         Flag::text("service", "The nodes of this service's instances."),
     ],
     api: Api::Servers,

@@ -13,7 +13,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Lists the services",
     arguments: "[options]",
     help: "
-Lists the services of the catalog, or those of one node.
+Lists the services of the catalog, or of one node.
 
     $ {program} catalog services -tags
     $ {program} catalog services -node=node1
@@ -25,7 +25,7 @@ A filter sees instances with their nodes (ServiceTags, NodeMeta, ...); with
     flags: &[
         Flag::text("filter", "Only services of instances for which this expression is true."),
         Flag::text("node", "Only services of this node, by name or id."),
-        Flag::map("node-meta", "Only services of nodes with this metadata; may be given again."),
+        Flag::map("node-meta", "Only services of nodes with this metadata; may be repeated."),
         Flag::bool("tags", "Show each service's tags."),
     ],
     api: Api::Servers,
@@ -64,7 +64,7 @@ async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
     Ok(nodes.into_iter().next().map(|found| found.node))
 }
 
-/// Whether a text can be the id of a node. Only such a text is safe in a filter.
+/// Whether a text can be the id of a node. Only such a string is safe in a filter.
 fn is_id(text: &str) -> bool {
     let groups: Vec<usize> = text.split('-').map(str::len).collect();
     groups == [8, 4, 4, 4, 12] && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')

@@ -118,7 +118,7 @@ impl<'a> Capture<'a> {
                 let lines = redact::log(&String::from_utf8_lossy(rest.drain(..end).as_slice()));
                 self.append(target, file, lines.as_bytes())?;
             }
-            Err("the agent has ended its answer".into())
+            Err("the agent has closed the stream".into())
         };
         timeout(self.duration, follow).await.unwrap_or(Ok(()))
     }

@@ -24,14 +24,14 @@ pub(crate) const COMMAND: Command = Command {
     arguments: "[options]",
     help: "
 Watches an agent for a while, and writes its metrics, its log, its profiles
-and its configuration without secrets to one archive. The log has the names of
-keys and services. Profiles need enable_debug. Ctrl-C ends it early, and keeps
-what it has.
+and its configuration without secrets to one archive. The log contains the
+names of keys and services. Profiles need enable_debug. Ctrl-C stops early and
+keeps what was captured.
 
     $ {program} debug -duration=1m
 ",
     flags: &[
-        Flag::bool("archive", "Write a tar.gz file instead of a folder; true by default."),
+        Flag::bool("archive", "Write a tar.gz file instead of a directory; true by default."),
         Flag::list("capture", "Only these: agent, host, members, metrics, logs or pprof."),
         Flag::text("duration", "How long to watch: 10s to 1h, and 5m by default."),
         Flag::text("interval", "The time between profiles: at least 5s, and 30s by default."),

@@ -29,7 +29,7 @@ pub(crate) const COMMAND: Command = Command {
 Runs an agent in memory with three small web servers, one of which fails now
 and then, and a few keys. It prints the address of the web UI and commands to
 try. Everything stops when you interrupt it.
-The options are those of the agent.
+It takes the same options as the agent.
 
     $ {program} demo
     $ {program} demo -http-port=18500 -dns-port=18600 -server-port=18300 \\
@@ -67,7 +67,7 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     if is_taken(&http) {
         let program = console.program();
         return Err(Failure::text(format!(
-            "Another program listens at {http}. Stop it, or choose other ports: see \
+            "Another program is listening on {http}. Stop it, or choose other ports: see \
              `{program} demo -help`."
         )));
     }
@@ -177,7 +177,7 @@ fn text(program: &str, http: &str, config: &RuntimeConfig, samples: &[Sample]) -
     for command in ["catalog services -tags", "why service flaky", "kv get -recurse demo/"] {
         text.push_str(&format!("  {program} {command}\n"));
     }
-    text.push_str("\nCtrl-C ends everything.\n");
+    text.push_str("\nCtrl-C stops everything.\n");
     text
 }
 

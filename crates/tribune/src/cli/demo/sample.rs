@@ -56,7 +56,7 @@ fn answer(path: &str, name: &str, is_healthy: bool) -> (StatusCode, String) {
     match (path, is_healthy) {
         ("/health", true) => (StatusCode::OK, format!("{name} is well\n")),
         ("/health", false) => {
-            (StatusCode::SERVICE_UNAVAILABLE, format!("{name} has a bad moment\n"))
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is failing on purpose\n"))
         }
         _ => (StatusCode::OK, format!("hello from {name}\n")),
     }
@@ -71,7 +71,7 @@ mod tests {
         for (path, is_healthy, status, text) in [
             ("/", false, 200, "hello from api\n"),
             ("/health", true, 200, "api is well\n"),
-            ("/health", false, 503, "api has a bad moment\n"),
+            ("/health", false, 503, "api is failing on purpose\n"),
         ] {
             let answer = answer(path, "api", is_healthy);
             assert_eq!((answer.0.as_u16(), answer.1.as_str()), (status, text));

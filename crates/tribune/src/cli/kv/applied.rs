@@ -12,9 +12,10 @@ use super::{one_word, without_slash};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
 use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
-pub(super) const WAIT: Flag = Flag::bool("wait", "Wait until all nodes have the keys, or cannot.");
+pub(super) const WAIT: Flag =
+    Flag::bool("wait", "Wait until all nodes have the keys, or have failed.");
 pub(super) const TIMEOUT: Flag =
-    Flag::text("timeout", "The longest wait for the nodes; 2m by default.");
+    Flag::text("timeout", "How long to wait for the nodes; 2m by default.");
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv applied",

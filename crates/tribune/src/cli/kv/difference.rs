@@ -47,7 +47,7 @@ pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
 fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
     let text = |bytes| str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     let (Some(old), Some(new)) = (text(before), text(after)) else {
-        return vec![format!("(no text: {} bytes before, {} after)", before.len(), after.len())];
+        return vec![format!("(binary: {} bytes before, {} after)", before.len(), after.len())];
     };
     if [(old, new), (new, old)]
         .iter()
@@ -56,7 +56,7 @@ fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
         return vec!["(only the byte-order mark differs)".to_owned()];
     }
     if old != new && old.lines().eq(new.lines()) && !old.is_empty() && !new.is_empty() {
-        return vec!["(only the line ends differ)".to_owned()];
+        return vec!["(only the line endings differ)".to_owned()];
     }
     let diff = TextDiff::configure().timeout(COMPARE_TIME_MAX).diff_lines(old, new);
     let mut lines = Vec::new();

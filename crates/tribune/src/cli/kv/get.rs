@@ -24,7 +24,7 @@ Shows the value of a key, and exits 1 if there is none.
         Flag::bool("detailed", "Show the indexes, flags and session of a key too."),
         Flag::bool("keys", "Show only names with the prefix, up to the next separator."),
         Flag::bool("recurse", "Show every key with the prefix, as key:value."),
-        Flag::text("separator", "What ends a name with -keys; a slash by default."),
+        Flag::text("separator", "The separator for -keys; a slash by default."),
     ],
     api: Api::Servers,
     run: Run::Flags(run),

@@ -20,7 +20,7 @@ Lists the versions of a key, or of the keys below a prefix, the newest first.
     flags: &[
         Flag::count("before", "List only versions with a lower index."),
         FORMAT_FLAG,
-        Flag::count("limit", "The most versions to list; 100 by default."),
+        Flag::count("limit", "The maximum number of versions to list; 100 by default."),
         RECURSE,
     ],
     api: Api::Servers,
@@ -58,8 +58,8 @@ fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     requests.require_history()?;
     let versions: Vec<KeyVersion> = requests.get((KV, key), &query)?;
     if versions.is_empty() && !as_json {
-        let hint = if key.ends_with('/') { "" } else { ". A prefix needs a final slash" };
-        return Err(failure(format!("No history that the token may read of: {key}{hint}")));
+        let hint = if key.ends_with('/') { "" } else { ". A prefix needs a trailing slash" };
+        return Err(failure(format!("No history that the token may read for: {key}{hint}")));
     }
     output::show(console, as_json, &versions, |versions| {
         let head = ["Index", "Time", "Key", "Author", "Reason", "Value"].map(str::to_owned).into();

@@ -23,8 +23,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Sets keys from JSON",
     arguments: "[options] [DATA]",
     help: "
-Sets the keys that kv export printed. The data is the word itself, the content
-of a file (@file), or standard input (-).
+Sets the keys that kv export printed. The data is the argument itself, the
+content of a file (@file), or standard input (-).
 
     $ {program} kv import @web.json
     $ {program} kv import -prefix=copy/ @web.json

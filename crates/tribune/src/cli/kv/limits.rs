@@ -16,9 +16,9 @@ pub(crate) const LIMITS: Command = Command {
     synopsis: "Shows or sets how much history is kept",
     arguments: "[options] [PREFIX]",
     help: "
-Shows the limits of the history, or sets those of a prefix. The longest prefix
-of a key counts. Without a prefix they are for all other keys, and their bytes
-limit the whole history. What is beyond a new limit is dropped. To erase the
+Shows the history limits, or sets them for a prefix. The longest matching
+prefix applies. Without a prefix they are for all other keys, and -bytes
+limits the whole history. History beyond a new limit is dropped. To erase the
 history of all keys, -history=0 needs -all.
 
     $ {program} kv limits
@@ -28,9 +28,9 @@ history of all keys, -history=0 needs -all.
     flags: &[
         Flag::text("age", "How long a change is kept, such as 720h."),
         ALL,
-        Flag::count("bytes", "The most memory for the history of the prefix."),
+        Flag::count("bytes", "The memory limit for the history of the prefix."),
         FORMAT_FLAG,
-        Flag::count("history", "The most changes of each key; 0 keeps none."),
+        Flag::count("history", "How many changes to keep for each key; 0 keeps none."),
         Flag::bool("reset", "Remove the limits of the prefix."),
     ],
     api: Api::Servers,
@@ -44,7 +44,7 @@ pub(crate) const PURGE: Command = Command {
     help: "
 Removes the old values of a key or a prefix from the history, such as a
 password that was written by mistake. The current values, and who changed
-them when, stay. Backups keep what they have.
+them when, stay. Existing backups are not changed.
 
     $ {program} kv purge app/password
 ",
@@ -93,11 +93,11 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&PURGE, flags)?;
     let (key, query) = written_target(flags)?;
-    confirm(console, flags, &format!("Remove the old values of {key:?} for good?"))?;
+    confirm(console, flags, &format!("Remove the old values of {key:?} permanently?"))?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
     if purged.keys == 0 && query.is_empty() && !key.ends_with('/') {
-        console.line(&format!("{key} has no old values. A prefix needs a final slash"));
+        console.line(&format!("{key} has no old values. A prefix needs a trailing slash"));
         return Ok(());
     }
     console.line(&format!("Purged the old values of {}", count(purged.keys, "key")));

@@ -23,7 +23,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Reads and writes keys",
     help: "
 Reads, writes, deletes, exports and imports keys of the key/value store.
-Pushes folders of files to the nodes, shows the history, and undoes changes.
+Pushes directories of files to the nodes, shows the history, and undoes
+changes.
 
     $ {program} kv put web/port 8080
     $ {program} kv get web/port
@@ -60,7 +61,7 @@ fn key_bytes<'a>(console: &'a Console, word: &'a str) -> &'a [u8] {
 /// What the error of a failed write begins with. Source: transcripts/cli/kv.txt.
 const FAILED: &str = "Error! Failed writing data";
 
-/// Why a key with a slash at its begin is not written: [`without_slash`] would read another one.
+/// Why a key with a slash at its start is not written: [`without_slash`] would read another one.
 fn leading_slash(key: &str) -> String {
     format!("Invalid key. Key must not begin with a '/': {key}")
 }

@@ -22,12 +22,13 @@ use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const PUSH_COMMAND: Command = Command {
     name: "kv push",
-    synopsis: "Writes a folder of files as keys, all or nothing",
-    arguments: "[options] PREFIX FOLDER",
+    synopsis: "Writes a directory of files as keys, all or nothing",
+    arguments: "[options] PREFIX DIR",
     help: "
-Makes the keys below a prefix equal to the files of a folder. It checks the
+Makes the keys below a prefix match the files in a directory. It checks the
 syntax of JSON, YAML, TOML, properties and HCL files, shows the difference,
-asks, and writes all keys at one index. Hidden files are left out.
+asks for confirmation, and writes all keys at one index. Hidden files are left
+out.
 
 With -to or -percent, some nodes get the new values first. Each step waits for
 their reports and health checks, and a failure undoes the push. The last step
@@ -37,21 +38,24 @@ writes the keys. It exits with 2 if a node does not have the new values.
     $ {program} kv push -percent=10,50,100 -wait app/ ./app
 ",
     flags: &[
-        Flag::bool("all", "Allow -delete with an empty folder, or with the prefix /."),
+        Flag::bool("all", "Allow -delete with an empty directory, or with the prefix /."),
         Flag::bool("check", "Check the syntax of files; true by default."),
         Flag::bool("delete", "Delete the keys that have no file."),
         DRY_RUN,
         Flag::text(
             "hold",
-            "The time from the reports of a step to its health checks; 15s by default.",
+            "How long to wait between a step's reports and its health checks; 15s by default.",
         ),
-        Flag::text("percent", "Go in steps to these shares of the nodes, such as 10,50,100."),
+        Flag::text(
+            "percent",
+            "Roll out in stages to these percentages of the nodes, such as 10,50,100.",
+        ),
         REASON,
         Flag::bool("spread", "Write one key for each value in a file of a known format."),
         TIMEOUT,
         Flag::text(
             "to",
-            "Go first to the nodes that match a filter, such as 'Meta.zone == \"a\"'.",
+            "Roll out first to the nodes that match a filter, such as 'Meta.zone == \"a\"'.",
         ),
         WAIT,
         YES,
@@ -63,10 +67,11 @@ writes the keys. It exits with 2 if a node does not have the new values.
 pub(crate) const PULL_COMMAND: Command = Command {
     name: "kv pull",
     synopsis: "Writes the keys of a prefix as files",
-    arguments: "[options] PREFIX FOLDER",
+    arguments: "[options] PREFIX DIR",
     help: "
-Makes the files of a folder equal to the keys below a prefix. It shows the
-difference and asks. Keys and files with hidden names are left out.
+Makes the files in a directory match the keys below a prefix. It shows the
+difference and asks for confirmation. Keys and files with hidden names are
+left out.
 
     $ {program} kv pull app/ ./app
 ",
@@ -80,7 +85,9 @@ fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
         [prefix, folder] if !prefix.is_empty() && !folder.is_empty() => {
             Ok((folder_prefix(prefix), Path::new(folder)))
         }
-        _ => Err(Failure::with_usage("Give a prefix and a folder. The prefix / has all keys")),
+        _ => Err(Failure::with_usage(
+            "Specify a prefix and a directory. The prefix / covers all keys",
+        )),
     }
 }
 
@@ -176,14 +183,15 @@ fn refuse_sweeping_delete(prefix: &str, root: &Path, values: &Files) -> Result<(
         }
         _ => return Ok(()),
     };
-    Err(failure(format!("{why}. If you mean that, give -all\nNothing was written")))
+    Err(failure(format!("{why}. If you mean that, pass -all\nNothing was written")))
 }
 
 /// The servers know only the keys that a push has changed, and not the rest of its folder.
 fn require_values(requests: &Requests, prefix: &str, values: &Files) -> Result<(), Failure> {
     let differing = edits(prefix, values, &read_keys(requests, prefix)?.0, false);
     let Some(KeyEdit { key, .. }) = differing.first() else { return Ok(()) };
-    let why = format!("a later write has changed {key:?}, so the nodes no longer match the folder");
+    let why =
+        format!("a later write has changed {key:?}, so the nodes no longer match the directory");
     Err(Failure { code: applied::EXIT_INCOMPLETE, ..failure(why) })
 }
 
@@ -203,19 +211,19 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, String> {
         let added = found.and_then(|all| {
             all.into_iter().try_for_each(|(key, value)| {
                 match values.insert(key.clone(), value.into()) {
-                    Some(_) => Err(format!("the key {key:?} is there twice")),
+                    Some(_) => Err(format!("the key {key:?} appears twice")),
                     None => Ok(()),
                 }
             })
         });
         errors.extend(added.err().map(|why| format!("{}: {why}", root.join(name).display())));
         if values.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
-            return Err("a push has at most 10,000 keys and 16 MiB".to_owned());
+            return Err("a push can contain at most 10,000 keys and 16 MiB".to_owned());
         }
     }
     let advice = match flags.bool("spread") {
-        true => "To push such a file whole, leave out -spread and give -check=false",
-        false => "If your program accepts such a file, give -check=false",
+        true => "To push such a file whole, leave out -spread and pass -check=false",
+        false => "If your program accepts such a file, pass -check=false",
     };
     if errors.is_empty() { Ok(values) } else { Err(format!("{}\n{advice}", errors.join("\n"))) }
 }

@@ -13,7 +13,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Sets a key",
     arguments: "[options] KEY [DATA]",
     help: "
-Sets a key to the data: the word itself, the content of a file (@file), or
+Sets a key to the data: the argument itself, the content of a file (@file), or
 standard input (-). Without data the value is empty.
 
     $ {program} kv put web/port 8080

@@ -17,10 +17,11 @@ pub(super) const PUSH: &str = "/v1/kv-push/";
 
 pub(super) const ALL: Flag = Flag::bool("all", "Apply it to all keys, in place of a prefix.");
 pub(super) const DRY_RUN: Flag = Flag::bool("dry-run", "Only check it, and show the difference.");
-pub(super) const REASON: Flag = Flag::text("reason", "Why you do it, for the history.");
+pub(super) const REASON: Flag =
+    Flag::text("reason", "The reason for the change, recorded in the history.");
 pub(super) const RECURSE: Flag =
-    Flag::bool("recurse", "Take the key as a prefix, as a final slash does.");
-pub(super) const YES: Flag = Flag::bool("yes", "Do not ask.");
+    Flag::bool("recurse", "Treat the key as a prefix, as a trailing slash does.");
+pub(super) const YES: Flag = Flag::bool("yes", "Do not ask for confirmation.");
 
 pub(super) type Params = Vec<(&'static str, String)>;
 
@@ -73,7 +74,7 @@ impl Requests {
     }
 
     /// Lets the servers check a write without making it. False if they or the agent have an earlier
-    /// version. Those enforce no rules, so this refuses while a push in steps runs.
+    /// version. Those enforce no rules, so this refuses while a staged rollout runs.
     pub fn dry_run(
         &self,
         (route, key): (&str, &str),
@@ -93,7 +94,7 @@ impl Requests {
         }
         match self.newest_push(key)? {
             Some(RolloutState::Running) => {
-                Err(failure("a push in steps runs: see `tribune kv steps`"))
+                Err(failure("a staged rollout is in progress: see `tribune kv steps`"))
             }
             _ => Ok(false),
         }
@@ -133,7 +134,7 @@ impl Requests {
         decode(self.wait(raw::send_with(&self.client, method, path, &borrowed(params), body))?)
     }
 
-    /// An agent of an earlier version ignores `?history` and the like, and answers something else.
+    /// An agent of an earlier version ignores `?history` and so on, and answers something else.
     pub fn require_history(&self) -> Result<(), Failure> {
         match self.runtime.block_on(raw::get(&self.client, PUSH, "-", &[("stale", "")])) {
             Err(error) if error.status() == Some(404) => Err(failure(EARLIER_VERSION)),
@@ -192,7 +193,7 @@ pub(super) fn written_target(flags: &Parsed) -> Result<(&str, Params), Failure> 
     match (flags.bool("all"), key.is_empty()) {
         (true, true) => Ok((key, vec![("recurse", String::new())])),
         (true, false) => Err(failure("-all takes no key or prefix")),
-        (false, true) => Err(failure("Missing KEY argument. For all keys, give -all")),
+        (false, true) => Err(failure("Missing KEY argument. For all keys, pass -all")),
         (false, false) => target(flags),
     }
 }
@@ -205,7 +206,7 @@ pub(super) fn confirm(
 ) -> Result<(), Failure> {
     match flags.bool("yes") || console.confirm(question) {
         true => Ok(()),
-        false => Err(Failure::text("Nothing was changed. Answer yes, or give -yes.")),
+        false => Err(Failure::text("Nothing was changed. Answer yes, or pass -yes.")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `kv steps`: lists, follows and stops pushes in steps.
+//! `kv steps`: lists, follows and stops staged rollouts.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -14,11 +14,11 @@ use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv steps",
-    synopsis: "Lists, follows or stops pushes in steps",
+    synopsis: "Lists, follows or stops staged rollouts",
     arguments: "[options] [PREFIX]",
     help: "
-Lists the pushes in steps that run, and the last that have ended. The servers
-carry them out, so they go on without the command that began them.
+Lists the running and recently finished staged rollouts. The servers
+carry them out, so they continue without the command that started them.
 
     $ {program} kv steps
     $ {program} kv steps -wait app/
@@ -27,7 +27,7 @@ carry them out, so they go on without the command that began them.
     flags: &[
         FORMAT_FLAG,
         Flag::bool("stop", "Stop and undo the push of the prefix."),
-        Flag::bool("wait", "Follow the newest push of the prefix to its end."),
+        Flag::bool("wait", "Follow the newest push of the prefix until it finishes."),
     ],
     api: Api::Servers,
     run: Run::Flags(run),
@@ -46,7 +46,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let all: Vec<Rollout> = requests.get((PUSH, prefix), &Vec::new())?;
     if flags.bool("wait") {
         let newest =
-            all.first().ok_or_else(|| failure(format!("No push in steps of: {prefix}")))?;
+            all.first().ok_or_else(|| failure(format!("No staged rollout for: {prefix}")))?;
         return follow(console, &requests, &newest.prefix, newest.id);
     }
     output::show(console, as_json, &all, |all| {

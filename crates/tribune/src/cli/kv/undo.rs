@@ -16,12 +16,13 @@ use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv undo",
-    synopsis: "Takes keys back to an earlier state",
+    synopsis: "Reverts keys to an earlier state",
     arguments: "[options] KEY_OR_PREFIX",
     help: "
-Undoes the last change of a key or a prefix, or all changes after an index.
-It shows the difference and asks. If somebody changes the keys meanwhile,
-nothing is written. An undo is a change like any other: you can undo it.
+Undoes the last change of a key or a prefix, or all changes after an index. It
+shows the difference and asks for confirmation. If somebody changes the keys
+meanwhile, nothing is written. An undo is a change like any other: you can
+undo it.
 
     $ {program} kv undo app/
     $ {program} kv undo -index=120 -wait app/
@@ -60,7 +61,9 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             console.line(&format!("The last change is at index {index}, by {author}: {reason:?}"));
         }
         None if is_prefix => {}
-        None => return Err(failure(format!("No history of: {key}. A prefix needs a final slash"))),
+        None => {
+            return Err(failure(format!("No history for: {key}. A prefix needs a trailing slash")));
+        }
     }
     let of_undo = [of_target.clone(), params(flags, &["index", "reason"])].concat();
     let has_rules = requests.dry_run((UNDO, key), &of_undo, &Value::Null)?;
@@ -68,7 +71,7 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         && flags.text("index").is_none()
         && requests.newest_push(key)? == Some(RolloutState::Undone)
     {
-        return Err(failure("a push in steps has undone itself already: give -index"));
+        return Err(failure("a staged rollout has already been rolled back: pass -index"));
     }
     let query = [of_target, vec![("diff", flags.text_or("index", "").to_owned())]].concat();
     let mut keys: Vec<KeyDiff> = requests.get((KV, key), &query)?;

@@ -25,7 +25,7 @@ pub(crate) const COMMAND: Command = Command {
     arguments: "[options] PREFIX PROGRAM...",
     help: "
 Waits for the lock PREFIX/.lock, runs a program, and releases the lock when
-the program has ended. Signals are passed on to it. If the lock is lost, the
+the program exits. Signals are passed on to it. If the lock is lost, the
 program gets SIGTERM, and a second later SIGKILL.
 
     $ {program} lock jobs/report ./report.sh
@@ -33,11 +33,14 @@ program gets SIGTERM, and a second later SIGKILL.
 ",
     flags: &[
         Flag::bool("child-exit-code", "Exit with 2 if the program fails."),
-        Flag::uint("monitor-retry", "Has no effect: errors count until the lock is in doubt."),
+        Flag::uint(
+            "monitor-retry",
+            "Has no effect: errors are tolerated until the lock is in doubt.",
+        ),
         Flag::text("n", "How many may hold the lock at a time; 1 by default."),
         Flag::text("name", "The name of the session."),
         Flag::bool("pass-stdin", "Let the program read the standard input."),
-        Flag::bool("shell", "Run the words with $SHELL; true by default."),
+        Flag::bool("shell", "Run the command with $SHELL; true by default."),
         Flag::text("timeout", "Give up if the lock is not free within this time, such as 30s."),
         Flag::text("try", "The same as -timeout."),
         Flag::bool("verbose", "Show each step."),
@@ -127,7 +130,9 @@ async fn hold_and_run(
     }
     say(console, "Child terminated, releasing lock");
     match wanted.release(holding).await {
-        _ if end == End::LockLost => return Err(Failure::text("Lock lost: the program was ended")),
+        _ if end == End::LockLost => {
+            return Err(Failure::text("Lock lost: the program was terminated"));
+        }
         Ok(true) => say(console, "Cleanup succeeded"),
         Ok(false) => say(console, "Cleanup aborted, lock in use"),
         Err(why) => return Err(Failure::text(format!("Lock release failed: {why}"))),

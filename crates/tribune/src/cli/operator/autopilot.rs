@@ -43,7 +43,7 @@ pub(crate) const SET_CONFIG: Command = Command {
     synopsis: "Changes the settings",
     arguments: "[options]",
     help: "
-Changes settings of autopilot. Those without a flag stay as they are.
+Changes settings of autopilot. Settings that you omit are left unchanged.
 
     $ {program} operator autopilot set-config -cleanup-dead-servers=false
 ",
@@ -51,8 +51,11 @@ Changes settings of autopilot. Those without a flag stay as they are.
         Flag::bool("cleanup-dead-servers", "Remove servers that are gone and have a replacement."),
         Flag::text("last-contact-threshold", "A server that is silent for longer is unhealthy."),
         Flag::count("max-trailing-logs", "A server that lacks more log entries is unhealthy."),
-        Flag::count("min-quorum", "Remove no voter if fewer would run."),
-        Flag::text("server-stabilization-time", "How long a server is healthy before it votes."),
+        Flag::count("min-quorum", "The minimum number of running voters to keep."),
+        Flag::text(
+            "server-stabilization-time",
+            "How long a server must be healthy before it votes.",
+        ),
         Flag::text("redundancy-zone-tag", "Has an effect only in Consul Enterprise."),
         Flag::bool("disable-upgrade-migration", "Has an effect only in Consul Enterprise."),
         Flag::text("upgrade-version-tag", "Has an effect only in Consul Enterprise."),

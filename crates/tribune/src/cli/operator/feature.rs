@@ -82,7 +82,7 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = later_flags(flags, &GET)?;
     let as_json = wants_json(&flags)?;
     let [name] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("Give the name of one feature gate"));
+        return Err(Failure::with_usage("Specify the name of one feature gate"));
     };
     let client = console.client(&flags)?;
     let found = console.wait(client.operator().feature(name), "Error reading the feature gate")?;
@@ -94,7 +94,7 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = later_flags(flags, &SET)?;
     let as_json = wants_json(&flags)?;
     let [name, state] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("Give the name of a feature gate, and its new state"));
+        return Err(Failure::with_usage("Specify the name of a feature gate, and its new state"));
     };
     let enabled = match state.as_str() {
         "enabled" | "true" => true,

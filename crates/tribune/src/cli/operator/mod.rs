@@ -28,8 +28,8 @@ pub(crate) const RAFT: Command = Command {
     name: "operator raft",
     synopsis: "Shows and changes the servers and their votes",
     help: "
-Shows the servers of the cluster, their votes and their logs. Lets another one
-lead, and removes servers.
+Shows the servers of the cluster, their votes and their logs. Transfers
+leadership and removes servers.
 
     $ {program} operator raft list-peers
     $ {program} operator raft transfer-leader

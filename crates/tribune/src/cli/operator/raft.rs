@@ -7,9 +7,9 @@ pub(crate) const REMOVE_PEER: Command = Command {
     synopsis: "Removes a server from the cluster",
     arguments: "[options]",
     help: "
-Removes a server from the cluster for good. If it runs, it gets no new data.
-It can come back only with an empty data directory. For a server that is gone
-and may return, use force-leave.
+Removes a server from the cluster permanently. If it is still running, it gets
+no new data. It can come back only with an empty data directory. For a server
+that is gone and may return, use force-leave.
 
     $ {program} operator raft remove-peer -address=10.0.0.3:8300
 ",
@@ -23,11 +23,11 @@ and may return, use force-leave.
 
 pub(crate) const TRANSFER_LEADER: Command = Command {
     name: "operator raft transfer-leader",
-    synopsis: "Lets another server lead",
+    synopsis: "Transfers leadership to another server",
     arguments: "[options]",
     help: "
-Lets another server lead, without an election time-out: for example before
-work on the leader's machine.
+Transfers leadership to another server, without an election timeout: for
+example before work on the leader's machine.
 
     $ {program} operator raft transfer-leader
 ",

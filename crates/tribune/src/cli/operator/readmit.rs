@@ -11,7 +11,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Lets a reinstalled client agent use its old name",
     arguments: "[options] NODE",
     help: "
-For a cluster from setup. Deletes the token of a node, and removes its
+For a cluster created with setup. Deletes the token of a node, and removes its
 services, checks and sessions. The next agent with that name gets a new token.
 
     $ {program} operator readmit web-1
@@ -27,7 +27,7 @@ const ALIVE: u8 = 1;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [node] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("Give the name of one node"));
+        return Err(Failure::with_usage("Specify the name of one node"));
     };
     let (client, accessor) = (console.client(flags)?, node_accessor(node));
     let list = |console: &mut Console, route| {
@@ -57,7 +57,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     if is_old_member && !flags.bool("force") {
         return Err(Failure::text(format!(
-            "{FAILURE}: {node} seems to work. To go on, pass -force"
+            "{FAILURE}: {node} seems to work. To continue, pass -force"
         )));
     }
     let send = |method, route, name, body| {

@@ -11,9 +11,9 @@ use crate::cli::version::BUILD;
 pub(crate) const COMMAND: Command = Command {
     name: "manual",
     synopsis: "Writes the manual pages",
-    arguments: "FOLDER",
+    arguments: "DIR",
     help: "
-Writes a manual page for each command into a folder. The packages install
+Writes a manual page for each command into a directory. The packages install
 these pages.
 
     $ {program} manual ~/.local/share/man/man1
@@ -26,13 +26,13 @@ these pages.
 const PROGRAM: Command = Command {
     synopsis: "Service discovery, health checks, configuration and load balancing",
     arguments: "<command> [<args>]",
-    help: "Runs an agent, or asks one. Programs and scripts for Consul work unchanged.",
+    help: "Runs an agent, or queries one. Programs and scripts for Consul work unchanged.",
     ..Command::PARENT
 };
 
 fn run(_console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [folder] = flags.words.as_slice() else {
-        return Err(Failure::with_usage("Name one FOLDER"));
+        return Err(Failure::with_usage("Specify one directory"));
     };
     let write =
         |command| std::fs::write(Path::new(folder).join(page_name(command) + ".1"), page(command));

@@ -10,17 +10,17 @@ use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "keyring",
-    synopsis: "Lists and changes the keys of gossip",
+    synopsis: "Lists and changes the gossip keys",
     arguments: "[options]",
     help: "
-Lists and changes the keys of gossip on all agents. To change the key without
-a pause, install the new one, use it, and remove the old one.
+Lists and changes the gossip keys on all agents. To change the key without
+downtime, install the new one, use it, and remove the old one.
 
     $ {program} keyring -install=NEW
     $ {program} keyring -use=NEW
     $ {program} keyring -remove=OLD
 
-The exit code is 1 unless all living agents have answered with success.
+The exit code is 1 unless all live agents report success.
 ",
     flags: &[
         Flag::text("install", "Add this key: agents accept it, but do not send with it yet."),
@@ -29,7 +29,7 @@ The exit code is 1 unless all living agents have answered with success.
         Flag::bool("list", "List all keys, and how many agents have each."),
         Flag::bool("list-primary", "List the keys that agents encrypt with."),
         Flag::bool("local-only", "List only the keys of this datacenter."),
-        Flag::uint("relay-factor", "Let so many other agents repeat each answer, from 0 to 5."),
+        Flag::uint("relay-factor", "How many other agents relay each response, from 0 to 5."),
     ],
     api: Api::Agent,
     run: Run::Flags(run),

@@ -31,7 +31,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Prepares an encrypted cluster with access control",
     arguments: "-servers=ADDRESS,... -out=DIR [options]",
     help: "
-Writes a folder for each server and one for all client agents. Agents that
+Writes a directory for each server and one for all client agents. Agents that
 start with them form a cluster with access control, TLS and encrypted gossip.
 
     $ {program} setup -servers=10.0.0.1,10.0.0.2,10.0.0.3 -out=cluster
@@ -41,11 +41,14 @@ certificates that expire within 60 days.
 ",
     flags: &[
         Flag::list("servers", "Addresses or host names of the servers, separated by commas."),
-        Flag::list("remove", "Servers to drop from the folders, separated by commas."),
-        Flag::text("out", "Folder to write into. It keeps the key of the CA."),
+        Flag::list("remove", "Servers to drop from the directories, separated by commas."),
+        Flag::text("out", "Directory to write into. It keeps the key of the CA."),
         Flag::text("datacenter", "Datacenter; dc1 by default."),
         Flag::text("domain", "Domain of the cluster; consul by default."),
-        Flag::text("encrypt", "Gossip key to write into all folders, as after \"keyring -use\"."),
+        Flag::text(
+            "encrypt",
+            "Gossip key to write into all directories, as after \"keyring -use\".",
+        ),
         Flag::uint("days", "Days for which the certificates of servers are valid; 365 by default."),
     ],
     api: Api::None,
@@ -111,15 +114,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     note(&clients, clients.update_joins(&plan, &removed)?, "every other machine");
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
     if has_new_key {
-        console.line("All folders have the new gossip key.");
+        console.line("All directories have the new gossip key.");
     }
     if !has_new_key || !changes.is_empty() {
         console.print(&summary(console.program(), &out, &changes, management));
     }
     for server in &removed {
         let folder = server_folder(server);
-        console
-            .line(&format!("Removed {server}: run `leave` there, and delete its folder {folder}."));
+        console.line(&format!(
+            "Removed {server}: run `leave` there, and delete its directory {folder}."
+        ));
     }
     Ok(())
 }
@@ -141,7 +145,7 @@ fn change_servers(
     };
     if let Some(new) = named.iter().find(shares_folder) {
         return Err(Failure::text(format!(
-            "-servers: {new} would get the node name of another one"
+            "-servers: {new} would get the same node name as another server"
         )));
     }
     plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
@@ -191,27 +195,27 @@ fn summary(
             .to_owned();
     }
     let has = |change: &str| changes.iter().any(|row| row[1] == change);
-    let mut text = format!("Wrote these folders:\n{}\n", table(changes));
+    let mut text = format!("Wrote these directories:\n{}\n", table(changes));
     if has(NEW) {
         text += &format!(
-            "Start an agent with each new folder:\n  {program} agent -config-dir=FOLDER\n\n"
+            "Start an agent with each new directory:\n  {program} agent -config-dir=DIR\n\n"
         );
     }
     if has(RENEWED) {
         text += &format!(
-            "Of each renewed folder, copy the .pem files in secrets, and run there:\n  \
+            "From each renewed directory, copy the .pem files in secrets, and run there:\n  \
              {program} reload\n\n"
         );
     }
     if has(UPDATED) {
-        text += "Copy agent.hcl from each updated folder: it names the servers to join.\n\
+        text += "Copy agent.hcl from each updated directory: it names the servers to join.\n\
                  If the cluster has never run, use a new -out instead.\n\n";
     }
     let ca = out.0.join("ca");
-    text += &format!("Keep {} here and copy it nowhere: it has the key of the CA.\n", ca.display());
+    text += &format!("Keep {} here and do not copy it: it contains the CA's key.\n", ca.display());
     if let Some(token) = management {
         text += &format!(
-            "\nThe management token may do everything. It is shown only now:\n  \
+            "\nThe management token has all permissions. It is shown only once:\n  \
              export CONSUL_HTTP_TOKEN={token}\n"
         );
     }
@@ -246,14 +250,15 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
         // The folders of a running cluster must not get a new CA.
         let has_clients = out.0.join(CLIENTS).join(CONFIG).exists();
         let text = format!(
-            "{} has folders of an earlier run, but not {PLAN}: put that back",
+            "{} contains directories from an earlier run, but not {PLAN}: restore that file",
             out.0.display()
         );
         return if has_clients { Err(Failure::text(text)) } else { Ok(None) };
     };
     // The error of the parser could quote a secret.
-    let damaged =
-        |_| Failure::text(format!("{} is damaged: put back a copy", out.0.join(PLAN).display()));
+    let damaged = |_| {
+        Failure::text(format!("{} is damaged: restore it from a copy", out.0.join(PLAN).display()))
+    };
     let plan: ClusterPlan =
         serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(damaged)?;
     for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {

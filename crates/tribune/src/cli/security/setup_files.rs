@@ -8,7 +8,7 @@ use tribune_agent::NEW_NODE_POLICY;
 use uuid::Uuid;
 
 pub(super) const CONFIG: &str = "agent.hcl";
-/// In a folder of their own: an agent warns of other files beside its configuration.
+/// In a folder of their own: an agent warns of other files next to its configuration.
 pub(super) const CA: &str = "secrets/ca.pem";
 pub(super) const CERTIFICATE: &str = "secrets/server.pem";
 pub(super) const KEY: &str = "secrets/server-key.pem";

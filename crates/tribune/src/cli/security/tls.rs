@@ -63,7 +63,8 @@ pub(crate) const CA_CREATE: Command = Command {
     arguments: "[options]",
     help: "
 Writes the certificate and the key of a new CA into the working directory. All
-agents need the certificate. Whoever has the key can make a server.
+agents need the certificate. Whoever has the key can create a server
+certificate.
 
     $ {program} tls ca create
 ",
@@ -71,10 +72,10 @@ agents need the certificate. Whoever has the key can make a server.
         Flag::uint("days", "Days for which the CA is valid; 1825 by default."),
         Flag::text(
             "domain",
-            "Domain of the cluster, and begin of the file names; consul by default.",
+            "Domain of the cluster, and prefix of the file names; consul by default.",
         ),
         Flag::bool("name-constraint", "Let the CA sign only for the domain and localhost."),
-        Flag::list("additional-name-constraint", "One more domain for -name-constraint."),
+        Flag::list("additional-name-constraint", "An additional domain for -name-constraint."),
         Flag::text("common-name", "Name of the CA."),
         Flag::text("cluster-id", "Id of the cluster, for a SPIFFE URI in the certificate."),
     ],
@@ -103,8 +104,8 @@ with the first free number.
         Flag::text("dc", "Datacenter; dc1 by default."),
         Flag::text("domain", "Domain of the cluster; consul by default."),
         Flag::text("node", "With -server: also be valid for NODE.server.DC.DOMAIN."),
-        Flag::list("additional-dnsname", "One more DNS name, besides localhost."),
-        Flag::list("additional-ipaddress", "One more address, besides 127.0.0.1."),
+        Flag::list("additional-dnsname", "An additional DNS name, besides localhost."),
+        Flag::list("additional-ipaddress", "An additional address, besides 127.0.0.1."),
     ],
     api: Api::None,
     run: Run::Flags(create_certificate),

@@ -10,7 +10,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Deregisters services from the agent",
     arguments: "[options] [FILE...]",
     help: "
-Deregisters services from the agent of this machine: those of definition
+Deregisters services from the agent of this machine: the ones in definition
 files, by their ids, or the one with -id.
 
     $ {program} services deregister web.hcl

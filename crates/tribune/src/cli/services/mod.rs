@@ -10,8 +10,8 @@ pub(crate) const COMMAND: Command = Command {
     name: "services",
     synopsis: "Registers and deregisters services",
     help: "
-Registers and deregisters services with the agent of this machine: those of
-definition files, or one that flags describe.
+Registers and deregisters services with the agent of this machine: the ones
+in definition files, or one that flags describe.
 
     $ {program} services register web.hcl
     $ {program} services register -name=web -port=8080

@@ -10,8 +10,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Registers services with the agent",
     arguments: "[options] [FILE...]",
     help: "
-Registers the services of definition files, or one service that flags
-describe. A service that is registered already takes the new definition.
+Registers the services in definition files, or one service that flags
+describe. A service that is already registered takes the new definition.
 
     $ {program} services register web.hcl api.json
     $ {program} services register -name=web -port=8080 -tag=blue -tag=v2
@@ -23,13 +23,13 @@ without checks; to add checks, define them in a file.
         Flag::text("address", "Where clients reach it; the node's address if absent."),
         Flag::text("id", "Its id on this agent; its name if absent."),
         Flag::text("kind", "Its kind in the mesh; empty for an ordinary service."),
-        Flag::map("meta", "Metadata; may be given again."),
+        Flag::map("meta", "Metadata; may be repeated."),
         Flag::text("name", "Its name."),
         Flag::port("port", "Where it listens."),
-        Flag::list("tag", "A tag; may be given again."),
+        Flag::list("tag", "A tag; may be repeated."),
         Flag::map(
             "tagged-address",
-            "A further address by its name, such as wan=203.0.113.5:80; may be given again.",
+            "An additional named address, such as wan=203.0.113.5:80; may be repeated.",
         ),
     ],
     api: Api::Agent,

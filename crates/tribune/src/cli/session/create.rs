@@ -25,12 +25,12 @@ Creates a session on the agent's node and prints its id.
             "lock-delay",
             "How long a key it lost stays unavailable, such as 15s (the default); at most 1m.",
         ),
-        Flag::text("name", "A name, for people."),
-        Flag::text("node", "Another node than the agent's."),
+        Flag::text("name", "A human-readable name."),
+        Flag::text("node", "The node, if not the agent's own."),
         Flag::bool("no-checks", "Do not depend on the health of the node."),
-        Flag::list("node-check", "Depend on this check of the node; may be given again."),
-        Flag::list("service-check", "Depend on this check of a service; may be given again."),
-        Flag::text("ttl", "End it unless it is renewed within this time, from 10s to 24h."),
+        Flag::list("node-check", "Depend on this check of the node; may be repeated."),
+        Flag::list("service-check", "Depend on this check of a service; may be repeated."),
+        Flag::text("ttl", "Expire it unless it is renewed within this time, from 10s to 24h."),
     ],
     api: Api::Servers,
     run: Run::Flags(run),
@@ -54,7 +54,7 @@ fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
     let lock_delay =
         lock_delay.map_err(|error| Failure::text(format!("Error! Bad -lock-delay: {error}")))?;
     if lock_delay.is_some_and(|delay| delay.0 > LOCK_DELAY_MAX_NS) {
-        return Err(Failure::text("Error! Bad -lock-delay: it is a minute at most"));
+        return Err(Failure::text("Error! Bad -lock-delay: it must be at most one minute"));
     }
     let node_checks = flags.list("node-check");
     let service_checks = flags.list("service-check");

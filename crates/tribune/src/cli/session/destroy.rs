@@ -5,10 +5,10 @@ use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session destroy",
-    synopsis: "Ends a session",
+    synopsis: "Destroys a session",
     arguments: "[options] ID",
     help: "
-Ends a session; the keys it holds are released or deleted, as its behavior
+Destroys a session; the keys it holds are released or deleted, as its behavior
 says. Exits 1 if there is none with this id.
 ",
     flags: &[],

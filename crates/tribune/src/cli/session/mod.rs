@@ -13,10 +13,10 @@ use super::base::{Command, Failure, Parsed};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session",
-    synopsis: "Creates, lists, renews and ends sessions",
+    synopsis: "Creates, lists, renews and destroys sessions",
     help: "
-Creates, lists, renews and ends sessions. A session holds the locks of keys;
-when it ends, they are released or deleted.
+Creates, lists, renews and destroys sessions. A session holds the locks of
+keys; when it ends, they are released or deleted.
 
     $ {program} session create -name=deploy -ttl=30s
     $ {program} kv put -acquire -session=<id> deploy/lock me

@@ -6,10 +6,10 @@ use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session renew",
-    synopsis: "Starts a session's TTL again",
+    synopsis: "Renews a session's TTL",
     arguments: "[options] ID",
     help: "
-Starts the TTL of a session again, and exits 1 if there is none with this id.
+Renews the TTL of a session, and exits 1 if there is none with this id.
 ",
     flags: &[FORMAT_FLAG],
     api: Api::Servers,

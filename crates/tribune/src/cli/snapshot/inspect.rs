@@ -24,7 +24,7 @@ size of its records.
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::uint("kvdepth", "With -kvdetails: the segments of a key that count; 2 by default."),
+        Flag::uint("kvdepth", "With -kvdetails: how many key segments to group by; 2 by default."),
         Flag::bool("kvdetails", "Also show the number and the size of keys by prefix."),
         Flag::text("kvfilter", "With -kvdetails: only the keys that begin with this."),
     ],
@@ -37,7 +37,7 @@ pub(crate) const DECODE: Command = Command {
     synopsis: "Prints the records of a file as JSON",
     arguments: "FILE",
     help: "
-Prints one line of JSON for each record that a restore would take.
+Prints one line of JSON for each record that a restore would import.
 
     $ {program} snapshot decode backup.snap
 ",

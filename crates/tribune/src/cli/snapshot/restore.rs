@@ -18,9 +18,9 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Restores the state of the cluster from a file",
     arguments: "[options] FILE",
     help: "
-Replaces all data of the running cluster by that of a file, which Tribune or
-Consul has saved. A damaged file changes nothing. A server first saves the
-current data. The tokens that you and the agents need keep working.
+Replaces all data in the running cluster with the contents of a file that
+Tribune or Consul has saved. A damaged file changes nothing. A server first
+saves the current data. The tokens that you and the agents need keep working.
 
     $ {program} snapshot restore -dry-run backup.snap
     $ {program} snapshot restore backup.snap
@@ -30,8 +30,8 @@ current data. The tokens that you and the agents need keep working.
         Flag::bool("dry-run", "Only check the file, and show what a restore would take from it."),
         Flag::text(
             "prefix",
-            "Restore only the keys that begin with this. Such keys that the file lacks are \
-             deleted. Keys that a session holds stay as they are.",
+            "Restore only the keys that begin with this. Matching keys that are not in the file \
+             are deleted. Keys that a session holds stay as they are.",
         ),
         Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
         Flag::bool("save", "Let a server save the current data first; true by default."),
@@ -148,7 +148,7 @@ fn ask_cluster(
             None => {}
         },
         Err(why) if why.status() == Some(404) => {
-            console.error(&format!("{NOT_ASKED}: the agent has an earlier version"));
+            console.error(&format!("{NOT_ASKED}: the agent runs an older version"));
         }
         Err(why) if why.status().is_none() => console.error(&format!("{NOT_ASKED}: {why}")),
         Err(why) => return Err(Failure::text(format!("The restore would fail: {why}"))),
@@ -191,5 +191,5 @@ fn text(report: &RestoreReport) -> String {
     let left_out = left_out
         .map(|(what, left)| vec![format!("  {}", left.count), format!("{what}: {}", left.reason)]);
     let left_out = table(&left_out.collect::<Vec<_>>());
-    format!("{text}Not taken:\n{left_out}Keep the archive: only it has what is not taken.\n")
+    format!("{text}Not taken:\n{left_out}Keep the archive: it is the only copy of these records.\n")
 }

@@ -17,8 +17,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Saves the state of the cluster to a file",
     arguments: "[options] FILE",
     help: "
-Saves the state of one moment, while the cluster goes on. Only its owner can
-read the file. With -stale it also works without a leader.
+Saves a point-in-time snapshot while the cluster keeps running. Only its owner
+can read the file. With -stale it also works without a leader.
 
     $ {program} snapshot save backup.snap
     $ {program} snapshot save -format=consul for-consul.snap

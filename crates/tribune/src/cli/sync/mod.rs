@@ -19,14 +19,14 @@ use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "sync",
-    synopsis: "Keeps a folder or a file up to date from keys",
+    synopsis: "Keeps a directory or a file up to date from keys",
     arguments: "[options]",
     help: "
-Keeps a folder equal to the keys below a prefix, or a file equal to a template
-over keys and services. New files replace the old ones only if the check
-accepts them. Then a command runs, or a process gets a signal. The result is
-reported for kv push -wait. In both commands, {} stands for the folder or
-file; put no quotes around it.
+Keeps a directory in sync with the keys below a prefix, or a file rendered
+from a template over keys and services. New files replace the old ones only if
+the check accepts them. Then a command runs, or a process gets a signal. The
+result is reported for kv push -wait. In both commands, {} stands for the
+directory or file; do not quote it.
 
     $ {program} sync -prefix=app/ -folder=/etc/app
     $ {program} sync -template=nginx.conf.j2 -file=/etc/nginx/nginx.conf \\
@@ -36,8 +36,8 @@ file; put no quotes around it.
         Flag::text("check", "A shell command that must accept the new files."),
         Flag::text("command", "A shell command to run after a change."),
         Flag::text("file", "The file that the template writes."),
-        Flag::text("folder", "The folder that gets one file for each key."),
-        Flag::text("interval", "The least time between two updates; 200ms by default."),
+        Flag::text("folder", "The directory that gets one file for each key."),
+        Flag::text("interval", "The minimum time between two updates; 200ms by default."),
         Flag::text(
             "mode",
             "The mode of the files. Without it, files keep theirs; new ones get 0644.",
@@ -47,14 +47,14 @@ file; put no quotes around it.
         Flag::text("pid-file", "The file with the id of the process for -signal."),
         Flag::text("prefix", "The prefix of the keys."),
         Flag::text("signal", "The signal to send after a change, such as HUP."),
-        Flag::text("template", "The file of the template."),
+        Flag::text("template", "The template file."),
         Flag::text("timeout", "The time limit of each command; 30s by default."),
     ],
     api: Api::Agent,
     run: Run::Flags(run),
 };
 
-const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, give -prefix=/";
+const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, pass -prefix=/";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settings = settings(flags).map_err(Failure::with_usage)?;

@@ -31,16 +31,17 @@ pub(crate) const COMMAND: Command = Command {
     help: "
 Starts a program with one variable for each key below a prefix: app/db/host
 becomes DB_HOST. When the keys change, it stops the program and starts it
-again. It passes signals on, and ends with the program and its exit code.
+again. It passes signals on, and exits when the program does, with the same
+exit code.
 
     $ {program} run -prefix=app/ -- ./server -port=8080
 ",
     flags: &[
-        Flag::list("allow", "Take this variable from a key, although it is PATH or LD_*."),
-        Flag::text("interval", "The least time between two restarts; 1s by default."),
+        Flag::list("allow", "Take this variable from a key, even if it is PATH or LD_*."),
+        Flag::text("interval", "The minimum time between two restarts; 1s by default."),
         Flag::bool("once", "Keep the first values: never restart."),
-        Flag::list("prefix", "The prefix of the keys. Of several, the last one wins."),
-        Flag::text("signal", "Send this signal at a change, such as HUP, and do not restart."),
+        Flag::list("prefix", "The prefix of the keys. If repeated, the last one wins."),
+        Flag::text("signal", "Send this signal on a change, such as HUP, and do not restart."),
         Flag::text("timeout", "The time from SIGTERM to SIGKILL at a restart; 30s by default."),
     ],
     api: Api::Agent,
@@ -76,7 +77,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let prefixes = Vec::from_iter(flags.list("prefix").iter().map(|it| folder_prefix(it)));
     let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
-        return Err(Failure::with_usage("Give -prefix and a program"));
+        return Err(Failure::with_usage("Specify -prefix and a program"));
     };
     let signal = flags.text("signal").map(signal_named).transpose().map_err(Failure::with_usage)?;
     let interval = flags.duration("interval")?.unwrap_or(Duration::from_secs(1));
@@ -147,7 +148,7 @@ impl Runner<'_> {
                 }
                 Some(status) = async { program.as_mut()?.0.wait().await.ok() } => {
                     self.stop().await;
-                    self.fail(&format!("the program has ended ({status})"), true);
+                    self.fail(&format!("the program has exited ({status})"), true);
                     return (exit(status), !is_ending && !status.success());
                 }
                 () = sleep_until(next_at), if *is_on_trial => self.confirm(),
@@ -266,20 +267,20 @@ impl Runner<'_> {
                 if loads_code && !self.flags.list("allow").contains(&name) {
                     console.error(&format!("The key {key:?} is ignored without -allow={name}"));
                 } else if value.contains(&0) || name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
-                    return Err(format!("{key:?} has a zero byte, or more than 128 KiB"));
+                    return Err(format!("{key:?} contains a NUL byte, or is larger than 128 KiB"));
                 } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
-                    return Err(format!("{other:?} and {key:?} are both the variable {name}"));
+                    return Err(format!("{other:?} and {key:?} both map to the variable {name}"));
                 } else {
                     variables.insert(name, value.slice_ref(without_file_marks(value)));
                 }
             }
         }
         if variables.is_empty() && self.program.is_none() {
-            console.error("No key gives a variable: check -prefix");
+            console.error("No key maps to a variable: check -prefix");
         }
         let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
         match bytes > VARIABLES_BYTES_MAX {
-            true => Err("the variables have more than 1 MiB".to_owned()),
+            true => Err("the variables exceed 1 MiB".to_owned()),
             false => Ok(variables),
         }
     }

@@ -6,7 +6,7 @@ use super::base::Command;
 
 pub(crate) const COMMAND: Command = Command {
     name: "why",
-    synopsis: "Explains why clients find a service or not",
+    synopsis: "Explains why clients do or do not find a service",
     help: "
 Explains the answers of the agent.
 

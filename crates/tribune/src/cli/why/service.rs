@@ -13,7 +13,7 @@ use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "why service",
-    synopsis: "Explains why clients find each instance of a service or not",
+    synopsis: "Explains why clients do or do not find each instance",
     arguments: "[options] NAME",
     help: "
 Shows each instance of a service, whether clients find it among the passing
@@ -24,7 +24,7 @@ service. Exits 1 if there is no such service.
     $ {program} why service web
     $ {program} why service -tag=v2 web
 ",
-    flags: &[FORMAT_FLAG, Flag::list("tag", "A tag that clients ask for; may be given again.")],
+    flags: &[FORMAT_FLAG, Flag::list("tag", "A tag that clients ask for; may be repeated.")],
     api: Api::Servers,
     run: Run::Flags(run),
 };
@@ -39,7 +39,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     for tag in flags.list("tag") {
         read = read.option("tag", tag);
     }
-    let why = console.wait(read, "Error asking why")?;
+    let why = console.wait(read, "Error explaining the service")?;
     show(console, as_json, &why, text);
     if why.known {
         return Ok(());
@@ -72,7 +72,7 @@ fn instance(instance: &WhyInstance, balancers: &[BalancedService]) -> String {
         lines.extend(read.notes.iter().map(|note| format!("           but {note}")));
     }
     if instance.weight == 0 && instance.dns.r#in {
-        lines.push("           with weight 0, which clients that go by weights avoid".to_owned());
+        lines.push("           with weight 0, which clients that use weights avoid".to_owned());
     }
     lines.extend(balancers.iter().map(|balancer| balanced(instance, balancer)));
     for check in &instance.checks {
@@ -140,8 +140,8 @@ fn check(check: &WhyCheck) -> Vec<String> {
         if runs.other_port > 0 {
             let port = runs.other_port;
             lines.push(format!(
-                "    warning: it tests port {port}, and clients get another one: it may pass while \
-                 they fail"
+                "    warning: it tests port {port}, and clients get a different port: it may pass \
+                 while they fail"
             ));
         }
     }
@@ -286,7 +286,7 @@ mod tests {
         let shown = instance(&explained, &[balancer]);
         let expected = "web1 on n, 127.0.0.1:80\n  passing: out: check c is critical\n  \
             DNS:     in\n           but its name has a dash\n           \
-            with weight 0, which clients that go by weights avoid\n  \
+            with weight 0, which clients that use weights avoid\n  \
             load balancer at [::]:80: out: its check c is critical; 7 requests, 1 failed, 0 open, \
             p50 0s, p99 0s\n  \
             check c: critical\n    output: \\u{1b}[2Jconnection refused\n    \

@@ -174,7 +174,7 @@ fn dns_and_load_balancers_follow_their_token_at_once() {
     let web = json!({ "Name": "web", "Port": instance.http.port() });
     root.write("/v1/agent/service/register", &web);
     let finds = |is_found: bool, change: &dyn Fn()| {
-        // A query that begins just after a change of rights waits for the next one.
+        // A query that begins just after a change of permissions waits for the next one.
         let works = || {
             change();
             let addresses = resolve(command.dns(), "web.service.consul").unwrap_or_default();

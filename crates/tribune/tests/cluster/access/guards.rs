@@ -238,9 +238,9 @@ fn the_file_of_tokens_is_a_plain_file_and_in_no_error() {
     crate::stop(command.start().unwrap());
     for (script, why) in [
         ("echo '\"hunter2\"' > $0", "damaged"),
-        ("mv $0 other; ln -s other $0", "not a plain file"),
-        ("rm $0; mkfifo $0", "not a plain file"),
-        ("rm $0; mkdir $0", "not a plain file"),
+        ("mv $0 other; ln -s other $0", "not a regular file"),
+        ("rm $0; mkfifo $0", "not a regular file"),
+        ("rm $0; mkdir $0", "not a regular file"),
     ] {
         let mut shell = std::process::Command::new("sh");
         assert!(
@@ -266,8 +266,8 @@ fn a_file_for_tls_is_a_plain_file_and_in_no_error() {
     let command = AgentCommand::dev(program_path()).config(&config);
     for (script, why) in [
         ("echo '-----BEGIN PRIVATE KEY----- hunter2' > $0", "not in PEM form"),
-        ("rm $0; mkfifo $0", "not a plain file"),
-        ("rm $0; ln -s /dev/zero $0", "not a plain file"),
+        ("rm $0; mkfifo $0", "not a regular file"),
+        ("rm $0; ln -s /dev/zero $0", "not a regular file"),
     ] {
         let mut shell = std::process::Command::new("sh");
         assert!(shell.args(["-c", script]).arg(&file).status().unwrap().success());

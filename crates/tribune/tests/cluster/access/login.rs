@@ -51,7 +51,7 @@ impl Issuer {
     }
 }
 
-/// An HTTPS server that answers each path with a text, and remembers the requests.
+/// An HTTPS server that answers each path with a string, and remembers the requests.
 #[derive(Default)]
 struct Provider {
     url: String,

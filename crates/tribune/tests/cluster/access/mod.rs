@@ -92,7 +92,7 @@ impl User {
         self.write(&format!("/v1/acl/token/{}", other.accessor()), &json!({}));
     }
 
-    /// Waits until a read has a text, or lacks it.
+    /// Waits until a read has a string, or lacks it.
     fn await_text(&self, path: &str, text: &str, is_there: bool) {
         let has_it = || Ok(self.try_send("GET", path, "")?.text().contains(text));
         wait_until_equal(&format!("{text} in {path}"), &is_there, has_it).expect("in time");

@@ -23,7 +23,7 @@ fn an_emptied_token_and_an_empty_file_hide_no_other_token() {
         String::from_utf8(command.stderr(std::process::Stdio::piped()).output().unwrap().stderr)
             .unwrap()
     };
-    assert!(reload("a\r").contains("line end"));
+    assert!(reload("a\r").contains("line break"));
     assert_eq!(reload(ROOT), "");
     assert_eq!(root.with("").put("/v1/kv/a", &json!(1)), 200);
 }

@@ -100,7 +100,7 @@ impl Site {
         CANARY + u8::try_from(self.draw(self.agents.len())).expect("a few")
     }
 
-    /// Lets the operator use another host than this one.
+    /// Lets the operator use a host other than this one.
     pub fn avoid(&mut self, host: u8) {
         let others = Vec::from_iter(self.running.keys().copied().filter(|it| *it != host));
         self.entry = others[self.draw(others.len())];

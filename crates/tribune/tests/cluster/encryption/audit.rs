@@ -119,7 +119,7 @@ fn serve(host: &str, next: Option<SocketAddr>) -> SocketAddr {
 fn a_hardened_agent_refuses_what_another_one_names_as_open() {
     let redirects = serve("127.0.0.1", Some(serve("127.0.0.2", None)));
     for (flag, output, status) in
-        [("-hardened", "follows no redirect", 403), ("-hardened=false", "200 OK", 200)]
+        [("-hardened", "does not follow a redirect", 403), ("-hardened=false", "200 OK", 200)]
     {
         let command = AgentCommand::dev(program_path()).arg(flag).arg("-enable-script-checks");
         let mut agent = command.config(CLOSED).start().unwrap();

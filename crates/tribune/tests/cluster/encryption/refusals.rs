@@ -54,7 +54,7 @@ fn both_sides_log_why_a_peer_is_refused() {
         (as_server, ["of this agent lacks the name server.dc1.consul", command]),
         (String::new(), ["this agent has no certificate", "the agent has no certificate"]),
         ("auto_encrypt { tls = true }".to_owned(), ["set auto_encrypt.allow_tls"; 2]),
-        (format!("{good} encrypt = {OLD_KEY:?}"), ["has another gossip key"; 2]),
+        (format!("{good} encrypt = {OLD_KEY:?}"), ["has a different gossip key"; 2]),
     ];
     for (number, (config, [own_cause, servers_cause])) in cases.into_iter().enumerate() {
         let name = format!("peer{number}");

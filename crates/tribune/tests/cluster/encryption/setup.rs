@@ -62,7 +62,7 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
     }
     let mut servers = first.map(|ip| start(&[], &folder_of(dir, ip), ip, &["-hardened"]));
     for (server, ip) in servers.iter_mut().zip(first) {
-        server.process.wait_for_log("their file is deleted").unwrap();
+        server.process.wait_for_log("deleted their file").unwrap();
         assert!(!folder_of(dir, ip).join("secrets/first-tokens.json").exists());
         assert!(!server.process.log().contains("is open to"));
     }
@@ -98,12 +98,12 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
     assert!(try_run(dir, &readmit).unwrap_err().contains("seems to work"));
     crate::stop(client);
     let mut thief = start_client(&[], dir, ip(12), "Web.example");
-    thief.process.wait_for_log("\"Web.example\" is not new").unwrap();
+    thief.process.wait_for_log("\"Web.example\" is already taken").unwrap();
     run(dir, &readmit);
     thief.process.wait_for_log("got a certificate").unwrap();
     let external = json!({ "Node": "db", "ID": OTHER_ID, "Address": "db.example" }).to_string();
     eventually(http, &root, "PUT", "/v1/catalog/register", &external);
-    start_client(&[], dir, ip(13), "db").process.wait_for_log("\"db\" is not new").unwrap();
+    start_client(&[], dir, ip(13), "db").process.wait_for_log("\"db\" is already taken").unwrap();
 
     let certificate = || std::fs::read(folder_of(dir, ip(1)).join("secrets/server.pem")).unwrap();
     let before = certificate();
@@ -127,7 +127,7 @@ fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
     run(dir, &format!("setup -out=out -encrypt={NEW_KEY}"));
     std::fs::remove_file(dir.join("out/ca/setup.json")).unwrap();
     assert!(
-        try_run(dir, "setup -servers=10.0.0.1 -out=out").unwrap_err().contains("put that back")
+        try_run(dir, "setup -servers=10.0.0.1 -out=out").unwrap_err().contains("restore that file")
     );
     for folder in [folder_of(dir, server), dir.join("out/clients")] {
         assert!(read(folder.join("agent.hcl")).contains(NEW_KEY));
@@ -149,7 +149,7 @@ fn a_company_ca_stays_and_signs_the_servers_again() {
     assert_eq!(read("out/ca/ca.pem"), read("consul-agent-ca.pem"));
     run(&folder, "validate .");
     std::fs::remove_file(folder.join("secrets/ca.pem")).unwrap();
-    assert!(run(&folder, "validate .").contains("were not tried"));
+    assert!(run(&folder, "validate .").contains("were not checked"));
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn nodes_that_refuse_are_named_with_their_reasons_and_keep_their_files() {
     }
     assert_eq!(read(&fleet.path("good/one")), "new");
 
-    // A node tries again by itself, and an undo mends the others.
+    // A node tries again by itself, and an undo fixes the others.
     set_mode(0o755).expect("a mode");
     await_states(http, "", &["failed", "failed", "current", "current"]);
     assert_has(&run(http, 0, &["kv undo", "-yes", "-wait", "app/"]), "4 of 4 nodes have it");
@@ -174,6 +174,6 @@ fn sync_deletes_no_file_of_a_refused_key_or_of_another_prefix() {
     sync(1, "-check=false");
     run(http, 0, &["kv undo", "-yes", "app/"]);
     sync(0, "-check=true");
-    assert_has(&sync(1, "-prefix=typo/"), "has the files of the prefix \"app/\"");
+    assert_has(&sync(1, "-prefix=typo/"), "holds the files of the prefix \"app/\"");
     assert_eq!([read(&folder.join("own")), read(&folder.join("port"))], ["by hand", "80"]);
 }

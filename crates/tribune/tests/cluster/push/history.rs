@@ -72,7 +72,7 @@ fn a_push_names_hidden_files_and_refuses_a_key_that_no_request_could_read() {
     let source = fleet.source(&[(".env", "1"), (".gitignore", "1"), ("one", "1")]);
     assert_has(&run(http, 0, &["kv push", "-yes", "app/", &source]), "left out: .env\n");
     let refusal = push(http, "", &[(&"k".repeat(200_000), "1")]).expect_err("a refusal");
-    assert_has(&refusal.to_string(), "more than 4 KiB");
+    assert_has(&refusal.to_string(), "longer than 4 KiB");
     assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
 }
 

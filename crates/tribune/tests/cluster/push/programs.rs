@@ -28,7 +28,7 @@ fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
     assert_has(&command.log(), "\none ends");
 
     fleet.source(&[("db-host", "a\0b")]);
-    assert_has(&run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]), "a zero byte");
+    assert_has(&run(http, 2, &["kv push", "-yes", "-wait", "app/", &source]), "a NUL byte");
     assert!(!command.log().contains("two ends"), "{}", command.log());
     command.signal(Signal::TERM).expect("it runs");
     assert_has(&finish(command, 7), "two ends");
@@ -47,7 +47,7 @@ async fn run_signals_a_change_and_passes_signals_on() {
     let words = ["run", "-prefix=app/", "-interval=10ms", "-signal=HUP", "--", "sh", "-c", script];
     let mut command = spawn(http, &words);
     command.wait_for_log("begins").expect("a start");
-    assert_has(&command.log(), "No key gives a variable");
+    assert_has(&command.log(), "No key maps to a variable");
     push(http, "", &[("port", "80")]).expect("a push");
     command.wait_for_log("got HUP").expect("the signal of the change");
     command.signal(Signal::USR1).expect("it runs");

@@ -1,4 +1,4 @@
-//! Pushes in steps. The command of the first node holds its report back, so that the test decides
+//! Staged rollouts. The command of the first node holds its report back, so that the test decides
 //! what happens during the first step.
 
 use std::fs;
@@ -54,7 +54,7 @@ fn a_service_that_turns_critical_undoes_the_push_before_other_nodes_see_it() {
     // While the check is critical, its node cannot show that a push is bad.
     assert_has(
         &run(http, 1, &["kv push", "-yes", to, "app/", &source]),
-        "a critical check already",
+        "already have a critical check",
     );
     push(http, "percent=1&hold=1h", &[("mode", "new")]).expect("a push");
     assert_eq!(get(http, "/v1/kv-push/app/")[0]["Steps"], json!([["b"]]));

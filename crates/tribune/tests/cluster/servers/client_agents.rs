@@ -216,7 +216,7 @@ fn a_second_agent_with_the_same_name_does_not_remove_the_services_of_the_first()
     let (servers, data) = (&clients.cluster.commands, temp_dir());
     let second = AgentCommand::client(program_path(), "client1", data.path(), servers);
     let mut second = second.spawn().expect("it starts");
-    let warned = second.process.wait_for_log("another agent has the name of this one");
+    let warned = second.process.wait_for_log("another agent has the same node name");
     warned.expect("it says why its services are missing");
     let services = clients.agents[0].get("/v1/catalog/services").expect("an answer");
     assert!(services.contains("web"), "{services}");

@@ -77,7 +77,7 @@ fn one_of_three_servers_continues_and_the_others_join_again() {
     assert_ne!(after["incarnation"], before["incarnation"]);
     identity.plan(&before, &after["incarnation"]);
     let refused = cluster.recover(survivor, &["-lead"]).expect_err("it leads alone");
-    assert!(refused.contains("the only one of its cluster"), "{refused}");
+    assert!(refused.contains("the only one in its cluster"), "{refused}");
     let mut first = cluster.commands[survivor].spawn().expect("the agent starts");
     first.first_write().expect("a write");
     assert_eq!(history.lost(&first), 0);

@@ -1,5 +1,5 @@
 //! Clients that write and read registers, and the check that their history is linearizable: there
-//! is an order in which each operation happens between its begin and its end, and each read returns
+//! is an order in which each operation happens between its start and its end, and each read returns
 //! the last value written.
 
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub struct RegisterClient<'a> {
     pub server: SocketAddr,
     /// Different for each client, and above zero.
     pub number: u64,
-    /// The begin of the history.
+    /// The start of the history.
     pub start: Instant,
     pub stop: &'a AtomicBool,
     /// Gets the address of the server after each successful operation.

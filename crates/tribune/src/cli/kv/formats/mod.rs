@@ -41,7 +41,7 @@ impl Leaves {
         self.bytes += value.len() + path.iter().map(String::len).sum::<usize>();
         self.all.push((path, value));
         match self.all.len() > PUSH_KEYS_MAX || self.bytes > 2 * PUSH_BYTES_MAX {
-            true => Err("it has more values than one push may have".to_owned()),
+            true => Err("it has more values than one push allows".to_owned()),
             false => Ok(()),
         }
     }

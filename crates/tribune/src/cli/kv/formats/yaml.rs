@@ -57,7 +57,9 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
         let anchor = match event {
             _ if depth > DEPTH_MAX => return Err(format!("it is nested deeper than {DEPTH_MAX}")),
             Event::Alias(anchor) => {
-                return Ok(Some(self.anchors.get(&anchor).ok_or("an alias is in itself")?.clone()));
+                return Ok(Some(
+                    self.anchors.get(&anchor).ok_or("an alias refers to itself")?.clone(),
+                ));
             }
             Event::Scalar(text, style, anchor, _) => {
                 let is_null = style == ScalarStyle::Plain && ["~", "null"].contains(&&*text);
@@ -82,7 +84,7 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             self.anchors.insert(anchor, leaves.clone());
         }
         match self.anchors_bytes > ANCHORS_BYTES_MAX {
-            true => Err("its anchors have more values than one push may have".to_owned()),
+            true => Err("its anchors have more values than one push allows".to_owned()),
             false => Ok(Some(leaves)),
         }
     }
@@ -96,7 +98,7 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 _ => return Err("a list or a map is used as a name".to_owned()),
             };
             if !names.insert(name.clone()) {
-                return Err(format!("the name {name:?} is there twice"));
+                return Err(format!("the name {name:?} appears twice"));
             }
             let first = self.events.next().unwrap_or(Event::StreamEnd);
             match first {
