@@ -48,9 +48,7 @@ pub struct Follow {
 /// A changed row for readers; none if it was removed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// A service.
     Service(ServiceId, Option<Arc<ServiceRow>>),
-    /// A check.
     Check(CheckId, Option<Arc<CheckRow>>),
 }
 
@@ -84,7 +82,6 @@ pub enum Note {
     NotRestored { check: CheckId, why: String },
     /// A check was replaced by another one with the same id.
     CheckReplaced {
-        /// The id.
         check: CheckId,
         /// The service that has lost its check, empty for the node.
         from: ServiceId,

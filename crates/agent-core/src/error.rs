@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// Why a request failed. The HTTP API answers with the status 400, 404, 500, 503 or 403.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RequestError {
-    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The service or check is not registered here.
@@ -15,7 +14,6 @@ pub enum RequestError {
     /// The request is valid, but this agent does not allow it. Consul answers 500 here.
     #[error("{0}")]
     Refused(String),
-    /// The agent is stopping.
     #[error("agent is stopping")]
     Stopping,
     #[error(transparent)]

@@ -84,7 +84,6 @@ pub struct FollowResult {
 pub struct FollowedNode {
     /// The indexes of this read.
     pub at: SeenIndexes,
-    /// The ids of its services.
     pub services: BTreeSet<ServiceId>,
     /// The checks of the node and of its services.
     pub checks: Vec<Arc<CheckRow>>,
@@ -95,7 +94,6 @@ pub struct FollowedNode {
 pub struct SeenIndexes {
     /// The index of the node with its services.
     pub node: Index,
-    /// The index of its checks.
     pub checks: Index,
 }
 
@@ -115,7 +113,6 @@ pub enum Request {
     DeregisterService(ServiceId),
     /// Register a check of a service or of the node.
     RegisterCheck(Box<CheckRegistration>),
-    /// Deregister a check.
     DeregisterCheck(CheckId),
     /// Update the status of a TTL check.
     UpdateTtl(TtlUpdate),

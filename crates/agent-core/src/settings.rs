@@ -57,7 +57,6 @@ pub enum Scripts {
 /// The ports to assign to proxies.
 #[derive(Clone, Debug)]
 pub struct ProxyPorts {
-    /// For sidecars.
     pub sidecar: RangeInclusive<u16>,
     /// For listeners of exposed checks.
     pub expose: RangeInclusive<u16>,

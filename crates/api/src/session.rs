@@ -72,7 +72,8 @@ impl SessionCreate {
 }
 
 /// The lock delay of a request: a duration text, or a number, which means seconds if it is small.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::From)]
+#[from(Duration)]
 pub struct LockDelay(pub GoDuration);
 
 /// Numbers below this are seconds, others nanoseconds.
@@ -88,12 +89,6 @@ impl<'de> Deserialize<'de> for LockDelay {
             }
             Sent::Number(span) | Sent::Text(span) => span,
         }))
-    }
-}
-
-impl From<Duration> for LockDelay {
-    fn from(delay: Duration) -> Self {
-        LockDelay(delay.into())
     }
 }
 

@@ -48,7 +48,6 @@ pub struct RuntimeConfig {
     pub ui: UiConfig,
     pub log: LogConfig,
     pub telemetry: TelemetryConfig,
-    /// TLS of the HTTPS listeners.
     pub https: TlsListener,
     /// The certificates for checks; None for those of the system.
     pub check_tls: Option<TlsFiles>,

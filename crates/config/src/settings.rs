@@ -3,7 +3,6 @@
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde_json::Value as Json;
 
@@ -11,7 +10,9 @@ use super::table::values::FromSetting;
 use super::table::{self, Row, parse};
 
 /// The settings of one source or of all.
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq, derive_more::Debug)]
+// Values may be tokens and keys, so only their names are shown.
+#[debug("{:?}", values.keys())]
 pub struct Settings {
     values: BTreeMap<&'static str, Json>,
     /// How and where the user wrote each value, for messages about it.
@@ -135,13 +136,6 @@ impl Settings {
             changed.extend(row.used.then_some(row.key));
         }
         changed
-    }
-}
-
-/// Values may be tokens and keys, so only their names are shown.
-impl fmt::Debug for Settings {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_set().entries(self.values.keys()).finish()
     }
 }
 

@@ -2,10 +2,9 @@
 //! the keys and types of the configuration.
 //! Invariant: the same document in JSON and in HCL gives the same tree, except for the positions.
 
-use std::fmt;
-
 /// A position in a file; both numbers start at 1, columns count characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{line}:{column}")]
 pub struct Position {
     pub line: usize,
     pub column: usize,
@@ -16,12 +15,6 @@ impl Position {
 
     pub fn error(self, message: impl Into<String>) -> SyntaxError {
         SyntaxError { position: self, message: message.into(), shows_value: false }
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}:{}", self.line, self.column)
     }
 }
 

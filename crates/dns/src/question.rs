@@ -15,8 +15,11 @@ use super::wire::Name;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// The instances of a service; mesh endpoints if so named.
-    Service { service: ServiceName, tag: Option<String>, connect: bool },
-    /// A node.
+    Service {
+        service: ServiceName,
+        tag: Option<String>,
+        connect: bool,
+    },
     Node(NodeName),
     /// The address that the name spells.
     Address(IpAddr),

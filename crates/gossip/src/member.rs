@@ -2,16 +2,28 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
-use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::tags::Tags;
 use crate::wire::message::Versions;
 
 /// The name of a node. It is unique in its pool.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    derive_more::From,
+    derive_more::Deref,
+    derive_more::Display,
+    derive_more::Debug,
+)]
+#[from(&str)]
+#[deref(forward)]
+#[debug("{_0:?}")]
 pub struct NodeName(Arc<str>);
 
 /// What a node says about itself.
@@ -24,9 +36,10 @@ pub struct NodeDescription {
 }
 
 /// A member of the pool, also after its end until it is reaped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref)]
 pub struct Member {
     /// Shared by all records about the node, since a large pool has many.
+    #[deref]
     pub description: Arc<NodeDescription>,
     pub status: MemberStatus,
 }
@@ -57,42 +70,8 @@ pub enum MemberEvent {
     Reaped,
 }
 
-impl Deref for Member {
-    type Target = NodeDescription;
-
-    fn deref(&self) -> &NodeDescription {
-        &self.description
-    }
-}
-
-impl From<&str> for NodeName {
-    fn from(name: &str) -> Self {
-        Self(name.into())
-    }
-}
-
-impl Deref for NodeName {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.0
-    }
-}
-
 impl Borrow<str> for NodeName {
     fn borrow(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Display for NodeName {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for NodeName {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, out)
     }
 }

@@ -34,7 +34,6 @@ impl Build {
         let _ = BUILD.set(self);
     }
 
-    /// The build of the process.
     pub fn of_process() -> Build {
         *BUILD.get_or_init(|| Build { revision: "", date: tribune_api::version::BUILD_DATE })
     }

@@ -55,11 +55,7 @@ pub enum Effect {
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
     /// Answer a signal.
-    Signalled {
-        request: RequestId,
-        /// The outcome of the signal.
-        result: Result<SignalOutcome, ClusterError>,
-    },
+    Signalled { request: RequestId, result: Result<SignalOutcome, ClusterError> },
     /// Write a snapshot on another thread with [`crate::boot::write_snapshot`], and pass in the
     /// input that it returns.
     Snapshot(SnapshotOrder),
@@ -104,7 +100,6 @@ pub struct RemoteQuery {
     pub own_process: u64,
     /// The Raft id of the other server.
     pub from: u64,
-    /// The query.
     pub request: QueryRequest,
 }
 
@@ -142,7 +137,6 @@ pub enum Notice {
 /// A state to publish, with the events since the one before.
 #[derive(Debug)]
 pub struct StateUpdate {
-    /// The state.
     pub view: View,
     /// The changes since the state before.
     pub events: Vec<Event>,

@@ -43,7 +43,6 @@ pub enum Fatal {
     GivesWay {
         /// A server of the other cluster.
         name: NodeName,
-        /// That cluster.
         cluster: ClusterId,
     },
     /// This server has lost entries that it acknowledged.

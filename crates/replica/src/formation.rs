@@ -60,7 +60,6 @@ pub(crate) struct WantedCluster {
 /// A server that looks for its cluster.
 #[derive(Debug)]
 pub(crate) struct Formation<'a> {
-    /// Its name.
     pub own: &'a NodeName,
     /// The agents in the pool.
     pub pool: &'a PoolMembers,
@@ -163,7 +162,6 @@ impl Formation<'_> {
 pub(crate) struct NewCluster<'a> {
     /// The name of this server.
     pub own: &'a NodeName,
-    /// The cluster.
     pub id: Uuid,
     /// The agents in the pool.
     pub pool: &'a PoolMembers,

@@ -78,7 +78,6 @@ pub struct Proposal {
 /// The content of the newest snapshot; an empty state by default.
 #[derive(Debug, Default)]
 pub struct RestoredState {
-    /// The state.
     pub store: Store,
     /// The term of its last entry.
     pub term: u64,

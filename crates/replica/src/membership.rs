@@ -73,7 +73,6 @@ pub(crate) struct Membership {
 struct DriverState {
     /// The servers that it keeps connections to.
     connected: Vec<(u64, String)>,
-    /// The members.
     names: MemberNames,
     /// True once it has the introduction of this server.
     is_introduced: bool,

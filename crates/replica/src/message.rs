@@ -101,7 +101,6 @@ pub enum LeaderAnswer {
         /// The index.
         at: u64,
     },
-    /// The outcome of a signal.
     Signal(SignalOutcome),
 }
 

@@ -14,8 +14,9 @@ use tribune_state::{Answer, Body};
 use crate::cluster::{ClusterError, Contact};
 
 /// An answer with the encodings made of it so far.
-#[derive(Debug)]
+#[derive(Debug, derive_more::AsRef)]
 pub struct SharedAnswer {
+    #[as_ref]
     answer: CountedAnswer,
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
@@ -45,12 +46,6 @@ impl From<CountedAnswer> for SharedAnswer {
             contact: None,
             encoder: Mutex::default(),
         }
-    }
-}
-
-impl AsRef<CountedAnswer> for SharedAnswer {
-    fn as_ref(&self) -> &CountedAnswer {
-        &self.answer
     }
 }
 

@@ -18,7 +18,6 @@ impl<K> Default for Deadlines<K> {
 }
 
 impl<K: Clone + Ord> Deadlines<K> {
-    /// The deadline of a key.
     pub fn get(&self, key: &K) -> Option<Duration> {
         self.by_key.get(key).copied()
     }

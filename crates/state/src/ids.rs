@@ -26,7 +26,24 @@ pub struct Index(pub u64);
 pub struct Tenancy(pub u32);
 
 /// A KV key or prefix: bytes, since real keys are not always UTF-8.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::AsRef,
+    derive_more::Display,
+)]
+#[as_ref([u8])]
+// Keys print as text, with bytes that are not UTF-8 replaced.
+#[derive(derive_more::Debug)]
+#[display("{}", String::from_utf8_lossy(_0))]
+#[debug("Key({:?})", String::from_utf8_lossy(_0))]
 pub struct Key(pub Bytes);
 
 impl Key {
@@ -47,42 +64,28 @@ impl From<&[u8]> for Key {
     }
 }
 
-impl AsRef<[u8]> for Key {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
 impl From<&str> for Key {
     fn from(text: &str) -> Key {
         Key(Bytes::copy_from_slice(text.as_bytes()))
     }
 }
 
-/// Keys print as text, with bytes that are not UTF-8 replaced.
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&String::from_utf8_lossy(&self.0))
-    }
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Key({self:?})", self = String::from_utf8_lossy(&self.0))
-    }
-}
-
 /// A session's id.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
 )]
 pub struct SessionId(pub uuid::Uuid);
-
-impl fmt::Display for SessionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {

@@ -10,7 +10,6 @@ use crate::txn::TxnOutcome;
 /// servers have their numbers.
 #[derive(Clone, Debug, PartialEq, Hash, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Done.
     Done,
     /// A conditional write: whether its condition held.
     Flag(bool),
@@ -23,7 +22,10 @@ pub enum Outcome {
     /// A token, policy or similar was written.
     Acl(Box<crate::acl::AclRow>),
     /// A push or an undo has changed so many keys at this index.
-    Written { index: Index, keys: u64 },
+    Written {
+        index: Index,
+        keys: u64,
+    },
 }
 
 /// Why a command was refused. Variants are appended, never reordered.
@@ -48,7 +50,6 @@ pub enum Refusal {
     UnknownService {
         /// The service instance it names.
         service: String,
-        /// The check.
         check: String,
     },
     /// A registration's check names a node other than the registration.
@@ -56,7 +57,6 @@ pub enum Refusal {
     OtherNode {
         /// The check's node.
         other: String,
-        /// The check.
         check: String,
         /// The registration's node.
         node: String,
@@ -73,7 +73,6 @@ pub enum Refusal {
     /// A session names a check that is critical.
     #[error("Check '{0}' is in {1} state")]
     CheckNotPassing(String, String),
-    /// A session of that id exists.
     #[error("session {0} already exists")]
     SessionExists(SessionId),
     /// The node's id or name is in use by another node.

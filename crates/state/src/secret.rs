@@ -1,12 +1,11 @@
 //! A value that must never be printed: its `Debug` hides it, and it has no `Display`.
 
-use std::fmt;
-
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Holds key material. It serialises as it is, since the log must keep it. No answer has
 /// one: it has [`HiddenText`] instead.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("<hidden>")]
 pub struct Secret<T>(T);
 
 impl<T> Secret<T> {
@@ -18,12 +17,6 @@ impl<T> Secret<T> {
     /// The value itself; the name makes each use easy to find.
     pub fn expose(&self) -> &T {
         &self.0
-    }
-}
-
-impl<T> fmt::Debug for Secret<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<hidden>")
     }
 }
 

@@ -231,7 +231,6 @@ impl View {
         &self.tables.pushes
     }
 
-    /// The session tables.
     pub fn sessions(&self) -> &session::SessionTables {
         &self.tables.sessions
     }
@@ -241,7 +240,6 @@ impl View {
         &self.tables.acl
     }
 
-    /// The catalog.
     pub fn catalog(&self) -> &catalog::CatalogTables {
         &self.tables.catalog
     }

@@ -48,7 +48,6 @@ pub enum ServerEffect<W> {
     Connect(ConnectionId, SocketAddr),
     /// End a connection. Do not report its end.
     Close(ConnectionId),
-    /// Send a request.
     Send(ConnectionId, SentRequest),
     /// Ask the server for the status of the cluster, with this number.
     AskStatus(ConnectionId, u64),

@@ -110,7 +110,6 @@ impl ServerWatch {
         oldest.map(|began_at| (began_at + UNDONE_FIRST).max(self.undone_at))
     }
 
-    /// Judges the server.
     pub fn judge(&mut self, now: Duration, oldest: Option<Duration>) -> ServerState {
         if let Some(question) = &mut self.question {
             if question.heard_at + GONE_AFTER <= now {

@@ -90,7 +90,6 @@ pub enum RestoreError {
     Line {
         /// Its number from one.
         line: usize,
-        /// The error.
         why: String,
     },
     /// The disk fails.

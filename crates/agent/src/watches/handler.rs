@@ -47,7 +47,7 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     put("Content-Type", "application/json");
     put("X-Consul-Index", &change.index);
     if !http.headers.keys().any(|name| name.eq_ignore_ascii_case("user-agent")) {
-        put("User-Agent", OWN_USER_AGENT);
+        put("User-Agent", &OWN_USER_AGENT);
     }
 
     let spec = HttpProbe {

@@ -7,7 +7,7 @@ mod failure;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -48,8 +48,9 @@ use crate::watch::{Watch, random};
 /// # Ok(()) }
 /// # async fn http_get(_: String) -> std::io::Result<String> { Ok(String::new()) }
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 #[must_use = "it sends nothing by itself"]
+#[debug("BalancedService {{ name: {:?}, .. }}", shared.settings.name)]
 pub struct BalancedService {
     shared: Arc<Shared>,
     /// The hash of the key that decides.
@@ -274,13 +275,6 @@ impl BalancedService {
             }
             None => Err(settings.no_instance(format!("all have {OPEN_MAX} requests in flight"))),
         }
-    }
-}
-
-impl fmt::Debug for BalancedService {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = &self.shared.settings.name;
-        out.debug_struct("BalancedService").field("name", name).finish_non_exhaustive()
     }
 }
 

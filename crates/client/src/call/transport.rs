@@ -1,6 +1,5 @@
 //! Sends calls with the settings, token and connections of a client. Cheap to clone.
 
-use std::fmt;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -20,7 +19,8 @@ use crate::error::{Cause, Error};
 use crate::kv::exact;
 use crate::tls::config_of_api;
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Client {{ address: {:?}, .. }}", shared.config.address)]
 pub(crate) struct Transport {
     pub token_file: Option<Arc<TokenFile>>,
     shared: Arc<Shared>,
@@ -190,15 +190,6 @@ impl Transport {
             Ok(request) => Ok((target, request)),
             Err(_) => Err(Error::Invalid(format!("{:?} does not form a valid request", call.path))),
         }
-    }
-}
-
-impl fmt::Debug for Transport {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The rest is long, and the program has set it.
-        out.debug_struct("Client")
-            .field("address", &self.shared.config.address)
-            .finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,7 @@
 //! It is never repeated, and follows no redirect.
 
 use std::error::Error;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use hyper::{Request, Response};
 use rustls::ClientConfig;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tribune_api::version::TRIBUNE_VERSION;
 
 use super::proxy::{Proxies, Proxy};
 use super::{Connection, Pool};
@@ -23,7 +24,8 @@ use crate::tls::Credentials;
 /// Source: the manual page resolv.conf(5).
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(12);
 
-pub const OWN_USER_AGENT: &str = concat!("tribune/", env!("CARGO_PKG_VERSION"));
+pub static OWN_USER_AGENT: LazyLock<String> =
+    LazyLock::new(|| format!("tribune/{TRIBUNE_VERSION}"));
 
 /// The limits of a response. The time starts once the connection is open.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +92,7 @@ async fn connect(
     let pool = Pool::new(endpoint, tls.then(config), String::new(), proxy);
     let headers = request.headers_mut();
     headers.entry(HOST).or_insert(pool.endpoint.authority().parse()?);
-    headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(OWN_USER_AGENT));
+    headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(&OWN_USER_AGENT));
     if let Some(authorization) = pool.forwarding_proxy().and_then(Proxy::authorization) {
         headers.insert(PROXY_AUTHORIZATION, authorization.parse()?);
     }

@@ -3,7 +3,6 @@
 //! Source: Go 1.25 documentation, net/http `ProxyFromEnvironment` and
 //! golang.org/x/net/http/httpproxy `Config`.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::pin::pin;
 
@@ -34,19 +33,13 @@ use crate::error::{Cause, Error, ErrorKind, io_text};
 /// let direct = Client::with_proxies(Config::from_env()?, &Proxies::default())?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Proxies {{ excluded: {excluded:?}, .. }}")]
 pub struct Proxies {
     http: String,
     https: String,
     /// The hosts without a proxy.
     excluded: String,
-}
-
-impl fmt::Debug for Proxies {
-    /// A URL may have a password.
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Proxies").field("excluded", &self.excluded).finish_non_exhaustive()
-    }
 }
 
 impl Proxies {

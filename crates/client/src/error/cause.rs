@@ -1,9 +1,8 @@
 //! Why a request has no usable answer: a string, what a program can match, and the error behind it.
 
 use std::error::Error;
-use std::ops::Deref;
+use std::io;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use tokio::time::error::Elapsed;
 
@@ -18,8 +17,11 @@ use super::{ErrorKind, io_text};
 /// }
 /// # Ok(()) }
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug, derive_more::Display, derive_more::Deref)]
+#[debug("{text:?}")]
+#[display("{text}")]
 pub struct Cause {
+    #[deref]
     text: String,
     kind: ErrorKind,
     source: Option<Arc<dyn Error + Send + Sync>>,
@@ -123,14 +125,6 @@ pub(crate) fn is_tls(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-impl Deref for Cause {
-    type Target = String;
-
-    fn deref(&self) -> &String {
-        &self.text
-    }
-}
-
 impl PartialEq<str> for Cause {
     fn eq(&self, text: &str) -> bool {
         self.text == text
@@ -146,17 +140,5 @@ impl PartialEq<&str> for Cause {
 impl PartialEq<String> for Cause {
     fn eq(&self, text: &String) -> bool {
         self.text == *text
-    }
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.text)
-    }
-}
-
-impl fmt::Debug for Cause {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.text, out)
     }
 }

@@ -9,7 +9,6 @@
 mod contest;
 mod session;
 
-use std::fmt;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -273,18 +272,11 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 /// held.release().await?;
 /// # Ok(()) }
 /// ```
+#[derive(derive_more::Debug)]
 #[must_use = "the lock is free when this is dropped"]
+#[debug("LockGuard {{ key: {:?}, session: {:?}, .. }}", session.lock.key, session.alive)]
 pub struct LockGuard {
     session: LockSession,
-}
-
-impl fmt::Debug for LockGuard {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("LockGuard")
-            .field("key", &self.session.lock.key)
-            .field("session", &self.session.alive)
-            .finish_non_exhaustive()
-    }
 }
 
 impl LockGuard {

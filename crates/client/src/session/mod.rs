@@ -5,7 +5,6 @@
 pub(crate) mod clock;
 pub(crate) mod lease;
 
-use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -112,6 +111,8 @@ impl Sessions<'_> {
 /// client.session().keep_alive(&id, Duration::from_secs(15)).lost().await;
 /// # Ok(()) }
 /// ```
+#[derive(derive_more::Debug)]
+#[debug("KeepAlive {{ id: {id:?}, is_lost: {}, .. }}", self.is_lost())]
 pub struct KeepAlive {
     transport: Transport,
     id: String,
@@ -209,15 +210,6 @@ impl KeepAlive {
         let KeepAlive { transport, id, tasks, .. } = self;
         drop(tasks);
         Sessions(&transport).destroy(&id).await
-    }
-}
-
-impl fmt::Debug for KeepAlive {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("KeepAlive")
-            .field("id", &self.id)
-            .field("is_lost", &self.is_lost())
-            .finish_non_exhaustive()
     }
 }
 

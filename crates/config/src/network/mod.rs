@@ -1,7 +1,6 @@
 //! The addresses of the agent, built from addresses, templates and ports.
 //! Invariant: no two listeners of the result have the same address and port.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -37,19 +36,11 @@ pub struct NetworkConfig {
     pub unix_sockets: UnixSockets,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum ListenAddress {
     Tcp(SocketAddr),
+    #[display("unix://{}", _0.display())]
     Unix(PathBuf),
-}
-
-impl fmt::Display for ListenAddress {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ListenAddress::Tcp(address) => address.fmt(out),
-            ListenAddress::Unix(path) => write!(out, "unix://{}", path.display()),
-        }
-    }
 }
 
 /// Owner and permissions of unix sockets; None for the defaults of the process.

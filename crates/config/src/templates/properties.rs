@@ -37,7 +37,7 @@ pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, String> 
 fn unknown(name: &str) -> String {
     match NAMES.split(", ").any(|known| known == name.to_lowercase()) {
         true => format!("{name:?} is a property of addresses of the other family"),
-        false => format!("addresses have no property {name:?}, but {NAMES}"),
+        false => format!("addresses have no property {name:?}; choose from {NAMES}"),
     }
 }
 

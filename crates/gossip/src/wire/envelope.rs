@@ -16,7 +16,8 @@ use super::{WireError, tag};
 use crate::keyring::Keyring;
 
 /// A key that all members share. It encrypts and authenticates messages.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("GossipKey")]
 pub struct GossipKey {
     cipher: Arc<LessSafeKey>,
     bytes: Arc<[u8]>,
@@ -78,12 +79,6 @@ impl PartialEq for GossipKey {
 }
 
 impl Eq for GossipKey {}
-
-impl std::fmt::Debug for GossipKey {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str("GossipKey")
-    }
-}
 
 impl Envelope {
     /// An empty label is none. A longer label than 255 bytes cannot be written: it is cut.

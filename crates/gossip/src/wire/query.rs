@@ -1,6 +1,5 @@
 //! Serf's queries and their responses. Only those about keys are understood.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -40,7 +39,9 @@ pub struct QueryResponse<'a> {
     pub payload: &'a [u8],
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Without the key.
+#[debug("{action:?}")]
 pub struct KeyRequest {
     pub action: KeyAction,
     /// Empty for a list.
@@ -48,7 +49,9 @@ pub struct KeyRequest {
 }
 
 /// The keys are in base64.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+// Without the keys.
+#[debug("{failure:?}")]
 pub struct KeyAnswer {
     pub failure: Option<String>,
     pub keys: Vec<String>,
@@ -169,20 +172,6 @@ impl KeyAnswer {
         writer.map(4).text("From").text(from).text("ID").unsigned(asker.id);
         writer.text("LTime").unsigned(asker.time).text("Payload").bytes(&payload);
         out
-    }
-}
-
-/// Without the key.
-impl fmt::Debug for KeyRequest {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.action.fmt(out)
-    }
-}
-
-/// Without the keys.
-impl fmt::Debug for KeyAnswer {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.failure.fmt(out)
     }
 }
 

@@ -23,7 +23,6 @@ use crate::replica::Replica;
 /// Why a replica cannot start from the recovered data.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    /// A snapshot cannot be read.
     #[error("the snapshot cannot be read: {0}")]
     Snapshot(#[from] SnapshotError),
     /// The content of a snapshot cannot be loaded.

@@ -31,7 +31,6 @@ pub(crate) enum MemberChange {
     AddLearner,
     /// Give a learner its vote.
     Promote,
-    /// Remove a member.
     Remove,
 }
 

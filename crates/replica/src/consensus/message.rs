@@ -69,7 +69,6 @@ pub enum MessageKind {
     PreVoteResponse,
     /// A candidate asks for a vote.
     Vote,
-    /// The vote.
     VoteResponse,
     /// The leader asks a follower to stand for election at once.
     TimeoutNow,

@@ -221,7 +221,6 @@ impl LeaderState {
         }
     }
 
-    /// Renews a session.
     pub fn renew_session(&mut self, now: Duration, view: &View, id: SessionId) -> SignalOutcome {
         // The state still contains a session whose end is already in the log. It must not be
         // renewed, because it will end.

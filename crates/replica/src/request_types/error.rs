@@ -17,7 +17,6 @@ pub enum ClusterError {
     /// Too many requests are waiting. Nothing was written.
     #[error("too many requests are waiting: try again later")]
     Overloaded,
-    /// Too many blocking queries are waiting.
     #[error("too many blocking queries are waiting: try again later, or read without an index")]
     TooManyWait,
     /// The disk is full. Nothing was written. Deletes and reads still work.

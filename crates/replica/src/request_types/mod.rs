@@ -24,7 +24,6 @@ pub struct RequestId(pub u64);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are of the large variant")]
 pub enum LeaderWork {
-    /// Write this command.
     Write(Command, Write),
     /// Change the data that only the leader holds in memory.
     Signal(Signal),

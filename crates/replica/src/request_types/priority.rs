@@ -18,7 +18,6 @@ pub enum Priority {
     Read,
     /// A new blocking query. Refusing it makes its client ask again.
     Watch,
-    /// A write.
     Write,
     /// A request that keeps services and locks correct: the renewal or end of a session, the state
     /// of an agent's checks and what it reads for them, a deregistration. No queue refuses it. Each
@@ -27,7 +26,6 @@ pub enum Priority {
 }
 
 impl Priority {
-    /// The priority of a read.
     pub fn of_read(query: &Query, read: &Read) -> Priority {
         match read.wait.filter(|wait| wait.index.0 > 0) {
             _ if read.source == Source::Agent => Priority::Essential,
@@ -39,7 +37,6 @@ impl Priority {
         }
     }
 
-    /// The priority of a write.
     pub fn of_write(command: &Command, source: Source) -> Priority {
         let is_essential = match command {
             Command::Session(command) => matches!(command, SessionCommand::Destroy(_)),
@@ -51,7 +48,6 @@ impl Priority {
         if is_essential { Priority::Essential } else { Priority::Write }
     }
 
-    /// The priority of a signal.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,

@@ -12,7 +12,6 @@ use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 /// A change of the data that only the leader holds, or a question about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Signal {
-    /// Renew a session.
     SessionRenew(SessionId),
     /// Update the network coordinate of a node.
     Coordinate(Box<CoordinateRow>),
@@ -39,7 +38,10 @@ pub enum Signal {
     /// Keep what a node has applied. `NotFound` asks for the report again soon.
     Report(Box<NodeReport>),
     /// Return the reports about a prefix of the nodes after this one.
-    Reports { prefix: Key, after: NodeName },
+    Reports {
+        prefix: Key,
+        after: NodeName,
+    },
     /// Return the reports with an error.
     Failures,
     /// Keep the fingerprints of the tokens that an agent has, for a restore.

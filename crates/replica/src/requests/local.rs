@@ -15,7 +15,6 @@ pub struct LocalServer<W> {
     pub now: Cell<Duration>,
     /// The role, set by the driver.
     pub role: Cell<Role>,
-    /// The answer cache.
     pub answers: RefCell<AnswerCache<CountedAnswer>>,
     /// The waiting queries.
     pub waiters: RefCell<Waiters<W>>,

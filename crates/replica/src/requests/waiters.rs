@@ -54,7 +54,6 @@ struct Group<W> {
 #[derive(Clone, Debug)]
 pub struct AffectedGroup {
     group: u64,
-    /// The query of the group.
     pub query: Query,
     /// The rows that its clients may see.
     pub rights: Rights,

@@ -39,7 +39,6 @@ use crate::tls::built_in::CertificateRequest;
 /// The configuration of a client agent.
 #[derive(Debug)]
 pub struct ClientAgentConfig {
-    /// The datacenter.
     pub datacenter: String,
     /// The name of its node.
     pub node: String,
@@ -47,7 +46,6 @@ pub struct ClientAgentConfig {
     pub server_wait: Duration,
     /// Proves to servers that this agent may use their port.
     pub access: Arc<PortAccess>,
-    /// The registry for its metrics.
     pub metrics: Registry,
     pub rights: RightsCache,
     pub views: ViewsConfig,

@@ -10,7 +10,6 @@ use crate::gossip::{Members, NodeName};
 /// What [`follow_pool`] follows.
 #[derive(Debug)]
 pub struct PoolChanges {
-    /// The members of the pool.
     pub members: watch::Receiver<Members>,
     /// True once these are all.
     pub knows_pool: watch::Receiver<bool>,

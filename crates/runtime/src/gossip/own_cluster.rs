@@ -18,7 +18,6 @@ const SIZE: &str = "servers=";
 /// What an agent remembers of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RememberedCluster {
-    /// The cluster.
     pub id: ClusterId,
     /// The cluster to which a client agent returns when it can.
     pub earlier: Option<ClusterId>,

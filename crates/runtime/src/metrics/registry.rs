@@ -16,27 +16,23 @@ use super::series::{Counter, Epoch, Gauge, Id, Labels, Reading, Series};
 pub struct ComputedGauge {
     /// Its name without the prefix, with dots.
     pub name: &'static str,
-    /// Its labels.
     pub labels: Labels,
-    /// Its value.
     pub value: f64,
 }
 
 /// All series, each sorted by name and labels.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
-    /// The gauges.
     pub gauges: Vec<ComputedGauge>,
-    /// The counters.
     pub counters: Vec<Reading>,
-    /// The samples.
     pub samples: Vec<Reading>,
 }
 
 type Source = Box<dyn Fn(&mut Vec<ComputedGauge>) + Send + Sync>;
 
 /// The series of a process. A clone is the same registry.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Registry")]
 pub struct Registry {
     shared: Arc<Shared>,
 }
@@ -55,12 +51,6 @@ struct All {
     samples: Vec<Arc<Series>>,
     families: Vec<Arc<Family>>,
     sources: Vec<Source>,
-}
-
-impl std::fmt::Debug for Registry {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str("Registry")
-    }
 }
 
 impl Registry {

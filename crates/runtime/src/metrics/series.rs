@@ -30,9 +30,7 @@ impl Epoch {
 /// The numbers of an interval, summed up.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Aggregate {
-    /// The count.
     pub count: u64,
-    /// The sum.
     pub sum: f64,
     /// The sum of their squares.
     pub squares: f64,
@@ -65,13 +63,11 @@ impl Aggregate {
 pub struct Reading {
     /// Its name without the prefix, with dots.
     pub name: &'static str,
-    /// Its labels.
     pub labels: Labels,
     /// The numbers of the last interval.
     pub interval: Aggregate,
     /// The total count of numbers.
     pub total_count: u64,
-    /// The sum.
     pub total_sum: f64,
     /// The quantiles of a sample; none without recent numbers.
     pub quantiles: Option<[f64; 3]>,
@@ -201,7 +197,6 @@ impl Counter {
         self.add(1);
     }
 
-    /// Adds a number.
     pub fn add(&self, number: u64) {
         self.0.add(count_as_f64(number));
     }
@@ -212,7 +207,6 @@ impl Counter {
 pub struct Gauge(pub(super) Arc<AtomicU64>);
 
 impl Gauge {
-    /// Sets the value.
     pub fn set(&self, value: f64) {
         self.0.store(value.to_bits(), Ordering::Relaxed);
     }

@@ -23,7 +23,6 @@ pub(crate) struct Greeting {
     pub process: u64,
     /// The name of its node.
     pub node: String,
-    /// Its datacenter.
     pub datacenter: String,
 }
 
@@ -55,9 +54,7 @@ pub(crate) enum AgentWork {
     Cancel,
     /// Return the status of the cluster.
     Status,
-    /// Read.
     Read(AgentRead),
-    /// Write this command.
     Write(Command, Write),
     /// Change the data that only the leader holds in memory, or return it.
     Signal(Signal),
@@ -143,7 +140,6 @@ pub(crate) enum Reply {
     Status(Box<Status>),
     /// The outcome of a write.
     Written(Outcome),
-    /// The outcome of a signal.
     Signalled(SignalOutcome),
     /// Why there is no leader; none if there is one.
     NoLeader(Option<String>),

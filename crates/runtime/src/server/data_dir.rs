@@ -45,7 +45,6 @@ pub struct DataDir {
 /// The options for opening a data directory.
 #[derive(Clone, Debug, Default)]
 pub struct DataDirOptions {
-    /// The name of the node.
     pub node: NodeName,
     /// The node id in the configuration, if it has one.
     pub node_id: Option<Uuid>,
@@ -89,7 +88,6 @@ pub enum DataDirError {
     PeersFile {
         /// The directory.
         path: PathBuf,
-        /// The file.
         file: PathBuf,
     },
     /// A file is missing.
@@ -114,7 +112,6 @@ pub enum DataDirError {
          continue with the rest"
     )]
     Truncated {
-        /// The file.
         file: PathBuf,
         /// Its current length.
         found: u64,

@@ -14,7 +14,6 @@ use crate::clock::Clock;
 
 /// A job for the disk's thread.
 pub(crate) enum DiskJob {
-    /// A job of the log.
     Log(LogJob),
     /// The result of a prefill on another thread.
     Prefilled(Result<(), DiskError>),

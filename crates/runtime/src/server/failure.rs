@@ -17,7 +17,6 @@ pub enum ServerFailure {
     /// The disk failed while a snapshot was written, and earlier writes may be lost.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The leader's snapshot cannot be loaded.
     #[error("the leader's snapshot cannot be loaded: {0}")]
     LeaderSnapshot(#[from] BootError),
     /// A thread panicked.

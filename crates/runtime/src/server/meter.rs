@@ -38,7 +38,6 @@ impl Meter {
         }
     }
 
-    /// The Raft metrics.
     pub fn raft(&self) -> &RaftMetrics {
         &self.metrics.raft
     }

@@ -18,9 +18,7 @@ use crate::entropy::random_uuid;
 
 /// The locked data directory of a server that survived.
 pub struct SurvivingServer {
-    /// Its identity.
     pub identity: Identity,
-    /// Its data.
     pub data: Survivor,
     root: FileDisk,
     disk: FileDisk,
@@ -33,7 +31,6 @@ pub enum RecoverError {
     /// It does not exist, or is not the data directory of a server.
     #[error("{0:?} is not the data directory of a server: it has no {IDENTITY_FILE}")]
     NoServer(PathBuf),
-    /// An agent uses it.
     #[error("{0}. If an agent uses the directory, stop it first")]
     Lock(#[from] LockError),
     /// Another user owns it.

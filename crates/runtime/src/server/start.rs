@@ -59,7 +59,6 @@ pub struct ServerConfig {
     pub snapshot_entries: u64,
     /// The maximum time that a request waits for a leader.
     pub leader_wait: Duration,
-    /// The registry for its metrics.
     pub metrics: Registry,
     /// The runtime of its clients.
     pub runtime: tokio::runtime::Handle,
@@ -84,7 +83,6 @@ pub enum ServerError {
     /// The replica cannot start from the recovered data.
     #[error("{why}{advice}", why = .0, advice = boot_advice(.0))]
     Boot(#[from] BootError),
-    /// The log does not contain the Raft id of its server.
     #[error("the log does not contain the Raft id of its server")]
     NoWriter,
     /// The log was longer before.

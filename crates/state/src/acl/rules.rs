@@ -7,7 +7,20 @@ use std::fmt::{self, Write as _};
 use serde::{Deserialize, Serialize};
 
 /// A kind of thing that rules protect. Variants are appended, never reordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display(rename_all = "lowercase")]
 pub enum Resource {
     Acl,
     Agent,
@@ -56,14 +69,21 @@ impl Resource {
     }
 }
 
-impl fmt::Display for Resource {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&format!("{self:?}").to_lowercase())
-    }
-}
-
 /// What a rule allows. Of two rules for one name, the later variant wins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display(rename_all = "lowercase")]
 pub enum Access {
     Read,
     List,
@@ -81,12 +101,6 @@ impl Access {
 
     pub fn includes(self, needed: Access) -> bool {
         self != Access::Deny && self >= needed
-    }
-}
-
-impl fmt::Display for Access {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&format!("{self:?}").to_lowercase())
     }
 }
 

@@ -15,7 +15,6 @@ use super::rows::{CheckRow, CheckStatus, ServiceRow};
 pub enum Consumer {
     /// Health reads with `passing`.
     Passing,
-    /// DNS.
     Dns {
         /// True to leave out warnings too.
         only_passing: bool,

@@ -66,7 +66,6 @@ pub enum Catalog {
 /// Which instances of a service catalog/service and health/service return.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ServiceRead {
-    /// The service.
     pub service: ServiceName,
     /// Tags that an instance must all have, in any case.
     pub tags: Vec<String>,
@@ -95,7 +94,6 @@ impl ServiceRead {
 pub struct Instance {
     /// Where it runs.
     pub node: Arc<NodeRow>,
-    /// The instance.
     pub service: Arc<ServiceRow>,
     /// The node's checks, then its own.
     pub checks: Vec<Arc<CheckRow>>,
@@ -120,7 +118,6 @@ impl Instance {
 pub struct InstanceStatus {
     /// Where it runs.
     pub node: Arc<NodeRow>,
-    /// The instance.
     pub service: Arc<ServiceRow>,
     /// Critical if one of its checks or of its node's is. Otherwise a warning, unless all pass.
     pub status: CheckStatus,
@@ -130,7 +127,6 @@ pub struct InstanceStatus {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeInfo {
-    /// The node.
     pub node: Arc<NodeRow>,
     /// Its instances, by id.
     pub services: Vec<Arc<ServiceRow>>,
@@ -147,9 +143,7 @@ pub enum CatalogBody {
     Node(Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>),
     /// Services with the tags of all their instances.
     Services(BTreeMap<ServiceName, Vec<String>>),
-    /// Instances.
     Instances(Vec<Instance>),
-    /// Checks.
     Checks(Vec<Arc<CheckRow>>),
     /// Nodes with all they have.
     NodeInfos(Vec<NodeInfo>),

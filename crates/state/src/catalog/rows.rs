@@ -26,9 +26,7 @@ pub struct NodeRow {
     pub id: String,
     /// Its name as it was registered.
     pub node: NodeName,
-    /// Its address.
     pub address: String,
-    /// Its datacenter.
     pub datacenter: String,
     /// Further addresses by tag; absent differs from empty.
     pub tagged_addresses: Option<TextMap>,
@@ -46,7 +44,6 @@ pub struct NodeRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Locality {
-    /// The region.
     pub region: String,
     /// The zone within it.
     pub zone: String,
@@ -103,7 +100,6 @@ pub struct ServiceRow {
     pub meta: Option<TextMap>,
     /// Its port, 0 if it has none.
     pub port: i64,
-    /// Its weights.
     pub weights: Weights,
     /// The destination service of a proxy, else empty; the same as in its settings.
     pub proxy_destination: ServiceName,
@@ -228,7 +224,6 @@ pub struct CatalogTables {
     /// Node ids (lower case) to names.
     node_ids: Table<String, NodeName>,
     pub(crate) services: Table<InstanceKey, Arc<ServiceRow>>,
-    /// Instances by service.
     pub(crate) by_service: Set<(ServiceName, InstanceKey)>,
     pub(crate) checks: Table<(NodeName, CheckId), Arc<CheckRow>>,
     /// Checks by service instance; node checks have the empty id.

@@ -1,8 +1,6 @@
 //! When the status of a check changed. Only lists for people show this. It is neither in snapshots
 //! nor in messages, so a server knows only the changes that it has applied since its start.
 
-use std::fmt;
-
 use super::rows::{CheckRow, CheckStatus};
 
 /// A check flaps if all its remembered changes are this recent.
@@ -10,7 +8,8 @@ const FLAPPING_PERIOD_S: u32 = 10 * 60;
 
 /// Times are in seconds since 1970, and 0 if unknown. All values are equal, so that rows compare by
 /// what is replicated.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, derive_more::Debug)]
+#[debug("..")]
 pub struct StatusChanges {
     created_s: u32,
     /// The newest comes first.
@@ -46,9 +45,3 @@ impl PartialEq for StatusChanges {
 }
 
 impl Eq for StatusChanges {}
-
-impl fmt::Debug for StatusChanges {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("..")
-    }
-}

@@ -17,9 +17,7 @@ use crate::watch::Topic;
 pub(crate) struct TableIndexes {
     /// The node table; a service's registration moves it too.
     pub nodes: Index,
-    /// The service table.
     pub services: Index,
-    /// The check table.
     pub checks: Index,
     /// When a service last lost its last instance or its last mesh endpoint.
     pub extinct: Index,

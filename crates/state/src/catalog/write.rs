@@ -20,7 +20,6 @@ use crate::store::Writer;
 /// One registration of a node with a service and checks. The indexes of the rows are ignored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Register {
-    /// The node.
     pub node: NodeRow,
     /// True to leave an existing node's own fields as they are.
     pub skip_node_update: bool,
@@ -33,7 +32,6 @@ pub struct Register {
 /// One deregistration: of an instance with its checks, else of a check, else of the whole node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deregister {
-    /// The node.
     pub node: NodeName,
     /// The instance, if any.
     pub service_id: Option<ServiceId>,
@@ -44,7 +42,6 @@ pub struct Deregister {
 /// One write of the catalog.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CatalogCommand {
-    /// Registers.
     Register(Box<Register>),
     /// Deregisters; an absent row is not an error.
     Deregister(Deregister),

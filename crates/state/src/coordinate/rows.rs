@@ -55,7 +55,6 @@ pub struct CoordinateRow {
     pub node: NodeName,
     /// The part of the pool in which it was measured; empty for the whole pool.
     pub segment: String,
-    /// The coordinate.
     pub coordinate: Coordinate,
 }
 

@@ -33,7 +33,6 @@ pub(super) enum Step {
 /// The condition of a test.
 #[derive(Debug)]
 pub(super) enum Check {
-    /// A string that is equal.
     EqualText(String),
     EqualBool(bool),
     EqualInt(i128),

@@ -9,7 +9,6 @@ pub enum FilterError {
     /// An invalid regular expression.
     #[error("Failed to compile regular expression {expression:?}: {why}")]
     Regex {
-        /// The expression.
         expression: String,
         /// The mistake in it.
         why: String,
@@ -25,7 +24,6 @@ pub enum FilterError {
     Limit {
         /// The limited quantity.
         what: &'static str,
-        /// The limit.
         limit: usize,
     },
 }

@@ -22,7 +22,6 @@ pub enum KvQuery {
     List(Key),
     /// The names under a prefix, cut after the first separator beyond it.
     Keys {
-        /// The prefix.
         prefix: Key,
         /// Where names are cut; empty cuts nothing.
         separator: Vec<u8>,

@@ -75,12 +75,10 @@ impl KvRow {
         self.bytes.get(self.key_end as usize..).unwrap_or_default()
     }
 
-    /// Its lock.
     pub fn lock(&self) -> Lock {
         self.lock.as_deref().copied().unwrap_or_default()
     }
 
-    /// Sets its lock.
     pub fn set_lock(&mut self, lock: Lock) {
         self.lock = (lock != Lock::default()).then(|| Box::new(lock));
     }
@@ -187,7 +185,6 @@ impl KvTables {
         self.rows.is_empty()
     }
 
-    /// The row of a key.
     pub fn get(&self, key: &Key) -> Option<&Arc<KvRow>> {
         self.rows.get(full_key(key).as_slice()).map(|item| &item.0)
     }
@@ -247,7 +244,6 @@ impl KvTables {
             .map(|(_, tombstone)| *tombstone)
     }
 
-    /// The oldest tombstone.
     pub fn oldest_tombstone(&self) -> Option<(Index, &Key)> {
         self.tombstones_by_index.get_min().map(|(index, key)| (*index, key))
     }

@@ -141,7 +141,6 @@ pub struct Answer {
 pub enum Body {
     /// Key/value rows or names.
     Kv(kv::KvBody),
-    /// Sessions.
     Session(Vec<std::sync::Arc<session::SessionRow>>),
     /// Nodes, services, checks.
     Catalog(catalog::CatalogBody),
@@ -149,7 +148,6 @@ pub enum Body {
     Txn(Box<txn::TxnOutcome>),
     /// The certificate authority's roots.
     ConnectRoots(Vec<std::sync::Arc<connect::PublicCaRoot>>),
-    /// Coordinates.
     Coordinate(Vec<std::sync::Arc<coordinate::CoordinateRow>>),
     /// The settings of autopilot; none in a new cluster.
     Autopilot(Option<system::AutopilotRow>),
@@ -169,7 +167,6 @@ pub enum Body {
     Rules(Option<acl::TokenRules>),
     /// A page of a list.
     List(listing::Listed),
-    /// The index of lists.
     ListIndex(Index),
     /// The auth methods for single sign-on.
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),

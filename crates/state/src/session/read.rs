@@ -15,7 +15,6 @@ pub enum SessionQuery {
     Info(SessionId),
     /// No session, for an invalid id: the answer has only the table's index.
     None,
-    /// The sessions of a node.
     Node(NodeName),
     /// Every session.
     List,

@@ -21,7 +21,6 @@ pub enum Behavior {
 /// One session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRow {
-    /// Its id.
     pub id: SessionId,
     /// Its display name.
     pub name: String,
@@ -61,7 +60,6 @@ pub struct SessionTables {
 }
 
 impl SessionTables {
-    /// The session of an id.
     pub fn get(&self, id: SessionId) -> Option<&Arc<SessionRow>> {
         self.rows.get(&id)
     }

@@ -55,7 +55,6 @@ impl From<AutopilotConfiguration> for AutopilotSettings {
 /// The settings in the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotRow {
-    /// The settings.
     pub settings: AutopilotSettings,
     /// The index of the entry that first wrote them.
     pub create_index: Index,

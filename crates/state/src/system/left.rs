@@ -30,9 +30,7 @@ pub enum LeaveReason {
 /// A server that has left, or is about to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftServer {
-    /// The server.
     pub server: ServerRow,
-    /// The reason.
     pub reason: LeaveReason,
     /// The time of the entry, in milliseconds since 1970.
     pub since_ms: u64,

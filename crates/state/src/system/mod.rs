@@ -45,12 +45,9 @@ pub enum SystemCommand {
     Autopilot(Box<AutopilotSet>),
     /// Lets a server leave. The leader then removes it from the Raft configuration.
     Leave {
-        /// Its Raft id.
         raft_id: u64,
-        /// The reason.
         reason: LeaveReason,
     },
-    /// Sets feature gates.
     FeatureGates(Box<FeatureGatesSet>),
 }
 

@@ -34,20 +34,16 @@ pub enum TxnResult {
     Kv(Arc<KvRow>),
     /// The result for an absent key.
     NoKv(MissingKv),
-    /// A node.
     Node(Arc<NodeRow>),
     /// A service instance.
     Service(Arc<ServiceRow>),
-    /// A check.
     Check(Arc<CheckRow>),
 }
 
 /// The result for an absent key: the fields of the operation on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingKv {
-    /// The key.
     pub key: Key,
-    /// Its flags.
     pub flags: u64,
     /// The session, as it was sent.
     pub session: String,

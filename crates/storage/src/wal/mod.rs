@@ -49,7 +49,6 @@ pub(crate) struct LogState {
 }
 
 impl LogState {
-    /// The state of a new log.
     pub(crate) fn new(segments: Segments) -> LogState {
         LogState {
             segments,

@@ -1,6 +1,6 @@
 //! `event`: fires a user event.
 
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "event",
@@ -19,8 +19,8 @@ store them.
         Flag::text("service", "Only nodes with a service that matches this."),
         Flag::text("tag", "Only services with a tag that matches this; needs -service."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// Source: transcripts/cli/event.txt.

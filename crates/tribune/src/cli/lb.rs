@@ -18,12 +18,11 @@ use tribune_config::{Machine, load, parse_agent_args};
 
 use super::base::console::runtime;
 use super::base::flags::Kind;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "lb",
     synopsis: "Balances the requests for a service over its instances",
-    arguments: "[options]",
     help: "
 Listens on an address, and passes each request on to an instance of a service
 whose checks pass. It follows the catalog: instances come and go without a
@@ -67,8 +66,8 @@ SIGHUP reloads the certificates.
             "A network whose X-Forwarded-For is trusted, such as 10.0.0.0/8.",
         ),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use tribune_watch::{Exec, Plan, Runner};
 
 use super::base::console::runtime;
 use super::base::output::json;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "watch",
@@ -52,8 +52,8 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
         ),
         Flag::text("values", "new, both or hash: which values a -feed event includes."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// Source: transcripts/cli/watch.txt.

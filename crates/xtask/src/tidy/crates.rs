@@ -99,12 +99,26 @@ const READ_FOREIGN_BYTES: &[&str] = &[
 
 /// The crates of the core, and the external crates that each may import.
 const CORE: &[(&str, &[&str])] = &[
-    ("api", &["serde", "serde_json", "base64", "jiff", "thiserror", "bytes", "indexmap", "strsim"]),
+    (
+        "api",
+        &[
+            "serde",
+            "serde_json",
+            "base64",
+            "jiff",
+            "thiserror",
+            "bytes",
+            "indexmap",
+            "strsim",
+            "derive_more",
+        ],
+    ),
     (
         "state",
         &[
             "serde",
             "serde_json",
+            "derive_more",
             "ecow",
             "imbl",
             "postcard",
@@ -139,7 +153,7 @@ const CORE: &[(&str, &[&str])] = &[
         "agent-core",
         &["serde", "serde_json", "thiserror", "uuid", "rand_chacha", "postcard", "bytes"],
     ),
-    ("gossip", &["crc32fast", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"]),
+    ("gossip", &["crc32fast", "derive_more", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"]),
 ];
 
 /// The crates that `agent` connects, and what each of them may import.

@@ -37,7 +37,6 @@ pub struct Survivor {
 /// A member of the lost cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormerMember {
-    /// Its Raft id.
     pub raft_id: u64,
     /// Its name and address, if the data has them.
     pub server: Option<ServerRow>,

@@ -55,6 +55,9 @@ const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(600);
 const REPORTED_MAX: usize = 256;
 
 /// Decides who may use the server port. Both ends of a connection need it.
+#[derive(derive_more::Debug)]
+// Without the keys.
+#[debug("PortAccess")]
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
     tls: watch::Receiver<Arc<PortTls>>,
@@ -332,13 +335,6 @@ impl PortAccess {
             (pool.old, pool.read_at) = (Arc::new(old), Some(Instant::now()));
         }
         pool.old.clone()
-    }
-}
-
-/// Without the keys.
-impl std::fmt::Debug for PortAccess {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str("PortAccess")
     }
 }
 

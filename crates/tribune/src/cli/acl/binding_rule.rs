@@ -6,7 +6,7 @@ use super::requests::{Noun, Requests, required};
 use super::show::META;
 use super::{DESCRIPTION, ID, NO_MERGE};
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 const METHOD: Flag = Flag::text("method", "The name of the auth method.");
 const SELECTOR: Flag = Flag::text("selector", "A filter on the claims. Without one, all match.");
@@ -29,63 +29,58 @@ and match its selector.
 pub(crate) const CREATE: Command = Command {
     name: "acl binding-rule create",
     synopsis: "Creates a binding rule",
-    arguments: "[options]",
     help: "
 Creates a binding rule, and prints it.
 
     $ {program} acl binding-rule create -method=ci -bind-name=web
 ",
     flags: &[METHOD, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(create),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const DELETE: Command = Command {
     name: "acl binding-rule delete",
     synopsis: "Deletes a binding rule",
-    arguments: "[options]",
     help: "
 Deletes a binding rule.
 ",
     flags: &[ID],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::BindingRule.delete(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const LIST: Command = Command {
     name: "acl binding-rule list",
     synopsis: "Lists the binding rules",
-    arguments: "[options]",
     help: "
 Lists the binding rules.
 ",
     flags: &[METHOD, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::BindingRule.list(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const READ: Command = Command {
     name: "acl binding-rule read",
     synopsis: "Shows a binding rule",
-    arguments: "[options]",
     help: "
 Shows a binding rule.
 ",
     flags: &[ID, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::BindingRule.read(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const UPDATE: Command = Command {
     name: "acl binding-rule update",
     synopsis: "Changes a binding rule",
-    arguments: "[options]",
     help: "
 Changes a binding rule. Fields that you omit are left unchanged.
 ",
     flags: &[ID, NO_MERGE, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(update),
+    ..Command::FOR_SERVERS
 };
 
 const FIELDS: &[(&str, &str)] = &[

@@ -6,7 +6,7 @@ use tribune_api::json::recode;
 use super::requests::{Noun, Requests, given, required};
 use super::show::{self};
 use crate::cli::base::output::{FORMAT_FLAG, table};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 const ACCESSOR: Flag =
     Flag::text("accessor-id", "The accessor of the token, a prefix of it, or \"anonymous\".");
@@ -26,8 +26,8 @@ kv, service, node or another kind of rule; ACCESS is read, list or write.
     $ {program} acl explain kv write app/x
 ",
     flags: &[ACCESSOR, RECURSE, FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(explain),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const WHO_CAN: Command = Command {
@@ -40,14 +40,13 @@ Lists the tokens that have a permission, each with the rule that grants it.
     $ {program} acl who-can kv write app/x
 ",
     flags: &[RECURSE, FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(who_can),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const SUGGEST: Command = Command {
     name: "acl suggest",
     synopsis: "Prints the narrowest policy for what a token did",
-    arguments: "[options]",
     help: "
 Prints the narrowest policy for what a token did since counting began.
 Without -accessor-id, -token takes the accessor, and your own token comes
@@ -56,22 +55,21 @@ from -token-file or the environment.
     $ {program} acl suggest -token ACCESSOR > app.hcl
 ",
     flags: &[ACCESSOR, FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(suggest),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const REPORT: Command = Command {
     name: "acl report",
     synopsis: "Shows who still sends requests without a token",
-    arguments: "[options]",
     help: "
 Shows who uses which permissions without a token, and the agents that lack
 tokens or are too old to send them. Read it before you set the default
 policy to deny.
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(report),
+    ..Command::FOR_SERVERS
 };
 
 fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

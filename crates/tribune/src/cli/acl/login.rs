@@ -10,12 +10,11 @@ use serde_json::{Value, json};
 use tribune_client::io_text;
 
 use super::requests::{Requests, given, required, text};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const LOGIN: Command = Command {
     name: "login",
     synopsis: "Exchanges a credential for a token",
-    arguments: "[options]",
     help: "
 Logs in with an auth method, and writes the new token to a file that only
 you can read. A program presents a JWT; a person logs in with a browser.
@@ -31,22 +30,20 @@ you can read. A program presents a JWT; a person logs in with a browser.
         Flag::map("meta", "KEY=VALUE for the description of the token. May be repeated."),
         Flag::text("oidc-callback-listen-addr", "Where the browser returns: localhost:8550."),
     ],
-    api: Api::Servers,
     run: Run::Flags(login),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const LOGOUT: Command = Command {
     name: "logout",
     synopsis: "Deletes a token created by a login",
-    arguments: "[options]",
     help: "
 Deletes the token of this request, if it was created by a login.
 
     $ {program} logout -token-file=token
 ",
-    flags: &[],
-    api: Api::Servers,
     run: Run::Flags(logout),
+    ..Command::FOR_SERVERS
 };
 
 fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use super::show::META;
 use super::{DESCRIPTION, NAME, NO_MERGE};
 use crate::cli::base::input::load_text;
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 macro_rules! with_settings {
     ($flag:expr) => {
@@ -42,63 +42,58 @@ system for a token.
 pub(crate) const CREATE: Command = Command {
     name: "acl auth-method create",
     synopsis: "Creates an auth method",
-    arguments: "[options]",
     help: "
 Creates an auth method, and prints it.
 
     $ {program} acl auth-method create -name=ci -type=jwt -config=@ci.json
 ",
     flags: with_settings![Flag::text("type", "jwt, kubernetes or oidc.")],
-    api: Api::Servers,
     run: Run::Flags(create),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const DELETE: Command = Command {
     name: "acl auth-method delete",
     synopsis: "Deletes an auth method",
-    arguments: "[options]",
     help: "
 Deletes an auth method, with its binding rules and tokens.
 ",
     flags: &[NAME],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Method.delete(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const LIST: Command = Command {
     name: "acl auth-method list",
     synopsis: "Lists the auth methods",
-    arguments: "[options]",
     help: "
 Lists the auth methods.
 ",
     flags: &[FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Method.list(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const READ: Command = Command {
     name: "acl auth-method read",
     synopsis: "Shows an auth method",
-    arguments: "[options]",
     help: "
 Shows an auth method.
 ",
     flags: &[NAME, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Method.read(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const UPDATE: Command = Command {
     name: "acl auth-method update",
     synopsis: "Changes an auth method",
-    arguments: "[options]",
     help: "
 Changes an auth method. Fields that you omit are left unchanged.
 ",
     flags: with_settings![NO_MERGE],
-    api: Api::Servers,
     run: Run::Flags(update),
+    ..Command::FOR_SERVERS
 };
 
 const FIELDS: &[(&str, &str)] = &[

@@ -20,7 +20,7 @@ use serde_json::json;
 use self::requests::{Noun, Requests};
 use crate::cli::base::input::load_text;
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 const ID: Flag = Flag::text("id", "Its id, or a prefix of it.");
 const NAME: Flag = Flag::text("name", "Its name.");
@@ -50,8 +50,8 @@ Creates the first token with all permissions. This works once. FILE, or - for
 stdin, may contain its secret: a UUID.
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(bootstrap),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const SET_AGENT_TOKEN: Command = Command {
@@ -64,9 +64,8 @@ config_file_service_registration, recovery or replication. TOKEN is the
 secret, @FILE, or - for stdin. It survives a restart only with
 acl.enable_token_persistence.
 ",
-    flags: &[],
-    api: Api::Servers,
     run: Run::Flags(set_agent_token),
+    ..Command::FOR_SERVERS
 };
 
 fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use super::show::META;
 use super::{DESCRIPTION, ID, NAME, NO_MERGE};
 use crate::cli::base::input::load_text;
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 const RULES: Flag =
     Flag::text("rules", "The rules in HCL or JSON: a string, @FILE, or - for stdin.");
@@ -30,63 +30,58 @@ A policy is a set of rules under a name. Tokens and roles link to it.
 pub(crate) const CREATE: Command = Command {
     name: "acl policy create",
     synopsis: "Creates a policy",
-    arguments: "[options]",
     help: "
 Creates a policy, and prints it.
 
     $ {program} acl policy create -name=app -rules=@app.hcl
 ",
     flags: &[NAME, DESCRIPTION, RULES, DATACENTER, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(create),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const DELETE: Command = Command {
     name: "acl policy delete",
     synopsis: "Deletes a policy",
-    arguments: "[options]",
     help: "
 Deletes a policy.
 ",
     flags: &[ID, NAME],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Policy.delete(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const LIST: Command = Command {
     name: "acl policy list",
     synopsis: "Lists the policies",
-    arguments: "[options]",
     help: "
 Lists the policies.
 ",
     flags: &[FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Policy.list(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const READ: Command = Command {
     name: "acl policy read",
     synopsis: "Shows a policy",
-    arguments: "[options]",
     help: "
 Shows a policy.
 ",
     flags: &[ID, NAME, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Policy.read(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const UPDATE: Command = Command {
     name: "acl policy update",
     synopsis: "Changes a policy",
-    arguments: "[options]",
     help: "
 Changes a policy. Fields that you omit are left unchanged.
 ",
     flags: &[ID, NAME, DESCRIPTION, RULES, DATACENTER, NO_MERGE, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(update),
+    ..Command::FOR_SERVERS
 };
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use super::requests::{Noun, Requests, given, required};
 use super::show::META;
 use super::{ID, NAME, NO_MERGE, grants};
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "acl role",
@@ -22,57 +22,52 @@ applies to all its tokens.
 pub(crate) const CREATE: Command = Command {
     name: "acl role create",
     synopsis: "Creates a role",
-    arguments: "[options]",
     help: "
 Creates a role, and prints it.
 
     $ {program} acl role create -name=ops -policy-name=app
 ",
     flags: with_grants![NAME, grants::TEMPLATE, grants::TEMPLATE_FILE],
-    api: Api::Servers,
     run: Run::Flags(create),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const DELETE: Command = Command {
     name: "acl role delete",
     synopsis: "Deletes a role",
-    arguments: "[options]",
     help: "
 Deletes a role.
 ",
     flags: &[ID, NAME],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Role.delete(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const LIST: Command = Command {
     name: "acl role list",
     synopsis: "Lists the roles",
-    arguments: "[options]",
     help: "
 Lists the roles.
 ",
     flags: &[FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Role.list(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const READ: Command = Command {
     name: "acl role read",
     synopsis: "Shows a role",
-    arguments: "[options]",
     help: "
 Shows a role.
 ",
     flags: &[ID, NAME, FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Role.read(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const UPDATE: Command = Command {
     name: "acl role update",
     synopsis: "Changes a role",
-    arguments: "[options]",
     help: "
 Changes a role. Fields that you omit are left unchanged. Policies and
 identities are added.
@@ -86,8 +81,8 @@ identities are added.
         grants::REPLACE_TEMPLATE,
         grants::REPLACE_TEMPLATE_FILE
     ],
-    api: Api::Servers,
     run: Run::Flags(update),
+    ..Command::FOR_SERVERS
 };
 
 const FIELDS: &[(&str, &str)] = &[("name", "Name"), ("description", "Description")];

@@ -4,7 +4,7 @@ use super::NAME;
 use super::requests::{Noun, Requests, required, text};
 use super::show::{self};
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "acl templated-policy",
@@ -18,19 +18,17 @@ A templated policy provides the rules for a common job, such as DNS.
 pub(crate) const LIST: Command = Command {
     name: "acl templated-policy list",
     synopsis: "Lists the templated policies",
-    arguments: "[options]",
     help: "
 Lists the names of the templated policies.
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(list),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const PREVIEW: Command = Command {
     name: "acl templated-policy preview",
     synopsis: "Shows the policy for a name",
-    arguments: "[options]",
     help: "
 Shows the rules that a templated policy generates for a name.
 ",
@@ -40,20 +38,19 @@ Shows the rules that a templated policy generates for a name.
         Flag::text("file", "A file with the templated policy, in HCL or JSON."),
         FORMAT_FLAG,
     ],
-    api: Api::Servers,
     run: Run::Flags(preview),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const READ: Command = Command {
     name: "acl templated-policy read",
     synopsis: "Shows a templated policy",
-    arguments: "[options]",
     help: "
 Shows a templated policy with its rules.
 ",
     flags: &[NAME, FORMAT_FLAG, Flag::bool("meta", "Also show the schema of its variables.")],
-    api: Api::Servers,
     run: Run::Flags(read),
+    ..Command::FOR_SERVERS
 };
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use super::requests::{Noun, Requests, given};
 use super::show::{self, META};
 use super::{DESCRIPTION, NAME};
 use crate::cli::base::output::FORMAT_FLAG;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 const ACCESSOR: Flag =
     Flag::text("accessor-id", "The accessor of the token, a prefix of it, or \"anonymous\".");
@@ -28,7 +28,6 @@ it in public.
 pub(crate) const CREATE: Command = Command {
     name: "acl token create",
     synopsis: "Creates a token",
-    arguments: "[options]",
     help: "
 Creates a token, and prints it.
 
@@ -45,38 +44,35 @@ Creates a token, and prints it.
         grants::TEMPLATE,
         grants::TEMPLATE_FILE
     ],
-    api: Api::Servers,
     run: Run::Flags(create),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const DELETE: Command = Command {
     name: "acl token delete",
     synopsis: "Deletes a token",
-    arguments: "[options]",
     help: "
 Deletes a token.
 ",
     flags: &[ACCESSOR, OLD_ID],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Token.delete(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const LIST: Command = Command {
     name: "acl token list",
     synopsis: "Lists the tokens",
-    arguments: "[options]",
     help: "
 Lists the tokens.
 ",
     flags: &[FORMAT_FLAG, META],
-    api: Api::Servers,
     run: Run::Flags(|console, flags| Noun::Token.list(console, flags)),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const READ: Command = Command {
     name: "acl token read",
     synopsis: "Shows a token",
-    arguments: "[options]",
     help: "
 Shows a token.
 ",
@@ -88,14 +84,13 @@ Shows a token.
         FORMAT_FLAG,
         META,
     ],
-    api: Api::Servers,
     run: Run::Flags(read),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const UPDATE: Command = Command {
     name: "acl token update",
     synopsis: "Changes a token",
-    arguments: "[options]",
     help: "
 Changes a token. Fields that you omit are left unchanged. -policy-name and
 similar flags replace the whole list.
@@ -121,20 +116,19 @@ similar flags replace the whole list.
         grants::REPLACE_TEMPLATE,
         grants::REPLACE_TEMPLATE_FILE
     ],
-    api: Api::Servers,
     run: Run::Flags(update),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const CLONE: Command = Command {
     name: "acl token clone",
     synopsis: "Copies a token",
-    arguments: "[options]",
     help: "
 Creates a token with the permissions of another one, and a new secret.
 ",
     flags: &[ACCESSOR, OLD_ID, DESCRIPTION, FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(clone),
+    ..Command::FOR_SERVERS
 };
 
 const FIELDS: &[(&str, &str)] = &[

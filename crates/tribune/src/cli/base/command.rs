@@ -77,6 +77,10 @@ impl Command {
         run: Run::Parent,
     };
 
+    /// The usual fields of a command that calls the servers.
+    pub(crate) const FOR_SERVERS: Command =
+        Command { arguments: "[options]", api: Api::Servers, ..Command::PARENT };
+
     pub(crate) fn words(&self) -> impl Iterator<Item = &'static str> {
         self.name.split(' ')
     }

@@ -7,12 +7,11 @@ use tribune_client::{Client, Error};
 
 use super::{no_words, read};
 use crate::cli::base::output::table;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "catalog nodes",
     synopsis: "Lists the nodes",
-    arguments: "[options]",
     help: "
 Lists the nodes of the catalog. With -service, there is a row for each
 instance of the service.
@@ -27,8 +26,8 @@ instance of the service.
         Flag::map("node-meta", "Only nodes with this metadata; may be repeated."),
         Flag::text("service", "The nodes of this service's instances."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// Enough of an id to know it by.

@@ -6,12 +6,11 @@ use tribune_client::{Client, Error};
 
 use super::{no_words, read};
 use crate::cli::base::output::columns;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "catalog services",
     synopsis: "Lists the services",
-    arguments: "[options]",
     help: "
 Lists the services of the catalog, or of one node.
 
@@ -28,8 +27,8 @@ A filter sees instances with their nodes (ServiceTags, NodeMeta, ...); with
         Flag::map("node-meta", "Only services of nodes with this metadata; may be repeated."),
         Flag::bool("tags", "Show each service's tags."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use tribune_api::push::{Applied, Listener, NodeProgress, NodeState, Written};
 use super::requests::{KV, Requests, all_flags, count};
 use super::{one_word, without_slash};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(super) const WAIT: Flag =
     Flag::bool("wait", "Wait until all nodes have the keys, or have failed.");
@@ -29,8 +29,8 @@ listed as listeners. It exits with 2 if a node does not have the newest keys.
     $ {program} kv applied app/
 ",
     flags: &[FORMAT_FLAG, TIMEOUT, WAIT],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// The exit code if the keys are written, but not all nodes have them.

@@ -2,7 +2,7 @@
 
 use super::requests::{REASON, with_reason};
 use super::{key_bytes, missing_key, one_word, without_slash};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv delete",
@@ -21,8 +21,8 @@ Deletes a key. It is not an error if the key does not exist.
         REASON,
         Flag::bool("recurse", "Delete every key with the prefix."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

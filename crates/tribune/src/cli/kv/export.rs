@@ -8,7 +8,7 @@ use tribune_client::api::visible;
 use super::import::Entry;
 use super::{one_word, without_slash};
 use crate::cli::base::output::indented;
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv export",
@@ -19,9 +19,8 @@ Prints every key with the prefix as JSON, values in base64, for kv import.
 
     $ {program} kv export web/ > web.json
 ",
-    flags: &[],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

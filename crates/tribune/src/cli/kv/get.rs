@@ -6,7 +6,7 @@ use tribune_client::api::kv::KvPair;
 use tribune_client::api::visible;
 
 use super::{key_bytes, missing_key, one_word, without_slash};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv get",
@@ -26,8 +26,8 @@ Shows the value of a key, and exits 1 if there is none.
         Flag::bool("recurse", "Show every key with the prefix, as key:value."),
         Flag::text("separator", "The separator for -keys; a slash by default."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use tribune_api::history::{KeyDiff, KeyVersion};
 use super::difference;
 use super::requests::{KV, RECURSE, Requests, all_flags, failure, params, target};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const HISTORY: Command = Command {
     name: "kv history",
@@ -23,8 +23,8 @@ Lists the versions of a key, or of the keys below a prefix, the newest first.
         Flag::count("limit", "The maximum number of versions to list; 100 by default."),
         RECURSE,
     ],
-    api: Api::Servers,
     run: Run::Flags(history),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const DIFF: Command = Command {
@@ -43,8 +43,8 @@ Shows the last change of a key or a prefix, or all changes since an index.
         RECURSE,
         Flag::count("to", "Compare up to this index, instead of now."),
     ],
-    api: Api::Servers,
     run: Run::Flags(diff),
+    ..Command::FOR_SERVERS
 };
 
 /// Of a longer value, a table shows only the size.

@@ -16,7 +16,7 @@ use tribune_client::{Client, Error};
 use super::{FAILED, leading_slash, one_word};
 use crate::cli::base::console::runtime;
 use crate::cli::base::input::load;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv import",
@@ -30,8 +30,8 @@ content of a file (@file), or standard input (-).
     $ {program} kv import -prefix=copy/ @web.json
 ",
     flags: &[Flag::text("prefix", "Prefix to add to each key, followed by a slash.")],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// One key of an export. Source: transcripts/cli/kv.txt.

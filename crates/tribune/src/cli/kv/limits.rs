@@ -9,7 +9,7 @@ use super::requests::{
 };
 use super::{one_word, without_slash};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const LIMITS: Command = Command {
     name: "kv limits",
@@ -33,8 +33,8 @@ history of all keys, -history=0 needs -all.
         Flag::count("history", "How many changes to keep for each key; 0 keeps none."),
         Flag::bool("reset", "Remove the limits of the prefix."),
     ],
-    api: Api::Servers,
     run: Run::Flags(limits),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const PURGE: Command = Command {
@@ -49,8 +49,8 @@ them when, stay. Existing backups are not changed.
     $ {program} kv purge app/password
 ",
     flags: &[ALL, RECURSE, YES],
-    api: Api::Servers,
     run: Run::Flags(purge),
+    ..Command::FOR_SERVERS
 };
 
 fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use super::requests::{
     with_params,
 };
 use super::{formats, steps};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const PUSH_COMMAND: Command = Command {
     name: "kv push",
@@ -60,8 +60,8 @@ writes the keys. It exits with 2 if a node does not have the new values.
         WAIT,
         YES,
     ],
-    api: Api::Servers,
     run: Run::Flags(push),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const PULL_COMMAND: Command = Command {
@@ -76,8 +76,8 @@ left out.
     $ {program} kv pull app/ ./app
 ",
     flags: &[Flag::bool("delete", "Delete the files that have no key."), DRY_RUN, YES],
-    api: Api::Servers,
     run: Run::Flags(pull),
+    ..Command::FOR_SERVERS
 };
 
 fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {

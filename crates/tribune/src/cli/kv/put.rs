@@ -6,7 +6,7 @@ use tribune_client::kv::Value;
 use super::requests::{REASON, with_reason};
 use super::{FAILED, leading_slash, missing_key};
 use crate::cli::base::input::load;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv put",
@@ -31,8 +31,8 @@ standard input (-). Without data the value is empty.
         Flag::bool("release", "Give up the key's lock, held by -session."),
         Flag::text("session", "The session for -acquire and -release."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// Source: transcripts/cli/kv.txt.

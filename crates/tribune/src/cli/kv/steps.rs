@@ -10,7 +10,7 @@ use super::applied::{self, EXIT_INCOMPLETE, PAUSE_MAX};
 use super::one_word;
 use super::requests::{PUSH, Requests, all_flags, count, failure};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv steps",
@@ -29,8 +29,8 @@ carry them out, so they continue without the command that started them.
         Flag::bool("stop", "Stop and undo the push of the prefix."),
         Flag::bool("wait", "Follow the newest push of the prefix until it finishes."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// The command gives up after this time without an answer.

@@ -12,7 +12,7 @@ use super::requests::{
     ALL, DRY_RUN, KV, REASON, RECURSE, Requests, YES, all_flags, confirm, count, failure, left_out,
     params, with_params, written_target,
 };
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv undo",
@@ -37,8 +37,8 @@ undo it.
         WAIT,
         YES,
     ],
-    api: Api::Servers,
     run: Run::Flags(undo),
+    ..Command::FOR_SERVERS
 };
 
 const UNDO: &str = "/v1/kv-undo/";

@@ -17,7 +17,7 @@ use self::child::End;
 use self::semaphore::Slot;
 use super::base::console::runtime;
 use super::base::signals::Signals;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "lock",
@@ -45,8 +45,8 @@ program gets SIGTERM, and a second later SIGKILL.
         Flag::text("try", "The same as -timeout."),
         Flag::bool("verbose", "Show each step."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 const EXIT_CHILD_FAILED: u8 = 2;

@@ -7,7 +7,7 @@ use tribune_client::api::duration::GoDuration;
 use tribune_client::api::operator::{AutopilotConfiguration, AutopilotState};
 
 use crate::cli::base::output::{FORMAT_FLAG, show, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 use crate::cli::members::build;
 
 pub(crate) const COMMAND: Command = Command {
@@ -27,21 +27,18 @@ votes, and for the removal of those that are gone.
 pub(crate) const GET_CONFIG: Command = Command {
     name: "operator autopilot get-config",
     synopsis: "Shows the settings",
-    arguments: "[options]",
     help: "
 Shows the settings of autopilot, which all servers share.
 
     $ {program} operator autopilot get-config
 ",
-    flags: &[],
-    api: Api::Servers,
     run: Run::Flags(get_config),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const SET_CONFIG: Command = Command {
     name: "operator autopilot set-config",
     synopsis: "Changes the settings",
-    arguments: "[options]",
     help: "
 Changes settings of autopilot. Settings that you omit are left unchanged.
 
@@ -60,22 +57,21 @@ Changes settings of autopilot. Settings that you omit are left unchanged.
         Flag::bool("disable-upgrade-migration", "Has an effect only in Consul Enterprise."),
         Flag::text("upgrade-version-tag", "Has an effect only in Consul Enterprise."),
     ],
-    api: Api::Servers,
     run: Run::Flags(set_config),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const STATE: Command = Command {
     name: "operator autopilot state",
     synopsis: "Shows the health of the servers",
-    arguments: "[options]",
     help: "
 Shows how many servers may fail, and the health and role of each.
 
     $ {program} operator autopilot state
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(state),
+    ..Command::FOR_SERVERS
 };
 
 /// Source: transcripts/cli/operator.txt.

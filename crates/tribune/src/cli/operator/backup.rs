@@ -3,12 +3,11 @@
 use tribune_api::operator::backup::BackupStatus;
 
 use crate::cli::base::output::{FORMAT_FLAG, block, show, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator backup",
     synopsis: "Shows the last scheduled backup",
-    arguments: "[options]",
     help: "
 Shows when the last scheduled backup succeeded. The exit code is 2 if there is
 none or it is late, so that a check can run this command.
@@ -16,8 +15,8 @@ none or it is late, so that a check can run this command.
     $ {program} operator backup
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 const EXIT_NO_BACKUP: u8 = 2;

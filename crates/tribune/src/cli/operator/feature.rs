@@ -5,7 +5,7 @@
 use tribune_client::api::operator::feature::FeatureGate;
 
 use crate::cli::base::output::{FORMAT_FLAG, show, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator feature",
@@ -24,15 +24,14 @@ service mesh. They are stored, and have no effect here.
 pub(crate) const LIST: Command = Command {
     name: "operator feature list",
     synopsis: "Lists the feature gates",
-    arguments: "[options]",
     help: "
 Lists the feature gates of the cluster with their states.
 
     $ {program} operator feature list
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(list),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const GET: Command = Command {
@@ -45,8 +44,8 @@ Shows the state of one feature gate.
     $ {program} operator feature get consul-ai
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(get),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const SET: Command = Command {
@@ -63,8 +62,8 @@ set one since its index was read.
         Flag::text("cas", "Only if the policy index of the gates is this one; 0 for any."),
         FORMAT_FLAG,
     ],
-    api: Api::Servers,
     run: Run::Flags(set),
+    ..Command::FOR_SERVERS
 };
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

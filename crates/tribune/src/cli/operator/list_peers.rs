@@ -3,21 +3,19 @@
 use tribune_client::api::operator::RaftServer;
 
 use crate::cli::base::output::table;
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator raft list-peers",
     synopsis: "Lists the servers of the cluster",
-    arguments: "[options]",
     help: "
 Lists the servers of the cluster, whether each has a vote, and how far its log
 is behind. Without a leader, use -stale.
 
     $ {program} operator raft list-peers
 ",
-    flags: &[],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 /// Source: transcripts/cli/operator.txt.

@@ -1,11 +1,10 @@
 //! `operator raft remove-peer` and `transfer-leader`: change the servers of the cluster.
 
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const REMOVE_PEER: Command = Command {
     name: "operator raft remove-peer",
     synopsis: "Removes a server from the cluster",
-    arguments: "[options]",
     help: "
 Removes a server from the cluster permanently. If it is still running, it gets
 no new data. It can come back only with an empty data directory. For a server
@@ -17,14 +16,13 @@ that is gone and may return, use force-leave.
         Flag::text("address", "The address of the server, with its port."),
         Flag::text("id", "The id of the server's node."),
     ],
-    api: Api::Servers,
     run: Run::Flags(remove_peer),
+    ..Command::FOR_SERVERS
 };
 
 pub(crate) const TRANSFER_LEADER: Command = Command {
     name: "operator raft transfer-leader",
     synopsis: "Transfers leadership to another server",
-    arguments: "[options]",
     help: "
 Transfers leadership to another server, without an election timeout: for
 example before work on the leader's machine.
@@ -32,8 +30,8 @@ example before work on the leader's machine.
     $ {program} operator raft transfer-leader
 ",
     flags: &[Flag::text("id", "The id of the next leader's node; by default the best one.")],
-    api: Api::Servers,
     run: Run::Flags(transfer_leader),
+    ..Command::FOR_SERVERS
 };
 
 /// Source: transcripts/cli/operator.txt.

@@ -3,7 +3,7 @@
 //! Source: transcripts/cli/operator.txt.
 
 use crate::cli::base::output::columns;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator usage",
@@ -19,7 +19,6 @@ Shows how much is in the catalog.
 pub(crate) const INSTANCES: Command = Command {
     name: "operator usage instances",
     synopsis: "Counts nodes, services and their instances",
-    arguments: "[options]",
     help: "
 Counts nodes, services and their instances. Consul calls an instance billable
 unless it is a server, a proxy or a gateway.
@@ -31,8 +30,8 @@ unless it is a server, a proxy or a gateway.
         Flag::bool("billable", "Show only services and nodes."),
         Flag::bool("connect", "Show only the instances of the service mesh."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 const COLUMN_GAP: usize = 6;

@@ -4,12 +4,11 @@ use tribune_client::api::duration::GoDuration;
 use tribune_client::api::session::{LockDelay, ServiceCheck, SessionCreate, SessionCreated};
 
 use crate::cli::base::output::{FORMAT_FLAG, show, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session create",
     synopsis: "Creates a session and prints its id",
-    arguments: "[options]",
     help: "
 Creates a session on the agent's node and prints its id.
 
@@ -32,8 +31,8 @@ Creates a session on the agent's node and prints its id.
         Flag::list("service-check", "Depend on this check of a service; may be repeated."),
         Flag::text("ttl", "Expire it unless it is renewed within this time, from 10s to 24h."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

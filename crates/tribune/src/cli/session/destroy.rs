@@ -1,7 +1,7 @@
 //! `session destroy`: ends a session, and with it its locks.
 
 use super::{existing, only_id};
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session destroy",
@@ -11,9 +11,8 @@ pub(crate) const COMMAND: Command = Command {
 Destroys a session; the keys it holds are released or deleted, as its behavior
 says. Exits 1 if there is none with this id.
 ",
-    flags: &[],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

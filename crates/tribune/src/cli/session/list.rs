@@ -3,18 +3,17 @@
 use tribune_client::api::session::Session;
 
 use crate::cli::base::output::{FORMAT_FLAG, show, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session list",
     synopsis: "Lists the sessions",
-    arguments: "[options]",
     help: "
 Lists the sessions of the datacenter, or of one node.
 ",
     flags: &[FORMAT_FLAG, Flag::text("node", "Only sessions of this node.")],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 
 use super::{existing, only_id};
 use crate::cli::base::output::{FORMAT_FLAG, show, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "session renew",
@@ -12,8 +12,8 @@ pub(crate) const COMMAND: Command = Command {
 Renews the TTL of a session, and exits 1 if there is none with this id.
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use tribune_archive::{Row, to_json};
 
 use super::download::LiveArchive;
 use super::is_selected;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "snapshot diff",
@@ -22,8 +22,8 @@ network coordinates and the output of checks are not compared.
     $ {program} snapshot diff -prefix=app/ backup.snap
 ",
     flags: &[Flag::text("prefix", "Compare only the keys that begin with this.")],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use tribune_client::raw;
 use super::is_selected;
 use crate::cli::base::console::runtime;
 use crate::cli::base::output::table;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "snapshot restore",
@@ -36,8 +36,8 @@ saves the current data. The tokens that you and the agents need keep working.
         Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
         Flag::bool("save", "Let a server save the current data first; true by default."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

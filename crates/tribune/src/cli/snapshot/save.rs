@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 use super::download::LiveArchive;
 use super::failed;
 use crate::cli::base::output::private_file;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "snapshot save",
@@ -30,8 +30,8 @@ can read the file. With -stale it also works without a leader.
         ),
         Flag::text("format", "tribune (the default), or consul for a file that Consul restores."),
     ],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 const UNWRITABLE: &str = "Error writing unverified snapshot file";

@@ -9,7 +9,7 @@ use tribune_client::api::why::{
 };
 
 use crate::cli::base::output::{FORMAT_FLAG, show, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "why service",
@@ -25,8 +25,8 @@ service. Exits 1 if there is no such service.
     $ {program} why service -tag=v2 web
 ",
     flags: &[FORMAT_FLAG, Flag::list("tag", "A tag that clients ask for; may be repeated.")],
-    api: Api::Servers,
     run: Run::Flags(run),
+    ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
