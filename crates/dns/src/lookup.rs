@@ -120,11 +120,8 @@ fn address_data(address: &str) -> Option<Data> {
 
 /// The address of an instance, else that of its node.
 fn address_of(instance: &InstanceStatus) -> &str {
-    if instance.service.address.is_empty() {
-        &instance.node.address
-    } else {
-        &instance.service.address
-    }
+    let InstanceStatus { node, service, .. } = instance;
+    if service.address.is_empty() { &node.address } else { &service.address }
 }
 
 struct Finder<'a> {
@@ -234,11 +231,8 @@ impl Finder<'_> {
 
     fn soa_reply(&mut self) -> Reply {
         let (authority, glue): (_, Vec<_>) = self.name_servers().into_iter().unzip();
-        Reply {
-            authority,
-            additional: glue.into_iter().flatten().collect(),
-            ..Reply::of(self.soa())
-        }
+        let additional = glue.into_iter().flatten().collect();
+        Reply { authority, additional, ..Reply::of(self.soa()) }
     }
 
     /// Some of the servers, each with its address.
@@ -445,11 +439,8 @@ impl Finder<'_> {
 
     /// A node's datacenter; the agent's own for a node that names none.
     fn datacenter<'n>(&'n self, node: &'n NodeRow) -> &'n str {
-        if node.datacenter.is_empty() {
-            &self.source.config.node.datacenter
-        } else {
-            &node.datacenter
-        }
+        let own = &self.source.config.node.datacenter;
+        if node.datacenter.is_empty() { own } else { &node.datacenter }
     }
 }
 

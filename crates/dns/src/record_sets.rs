@@ -77,14 +77,8 @@ impl RecordSets {
                 let is_first = |(at, record): &(usize, &Record)| {
                     !additional.iter().take(*at).any(|before| before == *record)
                 };
-                hosts.push(
-                    additional
-                        .iter()
-                        .enumerate()
-                        .filter(is_first)
-                        .map(|(_, record)| encode(record))
-                        .collect(),
-                );
+                let distinct = additional.iter().enumerate().filter(is_first);
+                hosts.push(distinct.map(|(_, record)| encode(record)).collect());
                 hosts.len() - 1
             });
             (encode(record), host)
@@ -144,13 +138,8 @@ impl RecordSet {
         }
         let (mut writer, is_cut) = (Writer::new(false), count < self.answers.len());
         writer.out.reserve(length);
-        writer.head(
-            request,
-            &Reply::empty(Code::NoError),
-            limits,
-            [count, 0, additional_count],
-            is_cut,
-        );
+        let counts = [count, 0, additional_count];
+        writer.head(request, &Reply::empty(Code::NoError), limits, counts, is_cut);
         let mut at = writer.out.len();
         let mut put = |owner_at: usize, record: &[u8]| {
             writer.out.put_u16(POINTER_TAG | u16::try_from(owner_at).unwrap_or_default());

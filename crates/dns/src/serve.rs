@@ -321,13 +321,10 @@ async fn serve_connection(
                         unanswered.join_next().await;
                     }
                     let (responder, answers) = (responder.clone(), answers.clone());
-                    let request = UnansweredRequest {
-                        bytes: buffer.clone(),
-                        transport: Transport::Tcp,
-                        client,
-                        response,
-                        shuffler: Shuffler::new(shuffler.next()),
-                    };
+                    let (bytes, transport) = (buffer.clone(), Transport::Tcp);
+                    let shuffler = Shuffler::new(shuffler.next());
+                    let request =
+                        UnansweredRequest { bytes, transport, client, response, shuffler };
                     unanswered.spawn(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             let _ = answers.send(bytes).await;

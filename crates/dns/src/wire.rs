@@ -122,10 +122,8 @@ impl Name {
     pub fn labels(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = self.0.as_slice();
         std::iter::from_fn(move || {
-            let (length, tail) = rest.split_first()?;
-            let label = tail.get(..usize::from(*length)).filter(|label| !label.is_empty())?;
-            rest = tail.get(usize::from(*length)..)?;
-            Some(label)
+            let length = *rest.split_off_first()?;
+            rest.split_off(..usize::from(length)).filter(|label| !label.is_empty())
         })
     }
 }
@@ -294,10 +292,8 @@ impl<'a> Writer<'a> {
     /// The length of an answer without records.
     pub fn frame_bytes(request: &Request) -> usize {
         let edns_bytes = |edns: &Edns| 11 + edns.subnet.as_ref().map_or(0, |bytes| 4 + bytes.len());
-        HEADER_BYTES
-            + request.name.0.len()
-            + 4
-            + edns_of(request, Code::NoError).map_or(0, edns_bytes)
+        let question_bytes = request.name.0.len() + 4;
+        HEADER_BYTES + question_bytes + edns_of(request, Code::NoError).map_or(0, edns_bytes)
     }
 
     /// Writes the header, with the number of records in each section, and the question.
@@ -406,11 +402,10 @@ impl<'a> Writer<'a> {
                 self.name(target, false);
             }
             Data::Txt(text) => {
-                let mut chunks = text.as_bytes().chunks(STRING_BYTES_MAX).peekable();
-                if chunks.peek().is_none() {
+                if text.is_empty() {
                     self.out.push(0);
                 }
-                for chunk in chunks {
+                for chunk in text.as_bytes().chunks(STRING_BYTES_MAX) {
                     self.out.push(u8::try_from(chunk.len()).unwrap_or(u8::MAX));
                     self.out.extend_from_slice(chunk);
                 }

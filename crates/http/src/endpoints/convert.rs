@@ -91,11 +91,8 @@ pub fn kind_of(definition: &HealthCheckDefinition) -> &'static str {
 ///
 /// Source: Consul 2.1 documentation, "Catalog HTTP API", `node-meta`.
 pub fn node_meta<'a>(pairs: impl Iterator<Item = &'a str>) -> TextMap {
-    let split = |pair: &str| match pair.split_once(':') {
-        Some((name, value)) => (name.to_owned(), value.to_owned()),
-        None => (pair.to_owned(), String::new()),
-    };
-    pairs.map(split).collect()
+    let pairs = pairs.map(|pair| pair.split_once(':').unwrap_or((pair, "")));
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 #[cfg(test)]

@@ -217,10 +217,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     };
     let index = HeaderValue::from(pseudo_index(&events));
-    Ok(mark_filtered(
-        Reply::json(&events, api.layout(&call.params)).with(INDEX, index),
-        is_filtered,
-    ))
+    let reply = Reply::json(&events, api.layout(&call.params)).with(INDEX, index);
+    Ok(mark_filtered(reply, is_filtered))
 }
 
 /// The two halves of the newest event's id, xor-ed.

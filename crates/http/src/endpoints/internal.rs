@@ -199,10 +199,8 @@ pub async fn of_gateway(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 async fn nothing(api: &Arc<Api>, call: &Call) -> Result<Reply, HttpError> {
-    Read::begin(api, call, query::nothing(), INSTANCES)?
-        .without_mode()
-        .list(VIEW, Piece::Service)
-        .await
+    let read = Read::begin(api, call, query::nothing(), INSTANCES)?.without_mode();
+    read.list(VIEW, Piece::Service).await
 }
 
 /// The kinds of services that have a topology.

@@ -152,11 +152,9 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
             let (skip_node_update, service, checks) = (true, None, vec![row]);
             CatalogCommand::Register(Register { node, skip_node_update, service, checks }.into())
         }
-        Some(row) => CatalogCommand::Deregister(Deregister {
-            node,
-            service_id: None,
-            check_id: Some(row.id),
-        }),
+        Some(CheckRow { id, .. }) => {
+            CatalogCommand::Deregister(Deregister { node, service_id: None, check_id: Some(id) })
+        }
         None => CatalogCommand::Deregister(Deregister { node, service_id, check_id: None }),
     };
     match api.cluster.propose(Command::Catalog(command), options::write(call, &api.config)?).await?

@@ -202,12 +202,10 @@ fn to_op(sent: wire::TxnOp, datacenter: &str) -> Option<PlannedOp> {
         return Some(kv_op(op));
     }
     if let Some(op) = sent.node {
-        let writes = op.verb != "get";
-        return Some((writes, node_op(&op.verb, op.node, datacenter)));
+        return Some((op.verb != "get", node_op(&op.verb, op.node, datacenter)));
     }
     if let Some(op) = sent.service {
-        let writes = op.verb != "get";
-        return Some((writes, service_op(&op.verb, &op.node, op.service)));
+        return Some((op.verb != "get", service_op(&op.verb, &op.node, op.service)));
     }
     let op = sent.check?;
     Some((op.verb != "get", check_op(&op.verb, op.check)))

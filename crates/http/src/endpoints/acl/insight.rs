@@ -121,12 +121,8 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
 fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     let rights = compiled(api, rules);
     let (accessor_id, description) = (rights.accessor().to_owned(), String::new());
-    Explanation {
-        accessor_id,
-        description,
-        allow: rights.allows(need),
-        reason: rights.reason(need),
-    }
+    let (allow, reason) = (rights.allows(need), rights.reason(need));
+    Explanation { accessor_id, description, allow, reason }
 }
 
 fn compiled(api: &Api, rules: TokenRules) -> Rights {
@@ -134,18 +130,13 @@ fn compiled(api: &Api, rules: TokenRules) -> Rights {
 }
 
 async fn own_rules(api: &Api, caller: &Caller) -> Result<TokenRules, HttpError> {
-    Ok(api
-        .cluster
-        .read(query::own_rules(), Read::of(caller))
-        .await?
-        .clone()
-        .ok_or(Denial::Disabled)?)
+    let rules = api.cluster.read(query::own_rules(), Read::of(caller)).await?;
+    Ok(rules.clone().ok_or(Denial::Disabled)?)
 }
 
 async fn rules_of(api: &Api, caller: &Caller, accessor: &str) -> Result<TokenRules, HttpError> {
-    let token = find(api, caller, AclKind::Token, accessor)
-        .await?
-        .ok_or_else(|| not_found(AclKind::Token))?;
+    let found = find(api, caller, AclKind::Token, accessor).await?;
+    let token = found.ok_or_else(|| not_found(AclKind::Token))?;
     let allows = own_rules(api, caller).await?.allows_by_default;
     Ok(linked_rows(api, caller).await?.rules_of(&token, &api.config.node.datacenter, allows))
 }

@@ -73,10 +73,8 @@ pub async fn logout(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let token =
         rows(&api, &call.caller, AclQuery::OwnToken).await?.pop().ok_or(Denial::UnknownToken)?;
     if token.method().is_empty() {
-        return Err(HttpError::new(
-            StatusCode::FORBIDDEN,
-            "Permission denied: the token was not created by a login",
-        ));
+        let why = "Permission denied: the token was not created by a login";
+        return Err(HttpError::new(StatusCode::FORBIDDEN, why));
     }
     propose(&api, AclCommand::Delete(AclKind::Token, token.id), write).await?;
     Ok(Reply::json(&true, api.layout(&call.params)))

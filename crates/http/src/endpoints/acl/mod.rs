@@ -103,9 +103,8 @@ fn merged(mut first: Value, second: Value) -> Value {
 
 /// The rows of the newest state, without expired tokens.
 async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>, HttpError> {
-    Ok(read::unexpired(&api.cluster.read(query::acl(which), Read::of(caller)).await?)
-        .cloned()
-        .collect())
+    let rows = api.cluster.read(query::acl(which), Read::of(caller)).await?;
+    Ok(read::unexpired(&rows).cloned().collect())
 }
 
 async fn find(
@@ -121,10 +120,9 @@ async fn find(
 async fn linked_rows(api: &Api, caller: &Caller) -> Result<AclTables, HttpError> {
     let mut tables = AclTables::default();
     for kind in [AclKind::Policy, AclKind::Role] {
-        rows(api, caller, AclQuery::List(kind))
-            .await?
-            .into_iter()
-            .for_each(|row| tables.put(Arc::new(row)));
+        for row in rows(api, caller, AclQuery::List(kind)).await? {
+            tables.put(Arc::new(row));
+        }
     }
     Ok(tables)
 }
@@ -135,10 +133,8 @@ fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
     if kind == AclKind::Method || tribune_state::acl::is_uuid(&id) {
         return Ok(id);
     }
-    Err(HttpError::internal(format!(
-        "failed acl {} lookup: the ID is not a UUID of 36 characters",
-        kind.noun()
-    )))
+    let why = format!("failed acl {} lookup: the ID is not a UUID of 36 characters", kind.noun());
+    Err(HttpError::internal(why))
 }
 
 fn not_found(kind: AclKind) -> HttpError {

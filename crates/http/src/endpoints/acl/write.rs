@@ -29,10 +29,8 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
         Details::Token(_) | Details::Method(_) => {}
         _ if row.id.is_empty() => {}
         _ => {
-            return Err(HttpError::bad(format!(
-                "Cannot specify the ID when creating a new {}",
-                kind.noun()
-            )));
+            let why = format!("Cannot specify the ID when creating a new {}", kind.noun());
+            return Err(HttpError::bad(why));
         }
     }
     if row.id.is_empty() {
@@ -70,9 +68,8 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
 async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
     let (write, id) = (options::write(&call, &api.config)?, id_of(&call, AclKind::Token)?);
     let sent = sent_row(call.body, AclKind::Token).await?;
-    let mut row = find(api, &call.caller, AclKind::Token, &id)
-        .await?
-        .ok_or_else(|| not_found(AclKind::Token))?;
+    let found = find(api, &call.caller, AclKind::Token, &id).await?;
+    let mut row = found.ok_or_else(|| not_found(AclKind::Token))?;
     if !row.method().is_empty() {
         return Err(HttpError::internal("Cannot clone a token created from an auth method"));
     }

@@ -46,17 +46,13 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // A lookup blocks a thread. Registrations are saved by the other threads, and must not wait.
     let port = if call.params.has("wan") { SERF_WAN_PORT } else { SERF_PORT };
     let reached = api.long_work.run(async move { reach(&name, port).await }).await?;
-    let joined = match reached {
-        Ok(address) => {
-            let joined = match call.params.has("wan") {
-                true => api.membership.wan.join(address).await,
-                false => api.membership.lan.join(address).await,
-            };
-            joined.map_err(|why| messages::join_failed(&address.to_string(), &why))
-        }
-        Err(why) => Err(why),
+    let failed = |why: String| HttpError::internal(messages::one_error(&why));
+    let address = reached.map_err(failed)?;
+    let joined = match call.params.has("wan") {
+        true => api.membership.wan.join(address).await,
+        false => api.membership.lan.join(address).await,
     };
-    joined.map_err(|why| HttpError::internal(messages::one_error(&why)))?;
+    joined.map_err(|why| failed(messages::join_failed(&address.to_string(), &why)))?;
     Ok(Reply::done())
 }
 

@@ -103,10 +103,7 @@ fn addresses(config: &RuntimeConfig) -> Shown {
     let tcp = |addresses: &[ListenAddress]| -> Value {
         addresses.iter().map(|address| format!("tcp://{address}")).collect()
     };
-    let dns = network
-        .dns
-        .iter()
-        .flat_map(|address| ["tcp", "udp"].map(|kind| format!("{kind}://{address}")));
+    let urls = |address| ["tcp", "udp"].map(|kind| format!("{kind}://{address}"));
     let port = |addresses| Value::from(first_port(addresses).map_or(-1, i32::from));
     let (advertise, advertise_wan) = (network.advertise, network.advertise_wan);
     let mut shown = vec![
@@ -114,7 +111,7 @@ fn addresses(config: &RuntimeConfig) -> Shown {
         ("/AdvertiseAddrWAN", advertise_wan.to_string().into()),
         ("/BindAddr", network.bind.to_string().into()),
         ("/ClientAddrs", network.client.iter().map(ToString::to_string).collect()),
-        ("/DNSAddrs", dns.collect()),
+        ("/DNSAddrs", network.dns.iter().flat_map(urls).collect()),
         ("/DNSPort", network.dns.first().map_or(-1, |address| i32::from(address.port())).into()),
         ("/DNSRecursors", network.recursors.iter().map(ToString::to_string).collect()),
         ("/GRPCAddrs", tcp(&network.grpc)),
@@ -130,24 +127,15 @@ fn addresses(config: &RuntimeConfig) -> Shown {
         ("/ServerPort", network.server.port().into()),
         ("/TaggedAddresses", json!(tagged_addresses(config))),
     ];
-    for (gossip, reached_at, [advertised, bound, port]) in [
-        (
-            network.serf_lan,
-            advertise,
-            ["/SerfAdvertiseAddrLAN", "/SerfBindAddrLAN", "/SerfPortLAN"],
-        ),
-        (
-            network.serf_wan,
-            advertise_wan,
-            ["/SerfAdvertiseAddrWAN", "/SerfBindAddrWAN", "/SerfPortWAN"],
-        ),
-    ] {
+    let lan_paths = ["/SerfAdvertiseAddrLAN", "/SerfBindAddrLAN", "/SerfPortLAN"];
+    let wan_paths = ["/SerfAdvertiseAddrWAN", "/SerfBindAddrWAN", "/SerfPortWAN"];
+    for (gossip, reached_at, [advertised, bound, port]) in
+        [(network.serf_lan, advertise, lan_paths), (network.serf_wan, advertise_wan, wan_paths)]
+    {
         let number = gossip.map_or(-1, |address| i32::from(address.port()));
         shown.push((advertised, format!("tcp://{reached_at}:{number}").into()));
-        shown.push((
-            bound,
-            gossip.map(|address| format!("tcp://{address}")).unwrap_or_default().into(),
-        ));
+        let url = gossip.map(|address| format!("tcp://{address}"));
+        shown.push((bound, url.unwrap_or_default().into()));
         shown.push((port, number.into()));
     }
     shown

@@ -51,10 +51,8 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     services.retain(|_, row| visible.uses(Resource::Service, &row.service));
     let shown = |row: &ServiceRow| agent_service(row, &api.config.node.datacenter);
     let rows = matching(filter(&call, &NODE_SERVICE)?, services, |(_, row)| shown(row))?;
-    Ok(mark_filtered(
-        Reply::json(&ById(rows, shown), api.layout(&call.params)),
-        visible.is_filtered(),
-    ))
+    let reply = Reply::json(&ById(rows, shown), api.layout(&call.params));
+    Ok(mark_filtered(reply, visible.is_filtered()))
 }
 
 pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -62,10 +60,8 @@ pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (mut checks, visible) = (local(&api, &call)?.checks(), RowFilter::new(&rights));
     checks.retain(|_, row| visible.uses_check(row));
     let rows = matching(filter_of_checks(&call)?, checks, |(_, row)| convert::check(row))?;
-    Ok(mark_filtered(
-        Reply::json(&ById(rows, convert::check), api.layout(&call.params)),
-        visible.is_filtered(),
-    ))
+    let reply = Reply::json(&ById(rows, convert::check), api.layout(&call.params));
+    Ok(mark_filtered(reply, visible.is_filtered()))
 }
 
 /// Rows by id. Each row is converted when it is printed: all at once would take more memory than
@@ -95,16 +91,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         rights.require(Resource::Service.read(&found.service))?;
         let hash = content_hash(&agent_service(&found, &api.config.node.datacenter));
         let is_known = hash == call.params.get("hash");
-        if !is_known
-            || !api
-                .lifecycle
-                .changed(
-                    deadline,
-                    &mut changes,
-                    access::rights_change(api.clone(), call.caller.clone(), rights),
-                )
-                .await
-        {
+        let new_rights = || access::rights_change(api.clone(), call.caller.clone(), rights);
+        if !is_known || !api.lifecycle.changed(deadline, &mut changes, new_rights()).await {
             let shown = agent_service(&found, &api.config.node.datacenter);
             let shown = AgentService { content_hash: hash, ..shown };
             let reply = Reply::json(&shown, api.layout(&call.params));
@@ -175,13 +163,8 @@ pub async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 async fn note(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, HttpError> {
     let (check, output) = (call.rest_text().into(), call.params.get("note").to_owned());
-    change(
-        api,
-        &call.caller,
-        local(api, call)?,
-        Request::UpdateTtl(TtlUpdate { check, status, output }),
-    )
-    .await
+    let request = Request::UpdateTtl(TtlUpdate { check, status, output });
+    change(api, &call.caller, local(api, call)?, request).await
 }
 
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -209,13 +192,8 @@ async fn maintain(
     service: Option<ServiceId>,
 ) -> Result<Reply, HttpError> {
     let (enable, reason) = (enable(call)?, call.params.get("reason").to_owned());
-    change(
-        api,
-        &call.caller,
-        local,
-        Request::Maintain { service, enable, reason, token: sync_token(api, &call.caller, "") },
-    )
-    .await
+    let token = sync_token(api, &call.caller, "");
+    change(api, &call.caller, local, Request::Maintain { service, enable, reason, token }).await
 }
 
 /// Source: transcripts/agent/maintenance.txt.

@@ -131,11 +131,8 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     put("build", "revision", revision());
     put("build", "version", version.to_owned());
     let status = api.cluster.status();
-    put(
-        "consul",
-        "acl",
-        if api.config.security.acl_enabled { "enabled" } else { "disabled" }.to_owned(),
-    );
+    let acl = if api.config.security.acl_enabled { "enabled" } else { "disabled" };
+    put("consul", "acl", acl.to_owned());
     put("consul", "bootstrap", (status.peers.len() == 1).to_string());
     put("consul", "leader", status.is_leader.to_string());
     put("consul", "leader_addr", status.leader.clone().unwrap_or_default());
@@ -186,11 +183,8 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
     rights.count(Resource::Node.read("").and_below());
     let visible = RowFilter::new(&rights);
-    let members: Vec<_> = members
-        .iter()
-        .map(member)
-        .filter(|member| visible.shows(Resource::Node, &member.name))
-        .collect();
+    let mut members: Vec<_> = members.iter().map(member).collect();
+    members.retain(|member| visible.shows(Resource::Node, &member.name));
     let members: Vec<_> = matching(filter, members, Clone::clone)?;
     Ok(mark_filtered(Reply::json(&members, api.layout(&call.params)), visible.is_filtered()))
 }

@@ -115,12 +115,7 @@ const TAGS_MAX: usize = 64;
 /// 400 without a name.
 pub fn service_read(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
     let service = call.rest_or(messages::MISSING_SERVICE_NAME)?;
-    Ok(ServiceRead {
-        service: ServiceName::from(service),
-        tags: tags_of(call)?,
-        passing: false,
-        connect,
-    })
+    Ok(ServiceRead { service: service.into(), tags: tags_of(call)?, passing: false, connect })
 }
 
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -141,8 +136,7 @@ pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
     let is_filtered = read.query.filter.is_some();
     let render = |found: &query::NodeServices| -> NodeServiceList {
         let Some((node, services)) = found else { return NodeServiceList::default() };
-        let listed = services.iter().map(|row| convert::service(row));
-        let listed: Vec<_> = listed.collect();
+        let listed: Vec<_> = services.iter().map(|row| convert::service(row)).collect();
         // With a filter, an empty list is `[]`, not `null`. Source: recordings random/catalog9,
         // catalog10.
         let services = (is_filtered || !listed.is_empty()).then_some(listed);
@@ -334,10 +328,8 @@ impl<'a, T: Default> Read<'a, T> {
             Err(error) => error.with_meta(),
         };
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
-        let is_of_service = matches!(
-            FeedTopic::of(&Query::Catalog(self.query.clone())),
-            Some(FeedTopic::Service(_))
-        );
+        let topic = FeedTopic::of(&Query::Catalog(self.query.clone()));
+        let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
         if error.text == messages::NO_LEADER
             && accepts_copy
             && is_of_service

@@ -43,13 +43,8 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let checks = refuse_strange_checks(has_service, &command);
         return Err(HttpError::internal(checks.err().map_or(meta, |why| why.to_string())));
     }
-    propose(
-        &api,
-        (call.caller, call.transfer.client),
-        CatalogCommand::Register(Box::new(command)),
-        layout,
-    )
-    .await
+    let command = CatalogCommand::Register(Box::new(command));
+    propose(&api, (call.caller, call.transfer.client), command, layout).await
 }
 
 fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {

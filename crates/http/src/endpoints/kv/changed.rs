@@ -24,12 +24,8 @@ impl ChangedKeys {
         caller: &Caller,
         prefix: &Key,
     ) -> ChangedKeys {
-        let mut keys = ChangedKeys {
-            notes: notes.clone(),
-            caller: caller.clone(),
-            prefix: prefix.clone(),
-            before: None,
-        };
+        let (notes, caller, prefix) = (notes.clone(), caller.clone(), prefix.clone());
+        let mut keys = ChangedKeys { notes, caller, prefix, before: None };
         if api.security.audit.is_on() {
             keys.before = Box::pin(keys.indexes(api)).await;
         }

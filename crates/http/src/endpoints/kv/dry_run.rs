@@ -7,7 +7,7 @@ use tribune_api::history::DryRun;
 use tribune_api::messages;
 use tribune_state::history::KeyDiff;
 use tribune_state::kv::KvSet;
-use tribune_state::query;
+use tribune_state::{Key, query};
 
 use super::history::key_diff;
 use super::{Put, applied, own};
@@ -39,12 +39,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         changes.get(first).map(|KeyDiff { key, .. }| key.as_bytes())
     };
     let followers = api.cluster.read(query::followers(prefix.clone()), read).await?;
-    let nodes = followers.iter().filter(|follower| {
-        follower
-            .prefixes
-            .keys()
-            .any(|it| first_from(&it.0).is_some_and(|key| key.starts_with(&it.0)))
-    });
+    let is_changed = |it: &Key| first_from(&it.0).is_some_and(|key| key.starts_with(&it.0));
+    let nodes = followers.iter().filter(|follower| follower.prefixes.keys().any(is_changed));
     let reports = applied::reports(&api, &prefix, &write.caller).await?;
     let listeners = reports.iter().flat_map(|held| &held.report.listeners).filter(|listener| {
         first_from(listener.key.as_bytes()).is_some_and(|key| listener.follows(key, false))

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use tribune_api::json::{Layout, to_json};
 use tribune_api::messages;
@@ -89,14 +89,8 @@ const LIST_BYTES_SHARED: usize = 4 << 20;
 /// Source: transcripts/kv/basic.txt.
 fn raw(row: &KvRow) -> Reply {
     Reply::bytes(StatusCode::OK, TYPE_TEXT, Bytes::copy_from_slice(row.value()))
-        .with(
-            HeaderName::from_static("x-content-type-options"),
-            HeaderValue::from_static("nosniff"),
-        )
-        .with(
-            HeaderName::from_static("content-security-policy"),
-            HeaderValue::from_static("sandbox"),
-        )
+        .with(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))
+        .with(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"))
 }
 
 async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result<Reply, HttpError> {
@@ -228,10 +222,7 @@ fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
 
 fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     let Some(text) = call.params.find(name) else { return Ok(None) };
-    match parse_u64(text) {
-        Some(number) => Ok(Some(number)),
-        None => Err(HttpError::internal(messages::not_a_u64(text))),
-    }
+    parse_u64(text).map(Some).ok_or_else(|| HttpError::internal(messages::not_a_u64(text)))
 }
 
 /// Refuses a request with more than one of these parameters. The error lists them.

@@ -180,12 +180,8 @@ impl Steps {
         let mut percents = percents.ok_or(HttpError::bad(why))?;
         percents.retain(|percent| filter.is_some() || *percent < 100);
         let hold_ms = hold_ms.unwrap_or(HOLD_MS_DEFAULT);
-        Ok(Some(Steps {
-            filter,
-            percents,
-            hold_ms,
-            timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
-        }))
+        let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
+        Ok(Some(Steps { filter, percents, hold_ms, timeout_ms }))
     }
 
     /// Selects among the nodes that apply a changed key, in the order of their names. One that has

@@ -145,10 +145,8 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let reasons = Reasons::new(&api, &members);
     let mut nodes = BTreeMap::new();
     for member in &members {
-        nodes.insert(
-            id(member),
-            lookup::node(&api, &call.caller, member.server.name.clone()).await?,
-        );
+        let node = lookup::node(&api, &call.caller, member.server.name.clone()).await?;
+        nodes.insert(id(member), node);
     }
     let (term, now) = (api.cluster.status().term, Timestamp::now());
     let server = |member: &MemberStatus| {

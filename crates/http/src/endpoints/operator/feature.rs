@@ -88,10 +88,8 @@ fn name(call: &Call) -> Result<String, HttpError> {
 }
 
 fn uninitialized() -> HttpError {
-    HttpError::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "there are no feature gates until all servers have version 2.1: try again later",
-    )
+    let why = "there are no feature gates until all servers have version 2.1: try again later";
+    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, why)
 }
 
 async fn gates(api: &Api, options: &Options) -> Result<(Meta, Option<FeatureGates>), HttpError> {

@@ -79,10 +79,8 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await?;
     if let RestoreScope::Keys(prefix) = scope {
-        let trial = api
-            .cluster
-            .read(query::kv_trial(Trial::Push { prefix, cas: None }), Read::of(&call.caller))
-            .await;
+        let push = query::kv_trial(Trial::Push { prefix, cas: None });
+        let trial = api.cluster.read(push, Read::of(&call.caller)).await;
         if let Ok(Err(Refusal::Conflict(why))) = trial.as_deref() {
             return Err(HttpError::new(StatusCode::CONFLICT, why.clone()));
         }
