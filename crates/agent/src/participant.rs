@@ -79,13 +79,8 @@ impl Participant {
         }
         let (cluster, disk) = (server.watch_cluster(), server.watch_disk());
         let read = |tag: &ClusterTag| (*tag, None, 0);
-        tasks.spawn(own_cluster::publish(
-            parts.membership.lan.clone(),
-            config.clone(),
-            cluster,
-            disk,
-            read,
-        ));
+        let pool = parts.membership.lan.clone();
+        tasks.spawn(own_cluster::publish(pool, config.clone(), cluster, disk, read));
         Ok(Participant::Server(Box::new(ServerPart { server, control, tasks, shutdown })))
     }
 

@@ -5,7 +5,6 @@
 //! a server. The users of this trait have no other access to replicated data, and do not authorise
 //! it.
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,6 +30,9 @@ use crate::shared::{Rows, SharedAnswer};
 /// A boxed future, so that `dyn Cluster` is possible.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// The result of a request to the cluster, once it is there.
+pub type PendingResult<'a, T> = Pending<'a, Result<T, ClusterError>>;
+
 /// The name of a table, cache or queue, the name of its group, and its bytes.
 pub type MemoryUse = (&'static str, &'static str, usize);
 
@@ -41,15 +43,13 @@ pub trait Cluster: ClusterStatus + Upkeep {
     ///
     /// A client agent sends the command to a server. To keep that promise, it remembers the index
     /// of the write.
-    fn propose(&self, command: Command, write: Write)
-    -> Pending<'_, Result<Outcome, ClusterError>>;
+    fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome>;
 
     /// Reads, and waits for a change if `read` says so.
     ///
     /// A stale read shows the state of this server. On a client agent it shows that of any server
     /// that has the agent's own writes.
-    fn ask(&self, query: Query, read: Read)
-    -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>>;
+    fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>>;
 
     /// The data that this agent has in memory now, for stale reads that must not wait.
     ///
@@ -64,37 +64,25 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// Changes data that only the leader holds in memory, or asks for it.
     ///
     /// A client agent sends the signal to a server, which may send it to the leader.
-    fn signal(
-        &self,
-        signal: Signal,
-        caller: Caller,
-    ) -> Pending<'_, Result<SignalOutcome, ClusterError>>;
+    fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome>;
 
     /// The permissions of a caller, for what the agent decides on its own data.
     ///
     /// A client agent keeps them for `acl.token_ttl`, if the consistency is stale.
-    fn rights(
-        &self,
-        caller: Caller,
-        consistency: Consistency,
-    ) -> Pending<'_, Result<Rights, ClusterError>>;
+    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights>;
 
     /// Lets a server check a credential.
-    fn login(&self, _login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
+    fn login(&self, _login: Login) -> PendingResult<'_, LoginOutcome> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
 
     /// Lets a server do what only a server can.
-    fn call(
-        &self,
-        _call: ServerCall,
-        _caller: Caller,
-    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+    fn call(&self, _call: ServerCall, _caller: Caller) -> PendingResult<'_, CallOutcome> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
 
     /// The rows of the state that a read with these options would see.
-    fn export(&self, _read: Read) -> Pending<'_, Result<Export, ClusterError>> {
+    fn export(&self, _read: Read) -> PendingResult<'_, Export> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
 }

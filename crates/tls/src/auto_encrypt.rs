@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tribune_access::AgentAccess;
 use tribune_config::RuntimeConfig;
-use tribune_runtime::client_agent::ClientAgent;
+use tribune_runtime::client_agent::{ClientAgent, NoCertificate};
 use tribune_runtime::cluster::{ClusterError, Consistency, Read, Wait};
 use tribune_runtime::disk::private_file;
 use tribune_runtime::entropy::random_bytes;
@@ -60,11 +60,11 @@ impl AutoEncrypt {
             self.renew().await;
             let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
             tokio::select! {
-                            () = half_of_life(&used.info) => {}
-                            () = self.other_root(&used.info.issuer) => {}
-                            () = self.port.certificate_refused.notified() => {}
-            () = self.token_lost() => {}
-                        }
+                () = half_of_life(&used.info) => {}
+                () = self.other_root(&used.info.issuer) => {}
+                () = self.port.certificate_refused.notified() => {}
+                () = self.token_lost() => {}
+            }
             // All agents learn of a new root at once, and a refusal may have another cause.
             let [random] = random_bytes();
             sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
@@ -75,9 +75,9 @@ impl AutoEncrypt {
     async fn renew(&self) {
         let (mut delay, mut reported) = (RETRY_DELAY_MIN, String::new());
         while let Err(why) = self.request().await {
-            if delay > SILENT_DELAY_MAX && reported != why.split_once(": ").map_or("", |it| it.1) {
+            if delay > SILENT_DELAY_MAX && reported != why.reason() {
                 tracing::warn!("this agent cannot get a certificate and will retry: {why}");
-                reported = why.split_once(": ").map_or("", |(_, cause)| cause).to_owned();
+                why.reason().clone_into(&mut reported);
             }
             sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(delay * 2);
@@ -85,8 +85,9 @@ impl AutoEncrypt {
         tracing::info!("got a certificate from the servers");
     }
 
-    async fn request(&self) -> Result<(), String> {
-        let (key, signing_request) = built_in::new_key().map_err(|why| why.to_string())?;
+    async fn request(&self) -> Result<(), NoCertificate> {
+        let (key, signing_request) =
+            built_in::new_key().map_err(|why| NoCertificate::Other(why.to_string()))?;
         let (node, security) = (&self.config.node, &self.config.security);
         let token = Caller::from(&*self.config.settings.get::<String>("auto_encrypt.token"));
         let request = CertificateRequest {
@@ -99,7 +100,8 @@ impl AutoEncrypt {
             addresses: security.certificate_addresses.iter().flat_map(|ip| ip.parse()).collect(),
         };
         let pem = self.agent.request_certificate(&request).await? + &key;
-        let (own, _) = parse(pem.as_bytes()).ok_or("a server: its certificate is damaged")?;
+        let damaged = || NoCertificate::Other("a server: its certificate is damaged".to_owned());
+        let (own, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
         self.own.0.send_replace(Some(own));
         let Some(file) = self.file() else { return Ok(()) };
         let saved = spawn_blocking(move || private_file::write(&file, pem.as_bytes())).await;

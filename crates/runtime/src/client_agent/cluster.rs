@@ -16,7 +16,7 @@ use super::link::{ServerLink, lock};
 use super::memory::AgentMemory;
 use crate::cluster::{
     Cluster, ClusterError, ClusterLimits, ClusterStatus, Consistency, Contact, Memory, MemoryUse,
-    Pending, Read, Signal, SignalOutcome, Status, Upkeep, Write,
+    Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
@@ -134,11 +134,7 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
 }
 
 impl Cluster for ClientAgent {
-    fn propose(
-        &self,
-        command: Command,
-        write: Write,
-    ) -> Pending<'_, Result<Outcome, ClusterError>> {
+    fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
             let send = |write| write_command(&self.link, command.clone(), write);
             let mut outcome = Err(ClusterError::UnknownRequest);
@@ -158,34 +154,22 @@ impl Cluster for ClientAgent {
         })
     }
 
-    fn ask(
-        &self,
-        query: Query,
-        read: Read,
-    ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
+    fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
         Box::pin(self.reader.read(query, read))
     }
 
-    fn signal(
-        &self,
-        signal: Signal,
-        caller: Caller,
-    ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+    fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome> {
         Box::pin(async move {
             let send = |caller| send_signal(&self.link, signal.clone(), caller);
             self.link.with_token(&caller, send).await
         })
     }
 
-    fn rights(
-        &self,
-        caller: Caller,
-        consistency: Consistency,
-    ) -> Pending<'_, Result<Rights, ClusterError>> {
+    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
         Box::pin(async move { self.store.rights(&caller, consistency).await })
     }
 
-    fn login(&self, login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
+    fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
         Box::pin(async {
             let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
             self.link.check_rate(true)?;
@@ -197,11 +181,7 @@ impl Cluster for ClientAgent {
         })
     }
 
-    fn call(
-        &self,
-        call: ServerCall,
-        caller: Caller,
-    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+    fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
         Box::pin(async {
             let work = agent_message::encode(&AgentWork::Call(caller, call));
             self.link.check_rate(true)?;
@@ -213,7 +193,7 @@ impl Cluster for ClientAgent {
         })
     }
 
-    fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
+    fn export(&self, read: Read) -> PendingResult<'_, Export> {
         Box::pin(async move {
             let begin = |caller| export(self.link.clone(), &read, caller);
             self.link.with_token(&read.caller, begin).await

@@ -24,6 +24,7 @@ use tribune_replica::clusters::OwnCluster;
 
 use self::keepers::Keeper;
 pub use self::keepers::KeeperConfig;
+pub use self::link::NoCertificate;
 use self::link::{Dialer, ServerLink};
 use self::reads::Reader;
 pub use self::servers::{PoolChanges, follow_pool};
@@ -103,7 +104,7 @@ impl ClientAgent {
     pub async fn request_certificate(
         &self,
         request: &CertificateRequest,
-    ) -> Result<String, String> {
+    ) -> Result<String, NoCertificate> {
         self.link.dialer.request_certificate(request).await
     }
 

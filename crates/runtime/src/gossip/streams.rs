@@ -116,10 +116,8 @@ pub(super) async fn exchange(
         stream.write_all(request).await?;
         Ok(read_message(&mut stream, &inbox).await?.0)
     };
-    let result: io::Result<Vec<u8>> = match timeout(time_max, work).await {
-        Ok(result) => result,
-        Err(_) => return Err(format!("no answer within {time_max:?}")),
-    };
+    let result: io::Result<Vec<u8>> =
+        timeout(time_max, work).await.map_err(|_| format!("no answer within {time_max:?}"))?;
     result.map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => {
             "it closed the connection without an answer: it may be in a pool with a different \

@@ -223,18 +223,10 @@ impl LocalRows {
     fn apply(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
-                Change::Service(id, Some(row)) => {
-                    self.services.insert(id.to_string(), row);
-                }
-                Change::Service(id, None) => {
-                    self.services.remove(id.as_str());
-                }
-                Change::Check(id, Some(row)) => {
-                    self.checks.insert(id.to_string(), row);
-                }
-                Change::Check(id, None) => {
-                    self.checks.remove(id.as_str());
-                }
+                Change::Service(id, Some(row)) => _ = self.services.insert(id.to_string(), row),
+                Change::Service(id, None) => _ = self.services.remove(id.as_str()),
+                Change::Check(id, Some(row)) => _ = self.checks.insert(id.to_string(), row),
+                Change::Check(id, None) => _ = self.checks.remove(id.as_str()),
             }
         }
     }

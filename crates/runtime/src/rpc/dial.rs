@@ -39,13 +39,8 @@ impl Peer {
     pub fn dial(shared: &Arc<Shared>, id: u64, address: &str) -> Peer {
         let (consensus, requests) = (Arc::<Outbox>::default(), Arc::<Outbox>::default());
         let dial = |channel, outbox: &Arc<Outbox>| {
-            let dialler = Dialler {
-                shared: shared.clone(),
-                id,
-                address: address.to_owned(),
-                channel,
-                outbox: outbox.clone(),
-            };
+            let (address, outbox) = (address.to_owned(), outbox.clone());
+            let dialler = Dialler { shared: shared.clone(), id, address, channel, outbox };
             AbortOnDropHandle::new(shared.runtime.spawn(dialler.run()))
         };
         let tasks = [dial(Channel::Consensus, &consensus), dial(Channel::Requests, &requests)];

@@ -24,7 +24,7 @@ use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{
     Cluster, ClusterError, ClusterLimits, ClusterStatus, Consistency, Contact, Memory, MemoryUse,
-    NoMemory, Pending, Read, Signal, SignalOutcome, Status, Upkeep, Write,
+    NoMemory, Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
@@ -344,19 +344,11 @@ impl Server {
 }
 
 impl Cluster for Server {
-    fn propose(
-        &self,
-        command: Command,
-        write: Write,
-    ) -> Pending<'_, Result<Outcome, ClusterError>> {
+    fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(self.write(command, write, None))
     }
 
-    fn ask(
-        &self,
-        query: Query,
-        read: Read,
-    ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
+    fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
         Box::pin(async move {
             self.metrics.query.incr();
             let transaction_began = matches!(query, Query::Txn(_)).then(|| self.shared.now());
@@ -368,34 +360,22 @@ impl Cluster for Server {
         })
     }
 
-    fn signal(
-        &self,
-        signal: Signal,
-        caller: Caller,
-    ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+    fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome> {
         Box::pin(self.count(self.signal_inner(signal, caller)))
     }
 
-    fn rights(
-        &self,
-        caller: Caller,
-        consistency: Consistency,
-    ) -> Pending<'_, Result<Rights, ClusterError>> {
+    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
         Box::pin(access::rights(self, caller, consistency))
     }
 
-    fn login(&self, login: Login) -> Pending<'_, Result<LoginOutcome, ClusterError>> {
+    fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
         Box::pin(async {
             let authenticator = self.shared.authenticator.get();
             authenticator.ok_or(ClusterError::UnknownRequest)?.login(self, login).await
         })
     }
 
-    fn call(
-        &self,
-        call: ServerCall,
-        caller: Caller,
-    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+    fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
         Box::pin(super::calls::call(self, call, caller))
     }
 
@@ -403,7 +383,7 @@ impl Cluster for Server {
         self.shared.feeds.clone()
     }
 
-    fn export(&self, read: Read) -> Pending<'_, Result<Export, ClusterError>> {
+    fn export(&self, read: Read) -> PendingResult<'_, Export> {
         Box::pin(super::exports::begin(self, read))
     }
 

@@ -25,6 +25,25 @@ use crate::tls::built_in::CertificateRequest;
 /// core gives up earlier.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Why this agent got no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum NoCertificate {
+    #[error("the server {0} refuses: {1}")]
+    Refused(SocketAddr, String),
+    #[error("cannot use the server {0}: {1}")]
+    Unusable(SocketAddr, String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl NoCertificate {
+    /// The reason without the server's address.
+    pub fn reason(&self) -> &str {
+        let (Self::Refused(_, why) | Self::Unusable(_, why) | Self::Other(why)) = self;
+        why
+    }
+}
+
 pub struct Dialer {
     pub access: Arc<PortAccess>,
     pub greeting: Greeting,
@@ -69,17 +88,19 @@ impl Dialer {
     pub async fn request_certificate(
         &self,
         request: &CertificateRequest,
-    ) -> Result<String, String> {
+    ) -> Result<String, NoCertificate> {
         let mut cluster = self.own_cluster.clone();
         let known = cluster.wait_for(|cluster| !cluster.servers.is_empty()).await;
-        let mut servers = Vec::from_iter(known.map_err(|why| why.to_string())?.servers.clone());
+        let mut servers = Vec::from_iter(
+            known.map_err(|why| NoCertificate::Other(why.to_string()))?.servers.clone(),
+        );
         servers.sort_by_cached_key(|_| crate::entropy::random_u64());
-        let (mut refusal, mut failure) = (None, String::new());
+        let (mut refusal, mut failure) = (None, NoCertificate::Other(String::new()));
         for address in servers {
             match self.ask_for_certificate(address, request).await {
                 Ok(Ok(certificate)) => return Ok(certificate),
-                Ok(Err(why)) => refusal = Some(format!("the server {address} refuses: {why}")),
-                Err(error) => failure = format!("cannot use the server {address}: {error}"),
+                Ok(Err(why)) => refusal = Some(NoCertificate::Refused(address, why)),
+                Err(error) => failure = NoCertificate::Unusable(address, error.to_string()),
             }
         }
         let why = refusal.unwrap_or(failure);

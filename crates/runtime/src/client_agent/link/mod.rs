@@ -32,7 +32,7 @@ use tribune_state::{Caller, Query, Source, query};
 
 pub use self::answer::{ReadResult, ReceivedAnswer, ReceivedRows};
 use self::dialer::CONNECT_TIME_MAX;
-pub use self::dialer::Dialer;
+pub use self::dialer::{Dialer, NoCertificate};
 use self::traffic::{Connection, LastContact, Receipt, Recipient, Traffic};
 use crate::clock::{Clock, wall_ms, whole_ms};
 use crate::cluster::{ClusterError, Consistency, Contact, Status};
