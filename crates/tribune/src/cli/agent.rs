@@ -4,12 +4,11 @@ use std::process::ExitCode;
 
 use tribune_config::parse_agent_args;
 
-use super::base::{Api, Command, Console, Failure, Flag, Run};
+use super::base::{Command, Console, Failure, Flag, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs an agent",
-    arguments: "[options]",
     help: "
 Runs an agent in the foreground until it is interrupted.
 
@@ -19,9 +18,8 @@ Runs an agent in the foreground until it is interrupted.
 The agent accepts all flags of Consul's agent. When it starts, it lists those
 that have no effect yet, such as flags for gRPC.
 ",
-    flags: &[],
-    api: Api::None,
     run: Run::Agent(run),
+    ..Command::LOCAL
 };
 
 pub(crate) fn flags() -> Vec<Flag> {

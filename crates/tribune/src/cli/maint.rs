@@ -4,12 +4,11 @@ use tribune_client::api::health::HealthCheck;
 use tribune_client::api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_client::api::visible;
 
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "maint",
     synopsis: "Puts the node or a service into maintenance",
-    arguments: "[options]",
     help: "
 Puts the node of this agent, or one of its services, into maintenance: it then
 counts as critical, and clients no longer find it. Without -enable and
@@ -25,8 +24,8 @@ counts as critical, and clients no longer find it. Without -enable and
         Flag::text("reason", "The reason, which the check shows. With -enable only."),
         Flag::text("service", "The id of a service; the whole node if absent."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 /// Source: transcripts/cli/services.txt.

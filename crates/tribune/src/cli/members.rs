@@ -5,13 +5,12 @@ use tribune_client::api::agent::Member;
 use tribune_client::api::messages;
 
 use super::base::output::table;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 use super::event::refused;
 
 pub(crate) const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of the cluster",
-    arguments: "[options]",
     help: "
 Lists the members of the cluster that the agent knows. Exits 2 if no
 member matches.
@@ -26,8 +25,8 @@ member matches.
         Flag::text("status", "Only members whose status matches this regular expression."),
         Flag::bool("wan", "Ask for the servers of all datacenters instead."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 /// No member matched. Source: transcripts/cli/acl.txt.

@@ -1,5 +1,5 @@
 //! The command line. `table` lists every command once; this module finds the command of a command
-//! line and runs it. A new command is one row there and one file `<noun>/<verb>.rs`.
+//! line and runs it. A new command is one row there and a `Command` in the module of its noun.
 //! Invariant: the exit code and both streams are those of Consul's program for every command that
 //! it has too. Source: transcripts/cli.
 
@@ -7,15 +7,12 @@ mod acl;
 mod agent;
 mod base;
 mod catalog;
+mod control;
 mod debug;
 mod demo;
 mod event;
-mod force_leave;
-mod info;
-mod join;
 mod kv;
 mod lb;
-mod leave;
 mod lock;
 mod maint;
 mod members;
@@ -23,7 +20,6 @@ mod monitor;
 mod operator;
 mod package;
 mod recover;
-mod reload;
 mod rtt;
 mod security;
 mod services;

@@ -4,12 +4,11 @@ use tribune_client::Client;
 use tribune_client::api::visible;
 
 use super::base::console::runtime;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "monitor",
     synopsis: "Streams the agent's log",
-    arguments: "[options]",
     help: "
 Shows what the agent logs from now on, until it is interrupted. The level may
 be lower than the agent's own log_level.
@@ -20,8 +19,8 @@ be lower than the agent's own log_level.
         Flag::bool("log-json", "Show lines as JSON."),
         Flag::text("log-level", "trace, debug, info (the default), warn or error."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 /// Source: transcripts/cli/event.txt.

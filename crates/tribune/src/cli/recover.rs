@@ -6,7 +6,7 @@ use std::path::Path;
 use tribune_agent::recovery::SurvivingServer;
 
 use super::base::output::{block, table};
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "recover",
@@ -29,8 +29,8 @@ empty data directories:
         Flag::text("data-dir", "The data directory of a stopped server."),
         Flag::bool("lead", "Make this server the only one in its cluster. It cannot be undone."),
     ],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

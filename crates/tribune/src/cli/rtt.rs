@@ -5,7 +5,7 @@ use tribune_client::coordinate::round_trip_s;
 use tribune_client::{Client, Error};
 
 use super::base::console::runtime;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "rtt",
@@ -19,8 +19,8 @@ Nothing is sent between them. The second node defaults to the agent's own.
     $ {program} rtt -wan server1.dc1 server2.dc2
 ",
     flags: &[Flag::bool("wan", "Between servers of all datacenters, as server.datacenter.")],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 /// Source: Consul 2.1 documentation, "Commands".

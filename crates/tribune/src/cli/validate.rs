@@ -2,7 +2,7 @@
 
 use tribune_config::{AgentArgs, Machine, validate};
 
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "validate",
@@ -18,8 +18,8 @@ says what is wrong with them. Exits 0 if nothing is.
         Flag::text("config-format", "The format of files without .hcl or .json in their names."),
         Flag::bool("quiet", "Print nothing if the files are valid."),
     ],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 /// Source: transcripts/config/validate.txt.

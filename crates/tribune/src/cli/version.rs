@@ -5,18 +5,17 @@ use tribune_agent::Build;
 use tribune_client::api::version::{BUILD_DATE, CONSUL_VERSION, TRIBUNE_VERSION};
 
 use super::base::output::{FORMAT_FLAG, indented, wants_json};
-use super::base::{Api, Command, Console, Failure, Parsed, Run};
+use super::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "version",
     synopsis: "Shows the version",
-    arguments: "[options]",
     help: "
 Shows this program's version and the release of Consul it is compatible with.
 ",
     flags: &[FORMAT_FLAG],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 /// The commit that this program is built from, and its date.

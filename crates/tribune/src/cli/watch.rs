@@ -111,7 +111,7 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
 fn plan(flags: &Parsed) -> Result<Plan, Failure> {
     let mut parameters = Map::new();
     for flag in ["type", "key", "prefix", "service", "state", "name", "filter"] {
-        if let Some(text) = flags.text(flag).filter(|text| !text.is_empty()) {
+        if let Some(text) = flags.given(flag) {
             parameters.insert(flag.to_owned(), text.into());
         }
     }
@@ -121,7 +121,7 @@ fn plan(flags: &Parsed) -> Result<Plan, Failure> {
     if !flags.list("tag").is_empty() {
         parameters.insert("tag".to_owned(), flags.list("tag").into());
     }
-    if let Some(text) = flags.text("passingonly").filter(|text| !text.is_empty()) {
+    if let Some(text) = flags.given("passingonly") {
         let only = tribune_api::flags::parse_bool(text).ok_or_else(|| {
             let why = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
             Failure::text(format!("Failed to parse passingonly flag: {why}"))

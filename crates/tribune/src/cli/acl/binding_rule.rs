@@ -42,9 +42,6 @@ Creates a binding rule, and prints it.
 pub(crate) const DELETE: Command = Command {
     name: "acl binding-rule delete",
     synopsis: "Deletes a binding rule",
-    help: "
-Deletes a binding rule.
-",
     flags: &[ID],
     run: Run::Flags(|console, flags| Noun::BindingRule.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -53,9 +50,6 @@ Deletes a binding rule.
 pub(crate) const LIST: Command = Command {
     name: "acl binding-rule list",
     synopsis: "Lists the binding rules",
-    help: "
-Lists the binding rules.
-",
     flags: &[METHOD, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::BindingRule.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -64,9 +58,6 @@ Lists the binding rules.
 pub(crate) const READ: Command = Command {
     name: "acl binding-rule read",
     synopsis: "Shows a binding rule",
-    help: "
-Shows a binding rule.
-",
     flags: &[ID, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::BindingRule.read(console, flags)),
     ..Command::FOR_SERVERS

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::requests::{Noun, Requests, given, items};
+use super::requests::{Noun, Requests, items};
 use crate::cli::base::input::load_text;
 use crate::cli::base::{Failure, Flag};
 
@@ -121,10 +121,10 @@ pub(super) fn templates(
     let (flags, mut all) = (requests.flags, Vec::new());
     let template =
         |name: &str, vars: Value| json!({ "TemplateName": name, "TemplateVariables": vars });
-    if let Some(name) = given(flags, name_flag) {
+    if let Some(name) = flags.given(name_flag) {
         all.push(template(name, variables(flags.list("var"), ':')?));
     }
-    let Some(file) = given(flags, file_flag) else { return Ok(all) };
+    let Some(file) = flags.given(file_flag) else { return Ok(all) };
     let content = load_text(requests.console, &format!("@{file}"), "templated policies")?;
     let root = if content.trim_start().starts_with('{') {
         tribune_config::json::parse(&content)

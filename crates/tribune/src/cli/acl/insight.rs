@@ -3,7 +3,7 @@
 use tribune_api::acl::insight::{Explanation, Usage};
 use tribune_api::json::recode;
 
-use super::requests::{Noun, Requests, given, required};
+use super::requests::{Noun, Requests, required};
 use super::show::{self};
 use crate::cli::base::output::{FORMAT_FLAG, table};
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -75,7 +75,7 @@ policy to deny.
 fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (requests, mut params) = (Requests::with_words(console, flags)?, question(flags)?);
     let accessor =
-        given(flags, "accessor-id").map(|id| requests.whole_id(Noun::Token, id)).transpose()?;
+        flags.given("accessor-id").map(|id| requests.whole_id(Noun::Token, id)).transpose()?;
     params.extend(accessor.as_deref().map(|id| ("accessor", id)));
     let answer = requests.get("explain", &params, "Error reading the permissions")?;
     let Explanation { allow, reason, .. } = recode(&answer);
@@ -116,7 +116,7 @@ fn question(flags: &Parsed) -> Result<Vec<(&'static str, &str)>, Failure> {
 
 fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let without_token = flags.without("token");
-    let (flags, accessor) = match given(flags, "accessor-id") {
+    let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
         None => (&without_token, required(flags, "token").or(required(flags, "accessor-id"))?),
     };

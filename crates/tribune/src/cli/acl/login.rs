@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tribune_client::io_text;
 
-use super::requests::{Requests, given, required, text};
+use super::requests::{Requests, required, text};
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const LOGIN: Command = Command {
@@ -60,7 +60,7 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         tempfile::NamedTempFile::new_in(sink.parent().unwrap_or(sink)).map_err(unwritable)?;
     let mut login = json!({ "AuthMethod": method, "Meta": Value::from_iter(flags.map("meta")) });
     let mut requests = Requests::new(console, flags)?;
-    let token = if given(flags, "type") == Some("oidc") {
+    let token = if flags.given("type") == Some("oidc") {
         super::browser::login(&mut requests, login)?
     } else {
         let bearer = tribune_client::token_file(required("bearer-token-file")?);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::requests::{Noun, Requests, given, required};
+use super::requests::{Noun, Requests, required};
 use super::show::META;
 use super::{DESCRIPTION, NAME, NO_MERGE};
 use crate::cli::base::input::load_text;
@@ -66,9 +66,6 @@ Deletes an auth method, with its binding rules and tokens.
 pub(crate) const LIST: Command = Command {
     name: "acl auth-method list",
     synopsis: "Lists the auth methods",
-    help: "
-Lists the auth methods.
-",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Method.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -77,9 +74,6 @@ Lists the auth methods.
 pub(crate) const READ: Command = Command {
     name: "acl auth-method read",
     synopsis: "Shows an auth method",
-    help: "
-Shows an auth method.
-",
     flags: &[NAME, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Method.read(console, flags)),
     ..Command::FOR_SERVERS
@@ -121,7 +115,7 @@ fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn filled(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failure> {
     requests.fill(&mut method, FIELDS);
-    if let Some(word) = given(requests.flags, "config") {
+    if let Some(word) = requests.flags.given("config") {
         let config = serde_json::from_str::<Value>(&load_text(requests.console, word, "-config")?);
         let config =
             config.map_err(|why| Failure::text(format!("Error parsing -config: {why}")))?;
@@ -132,7 +126,7 @@ fn filled(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failu
     for (flag, field) in
         [("host", "Host"), ("ca-cert", "CACert"), ("service-account-jwt", "ServiceAccountJWT")]
     {
-        if let Some(word) = given(requests.flags, &format!("kubernetes-{flag}")) {
+        if let Some(word) = requests.flags.given(&format!("kubernetes-{flag}")) {
             method["Config"][field] = load_text(requests.console, word, field)?.into();
         }
     }

@@ -43,9 +43,6 @@ Creates a policy, and prints it.
 pub(crate) const DELETE: Command = Command {
     name: "acl policy delete",
     synopsis: "Deletes a policy",
-    help: "
-Deletes a policy.
-",
     flags: &[ID, NAME],
     run: Run::Flags(|console, flags| Noun::Policy.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -54,9 +51,6 @@ Deletes a policy.
 pub(crate) const LIST: Command = Command {
     name: "acl policy list",
     synopsis: "Lists the policies",
-    help: "
-Lists the policies.
-",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Policy.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -65,9 +59,6 @@ Lists the policies.
 pub(crate) const READ: Command = Command {
     name: "acl policy read",
     synopsis: "Shows a policy",
-    help: "
-Shows a policy.
-",
     flags: &[ID, NAME, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Policy.read(console, flags)),
     ..Command::FOR_SERVERS

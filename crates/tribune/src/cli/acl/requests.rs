@@ -45,7 +45,7 @@ impl Noun {
     }
 
     pub fn list(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-        let method = given(flags, "method").map(|name| ("authmethod", name));
+        let method = flags.given("method").map(|name| ("authmethod", name));
         let failure = format!("Failed to retrieve the {} list", self.name());
         let all =
             Requests::new(console, flags)?.get(self.words().1, method.as_slice(), &failure)?;
@@ -54,7 +54,7 @@ impl Noun {
 
     pub fn read(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut requests = Requests::new(console, flags)?;
-        let found = match (given(flags, "id"), given(flags, "name")) {
+        let found = match (flags.given("id"), flags.given("name")) {
             (None, Some(name)) => requests.named(self, name)?.ok_or(Failure::text(match self {
                 Noun::Policy => format!("Error policy not found: {name}"),
                 _ => format!("{} not found with name {name:?}", self.title()),
@@ -86,10 +86,8 @@ const ROUTES: &str = "/v1/acl/";
 impl<'a> Requests<'a> {
     /// Refuses words after the flags: flags that follow them would be ignored.
     pub fn new(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
-        match flags.words.len() {
-            0 => Self::with_words(console, flags),
-            count => Err(Failure::text(format!("Too many arguments (expected 0, got {count})"))),
-        }
+        flags.no_words()?;
+        Self::with_words(console, flags)
     }
 
     pub fn with_words(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
@@ -154,10 +152,10 @@ impl<'a> Requests<'a> {
 
     pub fn chosen_id(&mut self, noun: Noun) -> Result<String, Failure> {
         let flags = self.flags;
-        if noun == Noun::Token && given(flags, "id").is_some() {
+        if noun == Noun::Token && flags.given("id").is_some() {
             self.console.error("Use the -accessor-id parameter to specify token by Accessor ID");
         }
-        match (noun, given(flags, "accessor-id").or(given(flags, "id")), given(flags, "name")) {
+        match (noun, flags.given("accessor-id").or(flags.given("id")), flags.given("name")) {
             (_, Some(id), _) => self.whole_id(noun, id),
             (Noun::Token, ..) => Err(Failure::text("Must specify the -accessor-id parameter")),
             (Noun::BindingRule, ..) => Err(Failure::text("Must specify the -id parameter")),
@@ -213,13 +211,8 @@ impl<'a> Requests<'a> {
     }
 }
 
-pub(super) fn given<'a>(flags: &'a Parsed, name: &str) -> Option<&'a str> {
-    flags.text(name).filter(|text| !text.is_empty())
-}
-
 pub(super) fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
-    given(flags, name)
-        .ok_or_else(|| Failure::with_usage(format!("Missing required '-{name}' flag")))
+    flags.given(name).ok_or_else(|| Failure::with_usage(format!("Missing required '-{name}' flag")))
 }
 
 pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {

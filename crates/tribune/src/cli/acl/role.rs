@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::grants::with_grants;
-use super::requests::{Noun, Requests, given, required};
+use super::requests::{Noun, Requests, required};
 use super::show::META;
 use super::{ID, NAME, NO_MERGE, grants};
 use crate::cli::base::output::FORMAT_FLAG;
@@ -35,9 +35,6 @@ Creates a role, and prints it.
 pub(crate) const DELETE: Command = Command {
     name: "acl role delete",
     synopsis: "Deletes a role",
-    help: "
-Deletes a role.
-",
     flags: &[ID, NAME],
     run: Run::Flags(|console, flags| Noun::Role.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -46,9 +43,6 @@ Deletes a role.
 pub(crate) const LIST: Command = Command {
     name: "acl role list",
     synopsis: "Lists the roles",
-    help: "
-Lists the roles.
-",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Role.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -57,9 +51,6 @@ Lists the roles.
 pub(crate) const READ: Command = Command {
     name: "acl role read",
     synopsis: "Shows a role",
-    help: "
-Shows a role.
-",
     flags: &[ID, NAME, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Role.read(console, flags)),
     ..Command::FOR_SERVERS
@@ -101,7 +92,8 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    given(flags, "id")
+    flags
+        .given("id")
         .ok_or(Failure::text("Cannot update a role without specifying the -id parameter"))?;
     let mut requests = Requests::new(console, flags)?;
     let mut role = requests.chosen(Noun::Role)?;

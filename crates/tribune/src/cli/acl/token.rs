@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::grants::{self, with_grants};
-use super::requests::{Noun, Requests, given};
+use super::requests::{Noun, Requests};
 use super::show::{self, META};
 use super::{DESCRIPTION, NAME};
 use crate::cli::base::output::FORMAT_FLAG;
@@ -51,9 +51,6 @@ Creates a token, and prints it.
 pub(crate) const DELETE: Command = Command {
     name: "acl token delete",
     synopsis: "Deletes a token",
-    help: "
-Deletes a token.
-",
     flags: &[ACCESSOR, OLD_ID],
     run: Run::Flags(|console, flags| Noun::Token.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -62,9 +59,6 @@ Deletes a token.
 pub(crate) const LIST: Command = Command {
     name: "acl token list",
     synopsis: "Lists the tokens",
-    help: "
-Lists the tokens.
-",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Token.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -73,9 +67,6 @@ Lists the tokens.
 pub(crate) const READ: Command = Command {
     name: "acl token read",
     synopsis: "Shows a token",
-    help: "
-Shows a token.
-",
     flags: &[
         ACCESSOR,
         OLD_ID,
@@ -186,6 +177,6 @@ fn clone(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn for_one<'a>(console: &'a mut Console, flags: &'a Parsed) -> Result<Requests<'a>, Failure> {
     let missing = "Cannot update a token without specifying the -accessor-id parameter";
-    given(flags, "accessor-id").or(given(flags, "id")).ok_or(Failure::text(missing))?;
+    flags.given("accessor-id").or(flags.given("id")).ok_or(Failure::text(missing))?;
     Requests::new(console, flags)
 }

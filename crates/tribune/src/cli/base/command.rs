@@ -81,6 +81,20 @@ impl Command {
     pub(crate) const FOR_SERVERS: Command =
         Command { arguments: "[options]", api: Api::Servers, ..Command::PARENT };
 
+    /// The usual fields of a command that calls the agent itself.
+    pub(crate) const FOR_AGENT: Command = Command { api: Api::Agent, ..Command::FOR_SERVERS };
+
+    /// The usual fields of a command without the flags of the API.
+    pub(crate) const LOCAL: Command = Command { api: Api::None, ..Command::FOR_SERVERS };
+
+    /// The paragraphs of help, or the synopsis if there are none.
+    pub(crate) fn description(&self, program: &str) -> String {
+        match self.help.trim() {
+            "" => format!("{}.", self.synopsis),
+            help => help.replace("{program}", program),
+        }
+    }
+
     pub(crate) fn words(&self) -> impl Iterator<Item = &'static str> {
         self.name.split(' ')
     }

@@ -88,6 +88,18 @@ impl Parsed {
         self.list(name).last().map(String::as_str)
     }
 
+    /// The last value of a flag, unless it is empty.
+    pub(crate) fn given(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|text| !text.is_empty())
+    }
+
+    pub(crate) fn no_words(&self) -> Result<(), Failure> {
+        match self.words.len() {
+            0 => Ok(()),
+            count => Err(Failure::text(format!("Too many arguments (expected 0, got {count})"))),
+        }
+    }
+
     pub(crate) fn text_or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
         self.text(name).unwrap_or(default)
     }

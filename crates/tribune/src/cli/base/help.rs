@@ -23,7 +23,7 @@ pub(crate) fn program(name: &str) -> String {
 /// The help of one command.
 pub(crate) fn command(program: &str, command: &Command) -> String {
     let mut text = format!("Usage: {program} {} {}\n\n", command.name, command.arguments);
-    for line in command.help.trim().replace("{program}", program).lines() {
+    for line in command.description(program).lines() {
         text.push_str(format!("  {line}").trim_end());
         text.push('\n');
     }

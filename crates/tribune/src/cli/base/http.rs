@@ -55,7 +55,7 @@ pub(crate) fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Fa
             console.error(&format!("{name} has no effect: {text:?} is neither true nor false"));
         }
     }
-    let given = |name: &str| flags.text(name).filter(|text| !text.is_empty()).map(str::to_string);
+    let given = |name: &str| flags.given(name).map(str::to_string);
     let has_token = given("token").or_else(|| given("token-file")).is_some();
     let lookup = |variable: &str| {
         let flag = VARIABLES.iter().find(|(name, _)| *name == variable);

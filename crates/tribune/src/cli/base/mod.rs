@@ -10,6 +10,6 @@ pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod signals;
 
-pub(crate) use self::command::{Api, Command, Failure, Run};
+pub(crate) use self::command::{Command, Failure, Run};
 pub(crate) use self::console::Console;
 pub(crate) use self::flags::{Flag, Parsed};

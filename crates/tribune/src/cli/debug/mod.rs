@@ -16,12 +16,11 @@ use self::capture::Capture;
 use super::base::console::runtime;
 use super::base::output::private_file;
 use super::base::signals::Signals;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "debug",
     synopsis: "Collects metrics, logs and profiles in an archive",
-    arguments: "[options]",
     help: "
 Watches an agent for a while, and writes its metrics, its log, its profiles
 and its configuration without secrets to one archive. The log contains the
@@ -37,8 +36,8 @@ keeps what was captured.
         Flag::text("interval", "The time between profiles: at least 5s, and 30s by default."),
         Flag::text("output", "The name of the archive, without .tar.gz."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 /// The limit of the log, of the metrics, and of all profiles together.

@@ -19,12 +19,11 @@ use tribune_config::{Machine, RuntimeConfig, load, parse_agent_args};
 
 use self::sample::{FAILS_FOR_S, PERIOD_S, SAMPLES, Sample};
 use super::base::console::runtime;
-use super::base::{Api, Command, Console, Failure, Run};
+use super::base::{Command, Console, Failure, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "demo",
     synopsis: "Runs an agent with three sample services",
-    arguments: "[options]",
     help: "
 Runs an agent in memory with three small web servers, one of which fails now
 and then, and a few keys. It prints the address of the web UI and commands to
@@ -35,9 +34,8 @@ It takes the same options as the agent.
     $ {program} demo -http-port=18500 -dns-port=18600 -server-port=18300 \\
         -serf-lan-port=18301 -serf-wan-port=-1
 ",
-    flags: &[],
-    api: Api::None,
     run: Run::Agent(run),
+    ..Command::LOCAL
 };
 
 /// In this order, so that the first key has a history.

@@ -5,12 +5,11 @@ use tribune_api::operator::keys::{Certificate, Certificates};
 use tribune_client::raw;
 
 use crate::cli::base::output::{FORMAT_FLAG, show, table, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator certificates",
     synopsis: "Shows when certificates expire",
-    arguments: "[options]",
     help: "
 Shows each certificate that the agent uses, and the other nodes that have one
 that expires soon.
@@ -24,8 +23,8 @@ that expires soon.
             "First replace the root of the built-in CA, which signs for auto_encrypt.",
         ),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 const ROUTE: &str = "/v1/operator/certificates";

@@ -4,7 +4,6 @@ pub(crate) mod autopilot;
 pub(crate) mod backup;
 pub(crate) mod certificates;
 pub(crate) mod feature;
-pub(crate) mod list_peers;
 pub(crate) mod raft;
 pub(crate) mod readmit;
 pub(crate) mod usage;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tribune_agent::node_accessor;
 use tribune_client::raw;
 
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "operator readmit",
@@ -17,8 +17,8 @@ services, checks and sessions. The next agent with that name gets a new token.
     $ {program} operator readmit web-1
 ",
     flags: &[Flag::bool("force", "Do it even if the node seems to work.")],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 const FAILURE: &str = "Error readmitting the node";

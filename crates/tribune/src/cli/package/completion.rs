@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 use crate::cli::table::COMMANDS;
 
 pub(crate) const COMMAND: Command = Command {
@@ -15,9 +15,8 @@ install these scripts.
 
     $ source <({program} completion bash)
 ",
-    flags: &[],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 const BASH: &str = r#"_tribune() {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tribune_api::version::TRIBUNE_VERSION;
 
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run, help};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run, help};
 use crate::cli::table::COMMANDS;
 use crate::cli::version::BUILD;
 
@@ -18,9 +18,8 @@ these pages.
 
     $ {program} manual ~/.local/share/man/man1
 ",
-    flags: &[],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 const PROGRAM: Command = Command {
@@ -53,7 +52,7 @@ fn page(command: &Command) -> String {
         format!(".SH NAME\n{name} \\- {}", escaped(command.synopsis)),
         format!(".SH SYNOPSIS\n{}\n.SH DESCRIPTION", escaped(&usage)),
     ];
-    let text = escaped(&command.help.trim().replace("{program}", "tribune"));
+    let text = escaped(&command.description("tribune"));
     let paragraphs = text.split("\n\n").map(|text| match text.starts_with(' ') {
         true => format!(".nf\n{text}\n.fi"),
         false => text.to_owned(),

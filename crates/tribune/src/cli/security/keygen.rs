@@ -6,21 +6,19 @@ use std::io::Read as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::cli::base::{Api, Command, Console, Failure, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "keygen",
     synopsis: "Generates a key for gossip",
-    arguments: "[options]",
     help: "
 Prints a new random key for the setting encrypt, which all agents of a cluster
 share.
 
     $ {program} keygen
 ",
-    flags: &[],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 /// Source: transcripts/cli/event.txt.

@@ -6,12 +6,11 @@ use serde_json::json;
 use tribune_api::operator::keys::PoolKeyring;
 use tribune_client::raw;
 
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "keyring",
     synopsis: "Lists and changes the gossip keys",
-    arguments: "[options]",
     help: "
 Lists and changes the gossip keys on all agents. To change the key without
 downtime, install the new one, use it, and remove the old one.
@@ -31,8 +30,8 @@ The exit code is 1 unless all live agents report success.
         Flag::bool("local-only", "List only the keys of this datacenter."),
         Flag::uint("relay-factor", "How many other agents relay each response, from 0 to 5."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 const ROUTE: &str = "/v1/operator/keyring";

@@ -24,7 +24,7 @@ use super::keygen::new_key;
 use super::setup_files::{CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
 use crate::cli::base::output::table;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "setup",
@@ -51,8 +51,8 @@ certificates that expire within 60 days.
         ),
         Flag::uint("days", "Days for which the certificates of servers are valid; 365 by default."),
     ],
-    api: Api::None,
     run: Run::Flags(run),
+    ..Command::LOCAL
 };
 
 const PLAN: &str = "ca/setup.json";

@@ -17,7 +17,7 @@ use tribune_client::io_text;
 use uuid::Uuid;
 
 use crate::cli::base::output::private_file;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "tls",
@@ -60,7 +60,6 @@ Creates certificates for servers, client agents and commands.
 pub(crate) const CA_CREATE: Command = Command {
     name: "tls ca create",
     synopsis: "Creates a CA",
-    arguments: "[options]",
     help: "
 Writes the certificate and the key of a new CA into the working directory. All
 agents need the certificate. Whoever has the key can create a server
@@ -79,14 +78,13 @@ certificate.
         Flag::text("common-name", "Name of the CA."),
         Flag::text("cluster-id", "Id of the cluster, for a SPIFFE URI in the certificate."),
     ],
-    api: Api::None,
     run: Run::Flags(create_ca),
+    ..Command::LOCAL
 };
 
 pub(crate) const CERT_CREATE: Command = Command {
     name: "tls cert create",
     synopsis: "Creates a certificate",
-    arguments: "[options]",
     help: "
 Writes a certificate and its key into the working directory. Their names end
 with the first free number.
@@ -107,8 +105,8 @@ with the first free number.
         Flag::list("additional-dnsname", "An additional DNS name, besides localhost."),
         Flag::list("additional-ipaddress", "An additional address, besides 127.0.0.1."),
     ],
-    api: Api::None,
     run: Run::Flags(create_certificate),
+    ..Command::LOCAL
 };
 
 const SERVER_WARNING: &str = "\
@@ -132,10 +130,9 @@ fn create_ca(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ]
         .concat();
     }
-    let given = |name| flags.text(name).filter(|text| !text.is_empty());
     let spec = RootSpec {
-        common_name: given("common-name").map_or_else(new_ca_name, str::to_owned),
-        uri: given("cluster-id").map(|id| format!("spiffe://{id}.{domain}")),
+        common_name: flags.given("common-name").map_or_else(new_ca_name, str::to_owned),
+        uri: flags.given("cluster-id").map(|id| format!("spiffe://{id}.{domain}")),
         domains,
         valid_for: valid_for(flags, 1825)?,
     };

@@ -9,7 +9,7 @@ use tribune_archive::{Count, Meta, Row, record_name, to_json};
 
 use super::{is_selected, size};
 use crate::cli::base::output::{FORMAT_FLAG, columns, indented, wants_json};
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "snapshot inspect",
@@ -28,8 +28,8 @@ size of its records.
         Flag::bool("kvdetails", "Also show the number and the size of keys by prefix."),
         Flag::text("kvfilter", "With -kvdetails: only the keys that begin with this."),
     ],
-    api: Api::None,
     run: Run::Flags(inspect),
+    ..Command::LOCAL
 };
 
 pub(crate) const DECODE: Command = Command {
@@ -41,9 +41,8 @@ Prints one line of JSON for each record that a restore would import.
 
     $ {program} snapshot decode backup.snap
 ",
-    flags: &[],
-    api: Api::None,
     run: Run::Flags(decode),
+    ..Command::LOCAL
 };
 
 const COLUMN_GAP: usize = 6;

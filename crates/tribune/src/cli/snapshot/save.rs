@@ -91,7 +91,7 @@ fn keep(file: NamedTempFile, path: &Path) -> io::Result<()> {
 /// The file, with the additions of `-append-filename` before its extension.
 fn file_name(console: &mut Console, flags: &Parsed) -> Result<PathBuf, Failure> {
     let path = Path::new(super::path(flags)?);
-    let Some(wanted) = flags.text("append-filename").filter(|text| !text.is_empty()) else {
+    let Some(wanted) = flags.given("append-filename") else {
         return Ok(path.to_owned());
     };
     let client = console.client(flags)?;

@@ -15,12 +15,11 @@ use tribune_sync::{Block, SyncSettings};
 use self::report::{Reporter, fetch};
 use super::base::console::runtime;
 use super::base::signals::Signals;
-use super::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "sync",
     synopsis: "Keeps a directory or a file up to date from keys",
-    arguments: "[options]",
     help: "
 Keeps a directory in sync with the keys below a prefix, or a file rendered
 from a template over keys and services. New files replace the old ones only if
@@ -50,8 +49,8 @@ directory or file; do not quote it.
         Flag::text("template", "The template file."),
         Flag::text("timeout", "The time limit of each command; 30s by default."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, pass -prefix=/";

@@ -20,7 +20,7 @@ use tribune_sync::{HeldKeys, LostKey, folder_prefix, hash, shortened, signal_nam
 use super::report::{Reporter, fetch};
 use crate::cli::base::console::runtime;
 use crate::cli::base::signals::Signals;
-use crate::cli::base::{Api, Command, Console, Failure, Flag, Parsed, Run};
+use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 use crate::cli::lock::processes::Processes;
 use crate::cli::package::init::exit_code;
 
@@ -44,8 +44,8 @@ exit code.
         Flag::text("signal", "Send this signal on a change, such as HUP, and do not restart."),
         Flag::text("timeout", "The time from SIGTERM to SIGKILL at a restart; 30s by default."),
     ],
-    api: Api::Agent,
     run: Run::Flags(run),
+    ..Command::FOR_AGENT
 };
 
 /// The limits of Linux for one variable, and half of its usual one for all of them.

@@ -1,4 +1,4 @@
-//! `why service`: whether the answers for `passing` and of DNS contain each instance, and why.
+//! `why`: explains the answers of the agent. Consul has no such command.
 
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
@@ -8,10 +8,22 @@ use tribune_client::api::why::{
     Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval, WhyRuns,
 };
 
-use crate::cli::base::output::{FORMAT_FLAG, show, wants_json};
-use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
+use super::base::output::{FORMAT_FLAG, show, wants_json};
+use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
+    name: "why",
+    synopsis: "Explains why clients do or do not find a service",
+    help: "
+Explains the answers of the agent.
+
+    $ {program} why service web
+",
+    ..Command::PARENT
+};
+
+/// `why service`: whether the answers for `passing` and of DNS contain each instance, and why.
+pub(crate) const SERVICE: Command = Command {
     name: "why service",
     synopsis: "Explains why clients do or do not find each instance",
     arguments: "[options] NAME",
@@ -25,11 +37,11 @@ service. Exits 1 if there is no such service.
     $ {program} why service -tag=v2 web
 ",
     flags: &[FORMAT_FLAG, Flag::list("tag", "A tag that clients ask for; may be repeated.")],
-    run: Run::Flags(run),
+    run: Run::Flags(service),
     ..Command::FOR_SERVERS
 };
 
-fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
         return Err(Failure::with_usage("A single service name must be specified"));
     };
