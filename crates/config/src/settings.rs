@@ -2,7 +2,7 @@
 //! other value replaces the earlier one. It reads no files and checks only the types of values.
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
 
@@ -12,7 +12,7 @@ use super::table::{self, Row, parse};
 /// The settings of one source or of all.
 #[derive(Clone, Default, PartialEq, derive_more::Debug)]
 // Values may be tokens and keys, so only their names are shown.
-#[debug("{:?}", values.keys())]
+#[debug("{:?}", BTreeSet::from_iter(values.keys()))]
 pub struct Settings {
     values: BTreeMap<&'static str, Json>,
     /// How and where the user wrote each value, for messages about it.

@@ -40,7 +40,7 @@ pub enum NotText {
     Utf32,
 }
 
-const ADVICE: &str = "save the file in the encoding UTF-8";
+const ADVICE: &str = "save the file as UTF-8";
 
 fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
