@@ -100,7 +100,7 @@ impl AutoEncrypt {
             addresses: security.certificate_addresses.iter().flat_map(|ip| ip.parse()).collect(),
         };
         let pem = self.agent.request_certificate(&request).await? + &key;
-        let damaged = || NoCertificate::Other("a server: its certificate is damaged".to_owned());
+        let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (own, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
         self.own.0.send_replace(Some(own));
         let Some(file) = self.file() else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! The permissions that each write needs. A write that replaces a row needs the right for the old
+//! The permissions that each write needs. A write that replaces a row needs them for the old
 //! row too, and needs the same permissions alone as in a transaction.
 //!
 //! Source: Consul 2.1 documentation, "ACL Required" of each route; recording acl/denied.

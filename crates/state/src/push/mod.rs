@@ -1,6 +1,6 @@
 //! Pushes: many keys at one index, at once or in steps, and the nodes that apply keys.
 //!
-//! The values of a staged rollout, a rollout, wait beside the keys. Only the nodes of its steps so
+//! The values of a staged rollout wait next to the keys. Only the nodes of its steps so
 //! far get them. The last step writes the keys. The leader decides when a step has passed.
 //! Invariant: a push writes all of its keys or none.
 
