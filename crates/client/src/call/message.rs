@@ -141,7 +141,7 @@ pub(crate) fn bytes(reply: Reply) -> Result<Bytes, Error> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Meta {
-    /// For [`Read::after`]. It is at least 1, and 0 only if the route has no index.
+    /// For [`Read::after`](super::Read::after). It is 0 only if the route has no index.
     pub index: u64,
     pub known_leader: bool,
     /// Milliseconds since the server's last contact with the leader.
