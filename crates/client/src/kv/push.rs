@@ -27,7 +27,7 @@ impl Pushes<'_> {
     /// Makes all edits or none. It fails with status 409 if the prefix has changed after
     /// `seen_index`, the index of an earlier [`Kv::list`].
     ///
-    /// The options are those of `tribune kv push`: `reason`, and for a staged rollout `percent`,
+    /// The options match `tribune kv push`: `reason`, and for a staged rollout `percent`,
     /// `to`, `hold` and `timeout`. A rollout continues on the servers after this returns.
     pub fn apply(&self, prefix: &str, edits: &[KeyEdit], seen_index: u64) -> Write<Written> {
         Kv(self.0).push(prefix, edits).option("cas", seen_index)

@@ -76,7 +76,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Trusts the certificates of a string; with an empty one, those of the system. None if it is
+    /// Trusts the certificates in a string, or the system's if it is empty. None if it is
     /// neither.
     pub fn trusting(pem: &str) -> Option<Credentials> {
         let mut roots = RootCertStore::empty();

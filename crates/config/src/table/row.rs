@@ -32,7 +32,7 @@ pub enum KeyType {
     Durations,
     /// Any JSON object, kept as it is.
     Object,
-    /// Any JSON objects, kept as they are; those of several sources are appended.
+    /// Any JSON objects, kept as they are; each source appends its own.
     Objects,
     /// Definitions of services or checks, one or several; appended as `Objects` are.
     Services,
@@ -73,7 +73,7 @@ pub struct Row {
     /// A key that an old one switches on, unless that key has a value of its own.
     pub implies: Option<&'static str>,
     pub guard: Guard,
-    /// The values that a text may have, separated by commas; empty for any.
+    /// The allowed values of a string, separated by commas; empty for any.
     pub choices: &'static str,
     pub doc: &'static str,
 }

@@ -29,7 +29,7 @@ pub enum Event {
     Apply,
     /// The next step of a client.
     Client(usize),
-    /// A client no longer waits for an answer.
+    /// A client has stopped waiting for an answer.
     GiveUp(RequestId),
     /// The next external write.
     ExternalWrite,

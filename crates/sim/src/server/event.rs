@@ -30,7 +30,7 @@ pub enum Event {
     AgentFault,
     /// The next step of a client.
     Client(usize),
-    /// A client no longer waits for an answer.
+    /// A client has stopped waiting for an answer.
     GiveUp(RequestId),
     /// The next fault.
     NextFault,

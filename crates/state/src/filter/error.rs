@@ -1,6 +1,6 @@
 //! Why a filter is refused, and the limits that it must keep.
 
-/// Why a filter was refused. The texts are Consul's; those of limits are our own.
+/// Why a filter was refused. The messages are Consul's, except for our own limits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     /// A mistake in the syntax, a selector, an operator or a value.

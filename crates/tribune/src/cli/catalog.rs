@@ -48,7 +48,7 @@ fn datacenters(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `catalog nodes`: all of them, or those of a service.
+/// `catalog nodes`: all nodes, or the ones that run a service.
 pub(crate) const NODES: Command = Command {
     name: "catalog nodes",
     synopsis: "Lists the nodes",
@@ -185,7 +185,7 @@ async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
     Ok(nodes.into_iter().next().map(|found| found.node))
 }
 
-/// Whether a text can be the id of a node. Only such a string is safe in a filter.
+/// Whether a string can be the id of a node. Only such a string is safe in a filter.
 fn is_id(text: &str) -> bool {
     let groups: Vec<usize> = text.split('-').map(str::len).collect();
     groups == [8, 4, 4, 4, 12] && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')

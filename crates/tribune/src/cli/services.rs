@@ -40,7 +40,7 @@ impl Definition {
     }
 }
 
-/// The service that flags describe, or those of the files that a command names. `command` and
+/// The services defined by a command's flags or by the files that it names. `command` and
 /// `alternative` are for its errors.
 ///
 /// Source: transcripts/cli/services.txt.
