@@ -11,8 +11,9 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_replica::Input;
 
-use super::dial::{RETRY_DELAY_MAX, Retry, introduce};
-use super::{Channel, Shared};
+use super::dial::{RETRY_DELAY_MAX, Retry};
+use super::inbox::Channel;
+use super::peers::Peers;
 use crate::gossip::{Members, agents};
 use crate::server::jobs::ReplicaJob;
 
@@ -21,7 +22,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs until this agent has left the pool.
 pub(super) async fn follow_pool(
-    shared: &Arc<Shared>,
+    peers: &Arc<Peers>,
     mut members: watch::Receiver<Members>,
     mut knows_pool: watch::Receiver<bool>,
     datacenter: &str,
@@ -34,14 +35,14 @@ pub(super) async fn follow_pool(
             let members = members.borrow_and_update();
             (agents::servers(&members, datacenter), agents::agents(&members, datacenter))
         };
-        shared.replica.send(ReplicaJob::Input(Input::Pool { agents, is_complete }));
+        peers.inbox.replica.send(ReplicaJob::Input(Input::Pool { agents, is_complete }));
         // A single server needs no certificate that other servers would accept.
-        let is_single = servers.len() == 1 && shared.access.needs_tls();
+        let is_single = servers.len() == 1 && peers.access.needs_tls();
         let servers = if is_single { BTreeSet::new() } else { servers };
-        shared.keep_found(&servers);
+        peers.keep_found(&servers);
         introductions.retain(|address, _| servers.contains(address));
         for address in servers {
-            let begin = || AbortOnDropHandle::new(tokio::spawn(meet(shared.clone(), address)));
+            let begin = || AbortOnDropHandle::new(tokio::spawn(meet(peers.clone(), address)));
             introductions.entry(address).or_insert_with(begin);
         }
         sleep(UPDATE_INTERVAL).await;
@@ -55,11 +56,11 @@ pub(super) async fn follow_pool(
 
 /// Introduces this server at an address until a server there has answered. From then on this server
 /// keeps connections to it, like those that the core lists.
-async fn meet(shared: Arc<Shared>, address: SocketAddr) {
+async fn meet(peers: Arc<Peers>, address: SocketAddr) {
     let (address, mut retry) = (address.to_string(), Retry::new(RETRY_DELAY_MAX));
     loop {
-        match introduce(&shared, &address, Channel::Requests).await {
-            Ok((id, _)) => return shared.add_found(id, &address),
+        match peers.introduce(&address, Channel::Requests).await {
+            Ok((id, _)) => return peers.add_found(id, &address),
             Err(error) => sleep(retry.failed(&address, &error, true)).await,
         }
     }

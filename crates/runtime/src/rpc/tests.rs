@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Instant;
 
-use tribune_replica::{Input, RaftMessage};
+use tribune_replica::{Input, MessageBody, RaftMessage};
 use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::{LogEntry, SnapshotError, snapshot_file};
 
@@ -12,7 +12,7 @@ use super::access::tests::{TestCa, with_tls};
 use super::*;
 use crate::disk::FileDisk;
 use crate::gossip::tests::member;
-use crate::server::jobs::{JobQueue, queue};
+use crate::server::jobs::{JobQueue, ReplicaJob, queue};
 
 const TIME_MAX: Duration = Duration::from_secs(20);
 
@@ -74,6 +74,10 @@ fn message(from: u64, to: u64, index: u64, bytes: usize) -> ServerMessage {
 }
 
 impl TestServer {
+    fn peer_ids(&self) -> Vec<u64> {
+        (1..10).filter(|id| self.connections.peers.address_of(*id).is_some()).collect()
+    }
+
     /// The sender, and the index, of the next message.
     fn receive(&self, wait: Duration) -> Option<(u64, u64)> {
         loop {
@@ -138,7 +142,7 @@ fn servers_find_each_other_and_themselves_in_the_pool() {
     introduced(&two, 1);
     one.reach(&two);
     two.reach(&one);
-    assert_eq!(one.connections.shared.peers().keys().copied().collect::<Vec<_>>(), [2]);
+    assert_eq!(one.peer_ids(), [2]);
     // The core of the first forgets the second.
     while one.receive(Duration::from_millis(200)).is_some() {}
     one.connections.connect(&[(2, two.address.to_string())]);
@@ -159,7 +163,7 @@ fn a_new_server_at_an_old_address_gets_no_message_of_the_old_one() {
     let three = start(3, TcpListener::bind(address).unwrap(), &[]);
     one.connections.send(&[message(1, 2, 5, 0)]);
     one.reach(&three);
-    assert_eq!(one.connections.shared.peers().keys().copied().collect::<Vec<_>>(), [2, 3]);
+    assert_eq!(one.peer_ids(), [2, 3]);
 }
 
 #[test]
