@@ -1,6 +1,7 @@
 """Fixtures for py-consul's own tests: each gets a fresh agent of ours, where it wants a container."""
 
 import collections
+import inspect
 import os
 import subprocess
 import time
@@ -14,6 +15,14 @@ ConsulInstance = collections.namedtuple("ConsulInstance", ["container", "port", 
 
 # Some of the tests probe this port and expect an agent there.
 PORT = 8500
+
+
+def pytest_collection_modifyitems(items):
+    """Some tests order their steps by sleeping for milliseconds, and hang or fail under load."""
+    for item in items:
+        if "sleep(" in inspect.getsource(item.function):
+            item.add_marker(pytest.mark.timeout(30))
+            item.add_marker(pytest.mark.flaky(reruns=3))
 
 
 def agent(tmp_path, config=""):

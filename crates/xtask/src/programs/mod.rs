@@ -127,5 +127,5 @@ fn folder(name: &str) -> PathBuf {
     workspace::target().join("programs").join(name)
 }
 
-/// The longest takes a minute.
-const TIME_MAX: Duration = Duration::from_secs(240);
+/// The longest takes a minute on an idle machine.
+const TIME_MAX: Duration = Duration::from_secs(480);

@@ -86,8 +86,14 @@ fn source(folder: &Path) -> PathBuf {
 
 const VERSION: &str = "1.8.0";
 /// What its tests need.
-const TESTING: &[&str] =
-    &["aiohttp==3.14.5", "packaging==26.4", "pytest==9.2.0", "pytest-asyncio==1.5.0"];
+const TESTING: &[&str] = &[
+    "aiohttp==3.14.5",
+    "packaging==26.4",
+    "pytest==9.2.0",
+    "pytest-asyncio==1.5.0",
+    "pytest-rerunfailures==16.7",
+    "pytest-timeout==2.4.0",
+];
 /// The exit code if tests ran and some failed; higher codes mean that pytest itself failed.
 const TESTS_FAILED: i32 = 1;
 
