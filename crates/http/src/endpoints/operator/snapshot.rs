@@ -50,10 +50,7 @@ pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// It has a path of its own: an agent that ignored a parameter would replace everything.
 pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = prefix(&call)?;
-    let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
-    let reply = restore_rows(api.clone(), call, RestoreScope::Keys(prefix)).await;
-    keys.name(&api).await;
-    reply
+    restore_rows(api, call, RestoreScope::Keys(prefix)).await
 }
 
 fn prefix(call: &Call) -> Result<Key, HttpError> {
@@ -107,14 +104,24 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     options::own_datacenter(&call.params, &api.config)?;
     // The rate limits of one client must not break a restore off.
     let mut write = Write { client: None, ..options::write_of_keys(&call, &api.config)? };
-    let shown_prefix =
-        if let RestoreScope::Keys(prefix) = &scope { Some(prefix.to_string()) } else { None };
+    let (replaced, shown_prefix) = match &scope {
+        RestoreScope::Keys(prefix) => (Some(prefix.clone()), Some(prefix.to_string())),
+        RestoreScope::All(_) => (Some(Key::from("")), None),
+        _ => (None, None),
+    };
     let (checked, _permit) = read_archive(&api, call.body, scope).await?;
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
         note.reason = format!("restore of the backup with index {}", checked.report.index);
     }
     let saves = shown_prefix.is_none() && !call.params.is_off("save");
+    let keys = match &replaced {
+        Some(prefix) => Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await),
+        None => None,
+    };
     let report = checked.restore(&*api.cluster, &write, saves).await;
+    if let Some(keys) = keys {
+        keys.name(&api).await;
+    }
     let report =
         report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
     if shown_prefix.is_none() {

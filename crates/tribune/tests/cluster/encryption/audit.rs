@@ -181,5 +181,13 @@ fn the_standard_output_names_each_changed_key_and_is_never_rotated() {
         eventually(agent.http, "", method, &format!("/v1/{path}"), body);
         agent.process.wait_for_log(&format!("\"names\":[{names}]")).unwrap();
     }
+    let at_agent = |words: &str| format!("{words} -http-addr={}", agent.http);
+    run(dir.path(), &format!("{} saved", at_agent("snapshot save")));
+    let restores = ["snapshot restore -prefix=a/", "snapshot restore"].map(at_agent);
+    for (restore, key) in restores.iter().zip(["a/lost", "c/lost"]) {
+        eventually(agent.http, "", "PUT", &format!("/v1/kv/{key}"), "1");
+        run(dir.path(), &format!("{restore} saved"));
+        agent.process.wait_for_log(&format!("\"names\":[\"delete key {key}\"")).unwrap();
+    }
     assert!(link.is_symlink());
 }
