@@ -96,7 +96,7 @@ test('nodes show their errors, and a push in steps is followed and stopped', asy
   await page.visit('dc1/kv/app/?mode=history');
   await page.press('Undo the last change');
   await page.press('Restore', 'dialog');
-  await page.sees('has undone itself already');
+  await page.sees('has already undone itself');
 });
 
 test('the editor releases in steps, and a deletion says how long the history stays', async (t) => {

@@ -57,7 +57,15 @@ fn start(log: Vec<LogEntry>, hard_state: HardState) -> Rig {
 }
 
 fn start_as(config: ReplicaConfig, log: Vec<LogEntry>, hard_state: HardState) -> Rig {
-    let restored = RestoredState::default();
+    start_from(config, RestoredState::default(), log, hard_state)
+}
+
+fn start_from(
+    config: ReplicaConfig,
+    restored: RestoredState,
+    log: Vec<LogEntry>,
+    hard_state: HardState,
+) -> Rig {
     let replica = Replica::new(config, Duration::ZERO, restored, hard_state, log.clone());
     let replica = replica.expect("starts");
     let now = Duration::ZERO;
@@ -342,16 +350,26 @@ fn no_lock_is_granted_between_the_end_of_a_session_and_its_lock_delay() {
 fn the_rest_of_a_lock_delay_holds_after_a_restart() {
     let lock = |id: SessionId| Command::Kv(KvCommand::Lock(set("lock", "x"), id.to_string()));
     let mut rig = start(Vec::new(), HardState::default());
+    rig.write(raise(LEVEL_MAX.0));
     rig.write(node("node1"));
     let Outcome::SessionCreated(one) = rig.write(session(60_000)) else { panic!("a session") };
     rig.write(lock(one));
     rig.write(Command::Session(SessionCommand::Destroy(one)));
     let Outcome::SessionCreated(two) = rig.write(session(60_000)) else { panic!("a session") };
-    let mut rig = start_as(ReplicaConfig { wall_ms: 10_000, ..config() }, rig.log, rig.hard_state);
-    rig.advance(Duration::from_secs(4));
-    assert_eq!(rig.write(lock(two)), Outcome::Flag(false));
-    rig.advance(Duration::from_secs(2));
-    assert_eq!(rig.write(lock(two)), Outcome::Flag(true));
+    let (mut bytes, mut snapshot) = (Vec::new(), tribune_state::Restore::default());
+    rig.replica.view().records().for_each(|record| record.put(&mut bytes));
+    snapshot.load(&bytes).unwrap();
+    let (store, term) = (snapshot.finish().unwrap(), rig.hard_state.term);
+    let members = Members { voters: vec![7], ..Members::default() };
+    let saved = RestoredState { store, term, members, ..RestoredState::default() };
+    for (restored, log) in [(RestoredState::default(), rig.log), (saved, Vec::new())] {
+        let later = ReplicaConfig { wall_ms: 10_000, ..config() };
+        let mut rig = start_from(later, restored, log, rig.hard_state);
+        rig.advance(Duration::from_secs(4));
+        assert_eq!(rig.write(lock(two)), Outcome::Flag(false));
+        rig.advance(Duration::from_secs(2));
+        assert_eq!(rig.write(lock(two)), Outcome::Flag(true));
+    }
 }
 
 #[test]

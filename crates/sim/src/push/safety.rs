@@ -119,9 +119,15 @@ pub fn commit_after_dry_run(log: &mut Log, command: Command) -> Result<Outcome, 
         }
         _ => return log.commit(command),
     };
+    // The trial of a push does not see its parts, its plan or the conditions of its edits.
+    let has_other_risks = matches!(&command,
+        Command::Push(PushCommand::FinishIf { staged, edits, plan, .. })
+            if *staged > 0 || plan.is_some() || edits.iter().any(|edit| edit.expected.is_some()));
     let (predicted, outcome) = (log.read(query::kv_trial(trial.clone()))?, log.commit(command)?);
     let is_right = match (&predicted, &outcome, &trial) {
-        (Err(_), Outcome::Refused(_), _) | (Ok(_), _, Trial::Push { .. }) => true,
+        (Err(_), Outcome::Refused(_), _) => true,
+        (Ok(_), Outcome::Refused(_), _) => has_other_risks,
+        (Ok(_), Outcome::Written { .. }, Trial::Push { .. }) => true,
         (Ok(changes), Outcome::Written { keys, .. }, _) => changes.len() as u64 == *keys,
         _ => false,
     };

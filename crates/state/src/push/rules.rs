@@ -35,8 +35,8 @@ fn refuse_running(
     let Some(rollout) = found else { return Ok(()) };
     let prefix = &rollout.prefix;
     Err(Refusal::Conflict(format!(
-        "a push in steps runs here. Wait for it, or undo it with `tribune kv steps -stop \
-         {prefix}`"
+        "a staged rollout is in progress here. Wait for it, or undo it with `tribune kv steps \
+         -stop {prefix}`"
     )))
 }
 
@@ -64,10 +64,10 @@ pub(crate) fn allow_undo_of_last(
     let found = tables.pushes.rollouts.values().rev().find_map(|it| why(it)).or_else(of_reason);
     let Some((id, why)) = found.filter(|_| tables.has_safety_rules()) else { return Ok(()) };
     Err(Refusal::Conflict(format!(
-        "push {id} in steps {why}. To undo the last change anyway, pass -index={}",
+        "staged rollout {id} {why}. To undo the last change anyway, pass -index={}",
         last.index_before().0
     )))
 }
 
-const UNDONE: &str = "has undone itself already";
+const UNDONE: &str = "has already undone itself";
 const RETURNS: &str = "has failed, and this would bring its values back";

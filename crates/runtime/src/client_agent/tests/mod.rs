@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery};
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
-use tribune_state::{Body, Command, Index, Outcome, Query, Source};
+use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Source};
 use uuid::Uuid;
 
 use super::*;
@@ -213,6 +213,24 @@ async fn the_long_result_of_a_transaction_arrives() {
     let outcome = agent.propose(Command::Txn(TxnCommand { ops }), Write::default()).await;
     let Ok(Outcome::Txn(outcome)) = outcome else { panic!("{outcome:?}") };
     assert_eq!((outcome.results.len(), outcome.errors), (11, Vec::new()));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_request_keeps_its_token_at_a_server_that_has_tokens() {
+    let listener = listener();
+    let address = listener.local_addr().expect("an address");
+    let server = TestServer::start(listener).await;
+    let test = start_with("dc1", &[address], LONG_WAIT);
+    test.agent.server_found().await;
+    let (caller, sent) = (Caller::from("secret"), std::sync::Mutex::new(Vec::new()));
+    let request = |caller| {
+        sent.lock().unwrap().push(caller);
+        async { Err::<(), _>(ClusterError::UnknownRequest) }
+    };
+    let result = test.agent.link.with_token(&caller, request).await;
+    assert_eq!(result, Err(ClusterError::UnknownRequest));
+    assert_eq!(*sent.lock().unwrap(), [caller.clone(), caller]);
     server.stop().await;
 }
 

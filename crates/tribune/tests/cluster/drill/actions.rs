@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tribune_testkit::{Signal, wait_until, wait_until_equal};
 
-use super::promises::{self, assert_lacks, replay, version_on};
+use super::promises::{self, assert_lacks, version_on};
 use super::site::{BAD, CANARY, Site, word_after};
 use crate::access::login::Issuer;
-use crate::push::{assert_has, finish};
+use crate::push::{assert_has, finish, replay};
 
 pub const PUSH: &str = "kv push -yes -delete app/ source";
 
@@ -104,7 +104,9 @@ pub fn purge(site: &mut Site) {
         }
         // The feed may come from a follower, which must have the purge.
         site.get(site.entry, &format!("kv/{key}")).expect("the key");
-        assert_lacks(&replay(site, key, from, &new).expect("the feed"), &old);
+        let query = format!("topic=key:{key}&from={from}&token={}", site.token);
+        let events = replay((site.address(site.entry), 8500).into(), &query, &new);
+        assert_lacks(&events.expect("the feed"), &old);
         site.purged.push(old);
     }
 }

@@ -39,7 +39,10 @@ pub fn lose_canary(site: &mut Site) {
     wait_until_equal("the canary", &version, || version_on(site, CANARY)).expect("in time");
     site.put(409, "kv-push/app/only/", r#"[{"Key":"app/only/rival"}]"#);
     site.put(409, "kv-undo/app/?index=1", "");
-    assert_has(&site.run(1, "snapshot restore -prefix=app/ 0.snap"), "a push in steps runs");
+    assert_has(
+        &site.run(1, "snapshot restore -prefix=app/ 0.snap"),
+        "a staged rollout is in progress",
+    );
     let signal = [Signal::TERM, Signal::KILL][site.draw(2)];
     site.running[&CANARY].signal(signal).expect("it runs");
     assert_has(&finish(push, 2), "undone at step 1: n11");

@@ -59,11 +59,14 @@ fn the_promises_hold_after_any_actions_and_faults() {
         let mut steps = Vec::from_iter(STEPS.iter().filter(is_chosen));
         assert!(!steps.is_empty(), "DRILL_STEPS names no step");
         let mut site = Site::start(seed);
-        while !steps.is_empty() && Instant::now() < end {
+        while !steps.is_empty() {
             let (name, step) = steps.swap_remove(site.draw(steps.len()));
             println!("SEED={seed} {name}, {:.0?} before the end", end - Instant::now());
             step(&mut site);
             promises::check(&site);
+            if Instant::now() >= end {
+                break;
+            }
         }
         if Instant::now() >= end {
             promises::check_after_expiry(&site);

@@ -1,7 +1,6 @@
 //! What must hold after each step of the drill.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Instant;
 
@@ -9,9 +8,9 @@ use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tribune_testkit::http::request;
-use tribune_testkit::{WAIT_MAX, command, wait_until};
+use tribune_testkit::{command, wait_until};
 
-use super::site::{BAD, SERVERS, Site, files};
+use super::site::{BAD, OWNER, SERVERS, Site, files};
 use crate::push::{column, read};
 
 pub fn check(site: &Site) {
@@ -21,6 +20,8 @@ pub fn check(site: &Site) {
     assert_eq!(column(&keys, "Value"), vec![value; files(&site.version).len()]);
     for host in site.agents.keys() {
         assert_eq!(version_on(site, *host).expect("one version"), site.version);
+        let private = site.path(&format!("{host}/etc/top")).metadata().expect("a file");
+        assert_eq!((private.mode() & 0o777, private.uid()), (0o600, OWNER), "on {host}");
         for reload in read(&site.path(&format!("{host}.seen"))).lines() {
             let seen = Vec::from_iter(reload.split(' '));
             assert!(seen[0].starts_with("good"), "the program of {host} has seen {reload:?}");
@@ -104,19 +105,6 @@ fn listing(root: &Path, folder: &str) -> Result<Vec<String>> {
     }
     all.sort();
     Ok(all)
-}
-
-/// What the feed replays of a key after an index, up to this value.
-pub fn replay(site: &Site, key: &str, from: u64, last: &str) -> Result<String> {
-    let mut stream = TcpStream::connect((site.address(site.entry), 8500))?;
-    stream.set_read_timeout(Some(WAIT_MAX))?;
-    let query = format!("topic=key:{key}&values=both&from={from}&token={}", site.token);
-    write!(stream, "GET /v1/feed?{query} HTTP/1.0\r\n\r\n")?;
-    let (mut lines, mut events) = (BufReader::new(stream), String::new());
-    while !events.contains(&STANDARD.encode(last)) {
-        ensure!(lines.read_line(&mut events)? > 0, "{events}");
-    }
-    Ok(events)
 }
 
 #[track_caller]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{Ipv4Addr, UdpSocket};
+use std::os::unix::fs::{OpenOptionsExt as _, chown};
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -24,6 +25,8 @@ pub const SERVERS: [u8; 3] = [1, 2, 3];
 pub const CANARY: u8 = 11;
 /// The check of the nodes refuses, and prints, a value with this word.
 pub const BAD: &str = "POISON";
+/// The user who owns the private file `top` on each node.
+pub const OWNER: u32 = 4242;
 const DISK_MIB: u64 = 96;
 
 pub struct Site {
@@ -119,7 +122,16 @@ impl Site {
         let (address, disk) = (self.address(host), self.path(&host.to_string()));
         self.disks.entry(host).or_insert_with(|| {
             let disk = SmallDisk::make(disk).expect("root");
-            disk.mount("remount,", DISK_MIB).map(|()| disk).expect("root")
+            disk.mount("remount,", DISK_MIB).expect("root");
+            let private = disk.0.join("etc/top");
+            fs::create_dir(disk.0.join("etc")).expect("a folder");
+            fs::File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&private)
+                .expect("a file");
+            chown(private, Some(OWNER), None).map(|()| disk).expect("root")
         });
         let role = match self.agents.get(&host) {
             None => format!("-config-dir=out/server-{address}").replace('.', "-"),

@@ -157,3 +157,19 @@ fn a_certificate_that_ends_soon_is_shown_everywhere_until_it_is_replaced() {
     assert!(!list().contains("expires soon"));
     await_text(agent.http, "", "/v1/health/node/node1", "reachable\"");
 }
+
+#[test]
+fn validate_warns_of_a_certificate_that_is_not_for_a_server() {
+    let dir = temp_dir();
+    make_ca(dir.path());
+    for (role, warns) in [("server", false), ("client", true)] {
+        let config = format!(
+            r#"server = true bootstrap = true data_dir = "data" tls {{ defaults {{
+            ca_file = "consul-agent-ca.pem" cert_file = "dc1-{role}-consul-0.pem"
+            key_file = "dc1-{role}-consul-0-key.pem" }} }}"#
+        );
+        std::fs::write(dir.path().join("agent.hcl"), config).expect("a file");
+        let output = run(dir.path(), "validate agent.hcl");
+        assert_eq!(output.contains("lacks the name server.dc1.consul"), warns, "{output}");
+    }
+}

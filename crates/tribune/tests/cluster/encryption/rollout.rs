@@ -121,7 +121,8 @@ fn a_cluster_under_load_is_encrypted_and_changes_its_keys_without_a_failed_reque
         for (trusted, signer) in [(&both, &old), (&both, &new), (&new, &new)] {
             reload(trusted, signer, STRICT);
         }
-        run(&old, &format!("operator certificates -rotate -http-addr={http}"));
+        let rotated = run(&old, &format!("operator certificates -rotate -http-addr={http}"));
+        assert!(!rotated.contains("\\n"), "{rotated}");
         for (action, key) in [("install", NEW_KEY), ("use", NEW_KEY), ("remove", OLD_KEY)] {
             run(&old, &format!("keyring -http-addr={http} -{action}={key}"));
         }

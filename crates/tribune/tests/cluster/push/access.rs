@@ -163,6 +163,28 @@ fn answers_reveal_neither_hidden_keys_nor_the_token() {
 }
 
 #[test]
+fn the_output_of_a_failed_check_is_guarded_like_a_value() {
+    let mut fleet = Fleet::start(1, CLOSED);
+    let check = r#"token = "root" check = ["sh", "-c", "! grep -rh POISON {}"]"#;
+    let http = fleet.add(&[fleet.syncing("canary", check).config(CLOSED)]);
+    push(http, ROOT, &[("one", "good")]).expect("a push");
+    await_states(http, ROOT, &["current"]);
+    let source = fleet.source(&[("one", "POISON")]);
+    let words = ["kv push", "-token=root", "-yes", "-wait", "-percent=50", "app/", &source];
+    assert_has(&run(http, 2, &words), "POISON");
+
+    let rollouts = |token: &str| get(http, &format!("/v1/kv-push/app/?token={token}")).to_string();
+    assert_has(&rollouts("root"), "POISON");
+    let shown = rollouts(&token(http, r#"key_prefix "app/" { policy = "read" }"#).1);
+    assert!(!shown.contains("POISON") && !shown.contains("canary"), "{shown}");
+    run(http, 0, &["kv purge", "-token=root", "-yes", "app/"]);
+    assert!(!rollouts("root").contains("POISON"));
+    for agent in fleet.servers.iter().chain(&fleet.nodes) {
+        assert!(!agent.process.log().contains("POISON"), "{}", agent.process.log());
+    }
+}
+
+#[test]
 fn a_token_file_is_read_again_and_a_dry_run_needs_the_permission_to_write() {
     let fleet = Fleet::start(1, CLOSED);
     let (http, file) = (fleet.servers[0].http, fleet.path("token"));

@@ -1,10 +1,12 @@
 //! The past of keys over HTTP, and across restarts and snapshots.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tribune_testkit::http::request;
 use tribune_testkit::wait_until_equal;
 
-use super::{Fleet, assert_has, await_states, column, get, push, run, send};
+use super::{Fleet, assert_has, await_states, column, get, push, replay, run, send};
 use crate::stop;
 
 #[test]
@@ -37,6 +39,32 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
     assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
     assert_eq!(get(http, "/v1/kv/app/one?raw"), 1);
     assert_has(&run(http, 0, &["kv history", "app/"]), &format!("undo to index {first}"));
+}
+
+#[test]
+fn the_feed_replays_no_value_that_is_purged_or_has_no_history() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    let from = push(http, "", &[("first", "1")]).expect("a push");
+    for (key, is_shown) in [("app/kept", true), ("vault/core", false), ("app/purged", false)] {
+        for value in ["old-secret", "new"] {
+            send(http, "PUT", &format!("/v1/kv/{key}"), value).expect("a write");
+        }
+        if key == "app/purged" {
+            run(http, 0, &["kv purge", "-yes", key]);
+        }
+        let events = replay(http, &format!("topic=key:{key}&from={from}"), "new").expect("a feed");
+        assert_eq!(events.contains(&STANDARD.encode("old-secret")), is_shown, "{events}");
+    }
+}
+
+#[test]
+fn a_server_warns_of_history_that_keeps_the_secrets_of_vault() {
+    let mut fleet = Fleet::start(1, "");
+    for path in ["kv-limits/vault/?history=5", "kv/vault/core", "kv/vault/core?flags=1"] {
+        send(fleet.servers[0].http, "PUT", &format!("/v1/{path}"), "").expect(path);
+    }
+    fleet.servers[0].process.wait_for_log("kv limits -history=0 vault/").expect("a warning");
 }
 
 #[test]

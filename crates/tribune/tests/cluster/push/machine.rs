@@ -103,6 +103,19 @@ fn a_mounted_subdirectory_gets_its_files_with_its_own_group() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_file_keeps_its_owner_unless_the_settings_name_one() {
+    let (agent, dir) = (with_keys(&[("a", "1")]), temp_dir());
+    let file = dir.path().join("a");
+    fs::write(&file, "old").and_then(|()| chown(&file, Some(4242), Some(4343))).unwrap();
+    for (flags, expected) in [(&[][..], (4242, 4343)), (&["-owner=1:2"], (1, 2))] {
+        sync_once(&agent, 0, dir.path(), flags);
+        assert_eq!(file.metadata().map(|it| (it.uid(), it.gid())).unwrap(), expected);
+        assert_eq!(read(&file), "1");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_power_cut_between_two_renames_leaves_one_version_without_a_server() {
     let names = Vec::from_iter((1000..2000).map(|number| number.to_string()));
     let keys = |value| Vec::from_iter(names.iter().map(|name| (name.as_str(), value)));

@@ -5,10 +5,12 @@ mod files;
 mod history;
 mod machine;
 mod programs;
+mod slips;
 mod steps;
 mod templates;
 
-use std::net::SocketAddr;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
@@ -17,7 +19,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tribune_testkit::http::request;
-use tribune_testkit::{Agent, AgentCommand, Process, command, wait_until, wait_until_equal};
+use tribune_testkit::{
+    Agent, AgentCommand, Process, WAIT_MAX, command, wait_until, wait_until_equal,
+};
 
 use crate::{program_path, temp_dir};
 
@@ -131,6 +135,18 @@ fn push(http: SocketAddr, query: &str, keys: &[(&str, &str)]) -> Result<u64> {
     let edits = Value::from_iter(keys.iter().map(edit)).to_string();
     let written = send(http, "PUT", &format!("/v1/kv-push/app/?{query}"), &edits)?;
     Ok(written["Index"].as_u64().expect("an index"))
+}
+
+/// What the feed sends for a query, up to this value.
+pub fn replay(http: SocketAddr, query: &str, last: &str) -> Result<String> {
+    let mut stream = TcpStream::connect(http)?;
+    stream.set_read_timeout(Some(WAIT_MAX))?;
+    write!(stream, "GET /v1/feed?values=both&{query} HTTP/1.0\r\n\r\n")?;
+    let (mut lines, mut events) = (BufReader::new(stream), String::new());
+    while !events.contains(&STANDARD.encode(last)) {
+        ensure!(lines.read_line(&mut events)? > 0, "{events}");
+    }
+    Ok(events)
 }
 
 /// Waits until the nodes that apply `app/` have these states, in the order of their names.

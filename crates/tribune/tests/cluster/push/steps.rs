@@ -49,7 +49,7 @@ fn a_service_that_turns_critical_undoes_the_push_before_other_nodes_see_it() {
     await_file(&fleet.path("a.seen"), "old\nnew\nold\n");
     assert_eq!([fleet.seen("b"), fleet.seen("c")], [["old"]; 2]);
     assert_eq!(get(http, "/v1/kv/app/mode?history").as_array().map(Vec::len), Some(1));
-    assert_has(&run(http, 1, &["kv undo", "-yes", "app/"]), "has undone itself already");
+    assert_has(&run(http, 1, &["kv undo", "-yes", "app/"]), "has already undone itself");
 
     // While the check is critical, its node cannot show that a push is bad.
     assert_has(
@@ -60,7 +60,10 @@ fn a_service_that_turns_critical_undoes_the_push_before_other_nodes_see_it() {
     assert_eq!(get(http, "/v1/kv-push/app/")[0]["Steps"], json!([["b"]]));
     // The old files differ from no key, but the steps would go on.
     fleet.source(&[("mode", "old")]);
-    assert_has(&run(http, 1, &["kv push", "-yes", "app/", &source]), "a push in steps runs");
+    assert_has(
+        &run(http, 1, &["kv push", "-yes", "app/", &source]),
+        "a staged rollout is in progress",
+    );
     let unstoppable = send(http, "PUT", "/v1/kv-push/other?percent=1", "[]");
     assert_has(&unstoppable.expect_err("a refusal").to_string(), "must end with a slash");
 }

@@ -1,0 +1,75 @@
+//! A slip does no more harm than the call that was meant, and a restore can be taken back.
+
+use std::fs;
+
+use tribune_testkit::http::request;
+
+use super::{Fleet, assert_has, column, get, push, run};
+
+#[test]
+fn an_empty_variable_or_directory_never_means_everything() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    ["1", "2"].iter().for_each(|value| _ = push(http, "", &[("one", value)]).expect("a push"));
+    let (before, backup) = (get(http, "/v1/kv/?history"), fleet.path("backup"));
+    let (source, backup) = (fleet.source(&[("two", "1")]), backup.to_str().expect("UTF-8"));
+    let empty = fleet.path("empty").display().to_string();
+    fs::create_dir(&empty).expect("a directory");
+    run(http, 0, &["snapshot save", backup]);
+    for (words, advice) in [
+        (&["kv push", "-yes", "-delete", "app/", &empty][..], "-all"),
+        (&["kv push", "-yes", "-delete", "/", &source], "-all"),
+        (&["kv push", "-yes", "-to=", "app/", &source], "is empty"),
+        (&["kv limits", "-history=1", ""], "-all"),
+        (&["kv limits", "-history=0"], "-all"),
+        (&["kv undo", "-yes", "-recurse", ""], "-all"),
+        (&["kv purge", "-yes", "-recurse"], "-all"),
+        (&["sync", "-once", "-prefix=", &format!("-folder={empty}")], "-prefix=/"),
+        (&["run", "-prefix=", "--", "true"], "-prefix=/"),
+        (&["snapshot restore", "-prefix=", backup], "is empty"),
+    ] {
+        assert_has(&run(http, 1, words), advice);
+    }
+    for path in ["snapshot?prefx=app/", "kv-purge/?recurse=false", "kv/app/one?dry-run"] {
+        let answer = request(http, "PUT", &format!("/v1/{path}"), &[], None).expect(path);
+        assert_eq!(answer.status, 400, "{path}");
+    }
+    assert_eq!(get(http, "/v1/kv/?history"), before);
+    assert_eq!(fs::read_dir(&empty).expect("a directory").count(), 0);
+
+    fleet.source(&[("broken.json", "{")]);
+    assert_has(&run(http, 1, &["kv push", "-yes", "app/", &source]), "-check=false");
+    run(http, 0, &["kv push", "-yes", "-delete", "-all", "app/", &empty]);
+    assert_eq!(request(http, "GET", "/v1/kv/app/one", &[], None).expect("an answer").status, 404);
+}
+
+#[test]
+fn a_restore_saves_what_it_replaces_or_does_not_begin() {
+    let mut fleet = Fleet::start(1, "");
+    let http = fleet.add(&[fleet.node("a")]);
+    let (backup, value) = (fleet.path("backup"), || get(http, "/v1/kv/app/one?raw"));
+    let backup = backup.to_str().expect("UTF-8");
+    push(http, "", &[("one", "1")]).expect("a push");
+    run(http, 0, &["snapshot save", backup]);
+    push(http, "", &[("one", "2")]).expect("a push");
+
+    let output = run(http, 0, &["snapshot restore", backup]);
+    assert_eq!(value(), 1);
+    let previous = output.split_whitespace().find(|word| word.contains("/before-restore/"));
+    let previous = std::path::Path::new(previous.expect(&output));
+    run(http, 0, &["snapshot restore", previous.to_str().expect("UTF-8")]);
+    assert_eq!(value(), 2);
+
+    let directory = previous.parent().expect("a directory");
+    fs::remove_dir_all(directory).and_then(|()| fs::write(directory, "")).expect("a file");
+    assert_has(&run(http, 1, &["snapshot restore", backup]), "-save=false");
+    assert_eq!(value(), 2);
+    run(http, 0, &["snapshot restore", "-save=false", backup]);
+    assert_eq!(value(), 1);
+
+    let index = push(http, "", &[("one", "3")]).expect("a push");
+    run(http, 0, &["snapshot restore", "-prefix=app/", backup]);
+    let versions = get(http, &format!("/v1/kv/app/?history&after={index}"));
+    assert_eq!(column(&versions, "Author"), ["127.0.0.1"]);
+    assert_has(&versions[0]["Reason"].to_string(), "restore of the backup");
+}
