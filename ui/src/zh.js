@@ -120,7 +120,7 @@ export default {
   'Access control is off: anyone who can reach this agent has full access.':
     '访问控制未开启：能连接此 agent 的人都可以执行任何操作。',
   'description': '描述',
-  'rights from': '权限来源',
+  'permissions from': '权限来源',
   'Search': '搜索',
   'Whoever depends on it loses these permissions at once.': '依赖它的人将立即失去这些权限。',
   'identities': '身份',

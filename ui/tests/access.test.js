@@ -111,7 +111,7 @@ test('a new policy, role and token show in "who may write this key"', async () =
   await page.press('Save');
   await page.press('Delete');
   await page.press('Delete', 'dialog');
-  await page.sees('rights from');
+  await page.sees('permissions from');
   assert(
     !(await agent.get('acl/tokens')).some((token) =>
       ['pipeline', 'renamed'].includes(token.Description),

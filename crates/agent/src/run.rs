@@ -12,7 +12,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_access::AgentAccess;
 use tribune_config::runtime::ListenAddress;
-use tribune_config::{AgentArgs, Environment as _, Loaded, Machine, RuntimeConfig};
+use tribune_config::{
+    AgentArgs, ConfigError, ConfigErrors, Environment as _, Loaded, Machine, RuntimeConfig,
+};
 use tribune_host::Failure;
 use tribune_host::listeners::ENDING_TIME_MAX;
 use tribune_http::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
@@ -52,16 +54,14 @@ pub fn run(args: &[String]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("==> {error}");
-            if error.to_string().contains(NO_DATA_DIR) {
+            let mistakes = error.downcast_ref::<ConfigErrors>();
+            if mistakes.is_some_and(|all| all.0.contains(&ConfigError::NoDataDir)) {
                 eprintln!("{HOW_TO_START}");
             }
             ExitCode::FAILURE
         }
     }
 }
-
-/// The error of an agent that does not know where to keep its data.
-const NO_DATA_DIR: &str = "data_dir cannot be empty";
 
 /// For somebody who starts an agent for the first time.
 const HOW_TO_START: &str = "

@@ -1,6 +1,6 @@
 //! Compares a running program with the baseline of this machine: a bare hyper server that answers
 //! with bodies of the same size, with the same client, in the same run. It prints figures and does
-//! not judge them. Not shipped. docs/benchmarks.md has the command of each figure.
+//! not judge them. Not shipped. docs/benchmarks.md shows its results.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 

@@ -19,6 +19,9 @@ pub enum ConfigError {
     /// A value that a rule forbids, perhaps because of others.
     #[error("{0}")]
     Rule(String),
+    /// A rule that somebody who starts an agent for the first time breaks.
+    #[error("data_dir cannot be empty")]
+    NoDataDir,
 }
 
 /// Everything that is wrong with a configuration, in the order of reading.
@@ -77,11 +80,11 @@ pub fn shortened(text: String, chars_max: usize) -> String {
 /// other mistakes a paragraph each.
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let [ConfigError::Rule(text)] = self.0.as_slice() {
-            return out.write_str(text);
+        if let [rule @ (ConfigError::Rule(_) | ConfigError::NoDataDir)] = self.0.as_slice() {
+            return rule.fmt(out);
         }
         let is_listed =
-            |error: &&ConfigError| matches!(error, ConfigError::Value(_) | ConfigError::Rule(_));
+            |error: &&ConfigError| !matches!(error, ConfigError::Source(_) | ConfigError::Keys(_));
         let (listed, others): (Vec<_>, Vec<_>) = self.0.iter().partition(is_listed);
         let texts = |errors: Vec<&ConfigError>| errors.iter().map(ToString::to_string).collect();
         let (listed, mut parts): (Vec<String>, Vec<String>) = (texts(listed), texts(others));

@@ -28,6 +28,8 @@ pub struct HttpError {
     pub(crate) has_meta: bool,
     /// True to close the connection without an answer, as Consul does; the log says why.
     pub(crate) hangs_up: bool,
+    /// True if the cluster has no leader. The cause is added to the text later.
+    pub(crate) lacks_leader: bool,
     /// Why access control refuses the request.
     pub(crate) denial: Option<Denial>,
     /// Where a policy is wrong. It goes into a header, since the text is Consul's.
@@ -41,6 +43,7 @@ impl HttpError {
             text: text.into(),
             has_meta: false,
             hangs_up: false,
+            lacks_leader: false,
             denial: None,
             hint: None,
         }
@@ -123,7 +126,10 @@ impl From<ClusterError> for HttpError {
     fn from(error: ClusterError) -> Self {
         let status = match error {
             ClusterError::NoLeader | ClusterError::LeadershipLost => {
-                return HttpError::internal(messages::NO_LEADER);
+                return HttpError {
+                    lacks_leader: true,
+                    ..HttpError::internal(messages::NO_LEADER)
+                };
             }
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
                 StatusCode::TOO_MANY_REQUESTS

@@ -200,5 +200,5 @@ fn own_instance<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a st
 
 fn json(value: &impl Serialize) -> Result<String, HttpError> {
     let text = serde_json::to_string(value).ok().filter(|text| text.len() <= RELAYED_BYTES_MAX);
-    text.ok_or_else(|| HttpError::internal("the answer is too long: ask that agent directly"))
+    text.ok_or_else(|| HttpError::internal("the response is too large: ask that agent directly"))
 }

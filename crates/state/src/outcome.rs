@@ -28,7 +28,8 @@ pub enum Outcome {
     },
 }
 
-/// Why a command was refused. Variants are appended, never reordered.
+/// Why a command was refused. Variants are appended, never reordered. A released text is never
+/// reworded: servers of different versions compare the hashes of refusals.
 ///
 /// Source: transcripts kv/errors, session/basic, catalog/basic for the texts behind them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

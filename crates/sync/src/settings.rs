@@ -79,7 +79,7 @@ impl SyncSettings {
         Some(match (&self.folder, &self.template, &self.file) {
             (Some(_), None, None) if self.prefix.is_none() => "a folder needs a prefix",
             (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
-                "give a prefix and a folder, or a template and a file"
+                "specify a prefix and a folder, or a template and a file"
             }
             (_, Some(template), Some(file)) if template == file => {
                 "the template and the output are the same file"

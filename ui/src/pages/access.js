@@ -113,7 +113,7 @@ function List({ list }) {
   ];
   if (list !== 'policies') {
     columns.push({
-      title: t('rights from'),
+      title: t('permissions from'),
       cell: (row) => html`
         ${anchors('policies', row.Policies)}${' '}${anchors('roles', row.Roles)}${' '}${user(identities(row))}
       `,

@@ -219,7 +219,7 @@ async fn whole(response: Response<Incoming>) -> Result<Response<Bytes>, Cause> {
 
 /// The text for a server without TLS is that of Go.
 fn without_tls(cause: Cause) -> Cause {
-    match cause.contains("InvalidContentType") {
+    match cause.is_plain_text() {
         true => Cause::new(
             ErrorKind::Tls,
             "http: server gave HTTP response to HTTPS client",

@@ -54,6 +54,12 @@ impl Cause {
         self.source.as_deref().map(|source| source as &(dyn Error + 'static))
     }
 
+    /// Whether the server answered a TLS handshake with something that is not TLS.
+    pub(crate) fn is_plain_text(&self) -> bool {
+        let plain = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
+        self.source().and_then(tls_error) == Some(&plain)
+    }
+
     /// Whether another attempt cannot help, although nothing is wrong with the request.
     pub(super) fn is_forbidden(&self) -> bool {
         let source = self.source().and_then(|source| source.downcast_ref::<io::Error>());
@@ -113,16 +119,15 @@ impl From<hyper::Error> for Cause {
 /// Whether one of the two sides does not accept the other's TLS. A connection that breaks during
 /// the handshake is no such error.
 pub(crate) fn is_tls(error: &(dyn Error + 'static)) -> bool {
-    let mut next = Some(error);
-    while let Some(error) = next {
+    tls_error(error).is_some()
+}
+
+fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| {
         // An IO error does not count its content as a source.
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        if error.is::<rustls::Error>() || inner.is_some_and(|inner| inner.is::<rustls::Error>()) {
-            return true;
-        }
-        next = error.source();
-    }
-    false
+        error.downcast_ref().or_else(|| inner?.downcast_ref())
+    })
 }
 
 impl PartialEq<str> for Cause {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::certificates;
-use crate::error::Findings;
+use crate::error::{ConfigError, Findings};
 use crate::runtime::{Host, JoinConfig, NetworkConfig, RoleConfig, RuntimeConfig};
 use crate::settings::Settings;
 
@@ -21,7 +21,7 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
     }
     match &role.data_dir {
         None if !settings.is_dev() && !settings.has_wrong_type("data_dir") => {
-            findings.rule("data_dir cannot be empty");
+            findings.errors.push(ConfigError::NoDataDir);
         }
         Some(dir) if host.environment.is_dir(dir).is_ok_and(|is_dir| !is_dir) => {
             findings.rule(format!("data_dir {:?} is not a directory", dir.display()));

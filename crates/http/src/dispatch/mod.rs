@@ -171,7 +171,7 @@ async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
         Ok(reply) => return reply,
         Err(error) => error,
     };
-    if error.text == messages::NO_LEADER
+    if error.lacks_leader
         && let Some(cause) = api.why_no_leader().await
     {
         error.text = messages::no_leader(&cause).into();

@@ -39,7 +39,7 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
                 Err(error) => {
                     tracing::debug!(
                         ?topic, %error,
-                        "no local view for now: its reads go to the servers"
+                        "a local view is unavailable: its reads go to the servers"
                     );
                     copies.views.refuse(moment.now, &id);
                 }

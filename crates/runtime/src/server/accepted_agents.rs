@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_state::ids::is_same_datacenter;
 
+use super::calls::AgentRefusal;
 use super::client_agents::{AGENTS_MAX, AgentsMemory, serve_agent};
 use super::{Server, calls};
 use crate::rpc::agent_message::{self, Greeting, Welcome};
@@ -54,7 +55,7 @@ impl ClientConnections {
                     drop(place);
                 })),
                 // A new connection takes these few bytes at once.
-                Err(why) => drop(visit.refuse(connection, why).now_or_never()),
+                Err(why) => drop(visit.refuse(connection, why.into()).now_or_never()),
             }
         }
     }
@@ -87,7 +88,7 @@ impl Visit {
             }
         };
         if let Some(why) = self.refusal(greeting, &connection.session) {
-            return self.refuse(connection, why).await;
+            return self.refuse(connection, why.into()).await;
         }
         let (process, ClientConnection { mut stream, session, .. }) =
             (greeting.process, connection);
@@ -115,7 +116,12 @@ impl Visit {
         }
     }
 
-    async fn refuse(&self, mut connection: ClientConnection, why: String) -> io::Result<()> {
+    async fn refuse(
+        &self,
+        mut connection: ClientConnection,
+        refusal: AgentRefusal,
+    ) -> io::Result<()> {
+        let why = refusal.to_string();
         let (node, answer) = match &connection.first {
             FirstMessage::Greeting(greeting) => {
                 (&greeting.node, agent_message::encode(&Welcome { refusal: Some(why.clone()) }))
@@ -126,7 +132,7 @@ impl Visit {
         };
         let address = self.address;
         let reports = || self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        if why != calls::NOT_REGISTERED && reports().is_due(address, &why) {
+        if refusal != AgentRefusal::NotRegistered && reports().is_due(address, &why) {
             tracing::warn!(node, %address, "refused a client agent: {why}");
         }
         frame::write_frame(&mut connection.stream, &answer).await

@@ -25,8 +25,16 @@ use crate::server_call::{CallOutcome, ServerCall};
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
 use crate::tls::signatures::{self, Note, ServerKeys};
 
-/// Usual in the first moment of a new agent.
-pub(super) const NOT_REGISTERED: &str = "its node is not in the catalog yet";
+/// Why a server refuses a client agent, for the logs of both.
+#[derive(Debug, PartialEq, thiserror::Error, derive_more::From)]
+pub(super) enum AgentRefusal {
+    /// Usual in the first moment of a new agent.
+    #[error("its node is not in the catalog yet")]
+    NotRegistered,
+    #[error("{0}")]
+    #[from(String, &str)]
+    Other(String),
+}
 
 /// How long a note for keepers lasts: with access control, and without.
 const CHECKED_NOTE_MS: u64 = 3_600_000;
@@ -122,16 +130,16 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
 }
 
 /// The certificate of a client agent.
-///
-/// # Errors
-/// The reason, for the logs of both.
-pub(super) async fn sign(server: &Server, request: &CertificateRequest) -> Result<String, String> {
+pub(super) async fn sign(
+    server: &Server,
+    request: &CertificateRequest,
+) -> Result<String, AgentRefusal> {
     let CertificateRequest { node, datacenter, caller, new_node, .. } = request;
     let own_datacenter = &server.profile.datacenter;
     if !is_same_datacenter(datacenter, own_datacenter) {
-        return Err(format!(
-            "its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}"
-        ));
+        let why =
+            format!("its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}");
+        return Err(why.into());
     }
     let caller = caller.clone().of_client_agent();
     let rights = || access::rights(server, caller.clone(), Consistency::Default);
@@ -150,7 +158,7 @@ pub(super) async fn sign(server: &Server, request: &CertificateRequest) -> Resul
     check_is_no_server(server, node)?;
     let view = server.view();
     let root = view.connect().active().ok_or("the built-in CA has no root yet")?;
-    built_in::sign(root, request, server.profile.calls.lifetimes.leaf)
+    Ok(built_in::sign(root, request, server.profile.calls.lifetimes.leaf)?)
 }
 
 fn check_is_no_server(server: &Server, node: &str) -> Result<(), String> {
@@ -166,7 +174,7 @@ async fn add_node(
     CertificateRequest { node, caller, .. }: &CertificateRequest,
     token: &Caller,
     node_id: &str,
-) -> Result<(), String> {
+) -> Result<(), AgentRefusal> {
     let (cluster, datacenter): (&dyn Cluster, _) = (server, server.profile.datacenter.clone());
     let own = cluster.read(query::acl(AclQuery::OwnToken), Read::of(token)).await;
     let own = own.map_err(|why| format!("auto_encrypt.token: {why}"))?;
@@ -174,13 +182,13 @@ async fn add_node(
         matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
     });
     if !may_add || !is_uuid(caller.expose()) {
-        return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}"));
+        return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
     }
     check_is_no_server(server, node)?;
     let found = cluster.read(query::node(NodeName::from(&**node)), Read::of(&Caller::Server)).await;
     // The leader registers an agent that joins the pool. Only the agent adds metadata.
     let is_new = match &*found.map_err(|why| why.to_string())? {
-        None => return Err(NOT_REGISTERED.to_owned()),
+        None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
     };
     let accessor = node_accessor(node);
@@ -199,7 +207,7 @@ async fn add_node(
                 tracing::info!(node, accessor, "created a token for a new node");
                 return Ok(());
             }
-            Outcome::Refused(why) => return Err(why.to_string()),
+            Outcome::Refused(why) => return Err(why.to_string().into()),
             _ => {}
         }
     }
@@ -207,7 +215,8 @@ async fn add_node(
         "the node name {node:?} is already taken; choose another one, or set acl.tokens.agent to a \
          token with node:write for it. If this machine replaces one that was set up in the same \
          way, run `tribune operator readmit {node}`"
-    ))
+    )
+    .into())
 }
 
 /// The accessor of the token that a node gets when it is added.

@@ -211,7 +211,6 @@ pub fn check_edits<'a>(
     for key in edits.iter().map(|edit| edit.row.key()) {
         let why = match key {
             _ if !key.starts_with(&prefix.0) => "does not begin with the prefix",
-            // Servers of different versions compare the hashes of refusals: do not reword them.
             [] => "is no key",
             _ if std::mem::replace(&mut previous, key) == key => "is in the push twice",
             _ => continue,

@@ -16,7 +16,7 @@ A member that is still running is not removed.
     $ {program} force-leave node7
 ",
     flags: &[
-        Flag::bool("prune", "Remove the member at once."),
+        Flag::bool("prune", "Remove the member immediately."),
         Flag::bool("wan", "Remove a server from the WAN pool."),
     ],
     run: Run::Flags(force_leave),
@@ -101,7 +101,7 @@ pub(crate) const LEAVE: Command = Command {
     synopsis: "Makes the agent leave the cluster and stop",
     help: "
 Makes the agent leave the cluster and shut down. Unlike a crash, a leave makes
-the others forget its services at once.
+the others forget its services immediately.
 ",
     run: Run::Flags(leave),
     ..Command::FOR_AGENT

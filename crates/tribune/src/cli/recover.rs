@@ -63,7 +63,7 @@ last entry has the highest term and, if those are equal, the highest index. Then
         "
 This server is now the only one of its cluster. Next:
 1. Delete the data directories of {lost}. With old data they are refused.
-2. Start this server. It leads at once.
+2. Start this server. It becomes the leader immediately.
 3. Start the others with empty data directories, and with this server in -retry-join.
 "
     ));

@@ -14,7 +14,7 @@ use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "watch",
-    synopsis: "Shows data of the cluster, or runs a program at each change",
+    synopsis: "Shows cluster data, or runs a program on each change",
     arguments: "[options] [child...]",
     help: "
 Watches keys, services, nodes, checks or events. Without a program it prints

@@ -330,11 +330,9 @@ impl<'a, T: Default> Read<'a, T> {
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
         let topic = FeedTopic::of(&Query::Catalog(self.query.clone()));
         let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
-        if error.text == messages::NO_LEADER
-            && accepts_copy
-            && is_of_service
-            && !api.config.role.server
-        {
+        if error.lacks_leader && accepts_copy && is_of_service && !api.config.role.server {
+            // It is explained here.
+            error.lacks_leader = false;
             let causes =
                 Box::pin(api.why_no_leader()).await.into_iter().chain([NO_COPY.to_owned()]);
             error.text = messages::no_leader(&Vec::from_iter(causes).join(". Also, ")).into();

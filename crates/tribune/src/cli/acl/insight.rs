@@ -153,8 +153,10 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ),
     };
     if !usage.rules.is_empty() {
-        shown +=
-            &format!("\nAll rights used without a token, also by DNS and agents:\n{}", usage.rules);
+        shown += &format!(
+            "\nAll permissions used without a token, including by DNS and agents:\n{}",
+            usage.rules
+        );
     }
     show::print(console, flags, &answer, &shown)
 }

@@ -32,7 +32,7 @@ keeps what was captured.
     flags: &[
         Flag::bool("archive", "Write a tar.gz file instead of a directory; true by default."),
         Flag::list("capture", "Only these: agent, host, members, metrics, logs or pprof."),
-        Flag::text("duration", "How long to watch: 10s to 1h, and 5m by default."),
+        Flag::text("duration", "How long to capture: 10s to 1h, and 5m by default."),
         Flag::text("interval", "The time between profiles: at least 5s, and 30s by default."),
         Flag::text("output", "The name of the archive, without .tar.gz."),
     ],

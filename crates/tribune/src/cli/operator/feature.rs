@@ -71,7 +71,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let found = console.wait(client.operator().features(), "Error listing feature gates")?;
     if found.is_empty() {
-        console.error("There are no feature gates until all servers know them: try again later");
+        console.error("There are no feature gates until all servers support them: try again later");
     }
     show(console, as_json, found.as_slice(), text);
     Ok(())

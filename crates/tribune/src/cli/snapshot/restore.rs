@@ -49,7 +49,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         (None, _) => false,
         (Some("acl"), None) => true,
         _ => {
-            return Err(Failure::text("Error restoring snapshot: -only takes acl, and no -prefix"));
+            return Err(Failure::text(
+                "Error restoring snapshot: -only must be acl, and cannot be used with -prefix",
+            ));
         }
     };
     if flags.bool("dry-run") {
