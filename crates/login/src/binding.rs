@@ -10,20 +10,24 @@ use tribune_state::acl::templates::Template;
 use tribune_state::acl::{AclKind, BindingDetails, Grant, is_identity_name, is_name};
 use tribune_state::filter::{Budget, Filter, Model};
 
+use super::method::MethodConfig;
 use super::{Method, jwt};
 
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
 
 /// What selectors and names can use.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Claims {
     pub value: BTreeMap<String, String>,
     pub list: BTreeMap<String, Vec<String>>,
     pub serviceaccount: ServiceAccount,
+    /// The paths of the claims that the person may have, but the provider has not sent.
+    #[serde(skip)]
+    pub unknown: Vec<[String; 2]>,
 }
 
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ServiceAccount {
     pub namespace: String,
@@ -32,8 +36,9 @@ pub(super) struct ServiceAccount {
 }
 
 impl Claims {
-    /// The claims of a JWT that the method names. A null claim is absent.
-    pub fn mapped(method: &Method, all: &Value) -> Result<Claims, String> {
+    /// The claims of a JWT that the method names. A null claim is absent. It is unknown if the
+    /// JWT may be incomplete, or says that it is elsewhere, as Entra ID does for many groups.
+    pub fn mapped(method: &Method, all: &Value, is_complete: bool) -> Result<Claims, String> {
         let find = |name: &str| {
             let found = if name.starts_with('/') { all.pointer(name) } else { all.get(name) };
             found.filter(|it| !it.is_null())
@@ -45,20 +50,28 @@ impl Claims {
             _ => Err(format!("the claim {name:?} is not a string, a number or a boolean")),
         };
         let mut claims = Claims::default();
-        for (from, to) in &method.config.claim_mappings {
+        let MethodConfig { claim_mappings, list_claim_mappings, .. } = &method.config;
+        for (kind, mappings) in [("value", claim_mappings), ("list", list_claim_mappings)] {
+            let is_unknown = |from: &str| {
+                let is_elsewhere = all
+                    .get("_claim_names")
+                    .and_then(|it| it.get(from.trim_start_matches('/')))
+                    .is_some();
+                find(from).is_none() && (!is_complete || is_elsewhere)
+            };
+            let unknown = mappings.iter().filter(|(from, _)| is_unknown(from));
+            claims.unknown.extend(unknown.map(|(_, to)| [kind.to_owned(), to.clone()]));
+        }
+        for (from, to) in claim_mappings {
             let Some(value) = find(from) else { continue };
             claims.value.insert(to.clone(), text(from, value)?);
         }
-        for (from, to) in &method.config.list_claim_mappings {
+        for (from, to) in list_claim_mappings {
             let Some(values) = find(from) else { continue };
             let texts = jwt::list(Some(values)).iter().map(|value| text(from, value));
             claims.list.insert(to.clone(), texts.collect::<Result<_, _>>()?);
         }
         Ok(claims)
-    }
-
-    pub fn has_all(&self, method: &Method) -> bool {
-        *self == self.completed(method)
     }
 
     /// With an empty value for each absent claim.
@@ -74,10 +87,15 @@ impl Claims {
     }
 
     /// `x in value` sees that a claim is absent. For `value.x` it is empty: an absent key of a map
-    /// would pass both `matches` and `!= ""`.
+    /// would pass both `matches` and `!= ""`. Nobody passes a filter about an unknown claim.
     fn pass(&self, method: &Method, filter: &Filter) -> bool {
+        let is_unknown = |path: &Vec<String>| {
+            self.unknown.iter().any(|it| it.iter().zip(path).all(|(one, other)| one == other))
+        };
         let all = self.completed(method);
-        filter.matches_by_depth(|depth| if depth == 1 { self } else { &all }, &Budget::default())
+        !filter.selectors().iter().any(is_unknown)
+            && filter
+                .matches_by_depth(|depth| if depth == 1 { self } else { &all }, &Budget::default())
     }
 
     /// Has a valid name for each variable.
@@ -193,7 +211,7 @@ fn grant(
         let name = name.and_then(|name| {
             Some(name)
                 .filter(|name| is_valid(name))
-                .ok_or(format!("{template:?} does not produce a valid name"))
+                .ok_or(format!("{template:?} does not produce a valid name: is a claim missing?"))
         });
         name.map_err(|why| format!("failed to validate bindType {kind:?}: {why}"))
     };

@@ -99,10 +99,12 @@ impl Endpoint {
         let answer = outside::send(request, &self.trusted, LIMITS).await.map_err(failed)?;
         let json =
             serde_json::from_str(&tribune_api::text::read(answer.body()).unwrap_or_default());
-        if !answer.status().is_success() {
-            let code = json
-                .ok()
-                .and_then(|json| CODES.into_iter().find(|it| *it == text(&json, "/error")));
+        let code = json
+            .as_ref()
+            .ok()
+            .and_then(|json| CODES.into_iter().find(|it| *it == text(json, "/error")));
+        // Some providers refuse with the status 200.
+        if !answer.status().is_success() || code.is_some() {
             return Err(FetchError::Refused { status: answer.status(), code });
         }
         json.map_err(|_| failed("its response is not JSON"))

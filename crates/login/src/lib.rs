@@ -76,7 +76,7 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
-                    claims.and_then(|claims| Claims::mapped(&method, &claims)).map(with_meta)
+                    claims.and_then(|claims| Claims::mapped(&method, &claims, true)).map(with_meta)
                 }
                 ("kubernetes", LoginStep::Bearer(token)) => {
                     kubernetes::verify(&method, &token).await.map(with_meta)
@@ -113,6 +113,13 @@ async fn make_token(
     datacenter: &str,
 ) -> Result<LoginOutcome, ClusterError> {
     let Identity { claims, meta, logout_url } = identity;
+    if !claims.unknown.is_empty() {
+        tracing::warn!(
+            method = method.name,
+            claims = Vec::from_iter(claims.unknown.iter().map(|path| path.join("."))).join(", "),
+            "the provider withheld claims of a login: binding rules that use them are skipped"
+        );
+    }
     let mut grants = Vec::new();
     for row in read(server, AclQuery::List(AclKind::BindingRule)).await? {
         let Details::BindingRule(rule) = row.details else { continue };

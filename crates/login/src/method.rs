@@ -81,6 +81,16 @@ impl Method {
         method.check().map(|()| method).map_err(invalid)
     }
 
+    /// A limit on logins that is set, but that this type of method does not apply. A method that
+    /// was stored with one keeps working.
+    pub fn ignored_limit(&self) -> Option<&'static str> {
+        let MethodConfig { bound_audiences, bound_issuer, .. } = &self.config;
+        let limits =
+            [("BoundAudiences", bound_audiences.len()), ("BoundIssuer", bound_issuer.len())];
+        let found = limits.into_iter().find(|(_, length)| *length > 0);
+        found.filter(|_| self.details.kind == "kubernetes").map(|(name, _)| name)
+    }
+
     fn check(&self) -> Result<(), String> {
         let config = &self.config;
         let sources = [config.public_keys.len(), config.keys_url.len(), config.discovery_url.len()];

@@ -89,24 +89,21 @@ pub(super) async fn finish(
         ("code_verifier", &verifier),
     ];
     let tokens = redeem(&at("/token_endpoint")?, method, &provider.discovery, &fields).await?;
+    if text(&tokens, "/id_token").is_empty() {
+        return Err("the provider did not send an ID token".to_owned());
+    }
     let mut claims = jwt::verify(providers, method, &text(&tokens, "/id_token").into()).await?;
     if text(&claims, "/nonce") != state.nonce {
         return Err("the ID token belongs to another login".to_owned());
     }
-    if let Ok(endpoint) = at("/userinfo_endpoint") {
-        let bearer = format!("Bearer {}", text(&tokens, "/access_token"));
-        let more = match endpoint.send(Some(&bearer), None).await {
-            // AD FS and Entra ID refuse an access token that is for the application itself.
-            // But a missing claim could pass a rule that excludes somebody.
-            Err(FetchError::Refused { .. }) if Claims::mapped(method, &claims)?.has_all(method) => {
-                Value::Null
-            }
-            more => more.map_err(|why| endpoint.report(&why))?,
-        };
-        if let (Value::Object(claims), Value::Object(more)) = (&mut claims, more)
-            && more.get("sub") == claims.get("sub")
-        {
-            more.into_iter().for_each(|(name, value)| _ = claims.entry(name).or_insert(value));
+    let mut is_complete = true;
+    if let Ok(endpoint) = at("/userinfo_endpoint")
+        && let Err(why) = add_userinfo(&endpoint, text(&tokens, "/access_token"), &mut claims).await
+    {
+        // AD FS and Entra ID refuse an access token that is for the application itself.
+        is_complete = false;
+        if !Claims::mapped(method, &claims, is_complete)?.unknown.is_empty() {
+            endpoint.report(&why);
         }
     }
     if config.logs_claims {
@@ -119,7 +116,31 @@ pub(super) async fn finish(
     let logout_url =
         url(logout, &[("client_id", &config.client_id), ("post_logout_redirect_uri", back)])
             .unwrap_or_default();
-    Ok(Identity { claims: Claims::mapped(method, &claims)?, meta: state.meta, logout_url })
+    Ok(Identity {
+        claims: Claims::mapped(method, &claims, is_complete)?,
+        meta: state.meta,
+        logout_url,
+    })
+}
+
+/// Adds the claims that the ID token lacks.
+async fn add_userinfo(
+    endpoint: &Endpoint,
+    access_token: &str,
+    claims: &mut Value,
+) -> Result<(), FetchError> {
+    let more = endpoint.send(Some(&format!("Bearer {access_token}")), None).await?;
+    // Some providers send it as a number.
+    let subject = |all: &Value| {
+        all.get("sub").map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
+    };
+    let is_same = subject(&more) == subject(claims);
+    let (Value::Object(claims), Value::Object(more), true) = (claims, more, is_same) else {
+        return Err(FetchError::Failed("its response is not about the person who logs in".into()));
+    };
+    claims.retain(|_, value| !value.is_null());
+    more.into_iter().for_each(|(name, value)| _ = claims.entry(name).or_insert(value));
+    Ok(())
 }
 
 /// A client is registered for one of the two ways to send its secret, and discovery does not say
@@ -146,7 +167,8 @@ async fn redeem(
     let is_basic = ways.is_empty() || ways.contains(&"client_secret_basic".into());
     let tokens = match send(is_basic).await {
         Err(FetchError::Refused { status, code })
-            if matches!(status.as_u16(), 400 | 401 | 403) && code != Some("invalid_grant") =>
+            if matches!(status.as_u16(), 200 | 400 | 401 | 403)
+                && code != Some("invalid_grant") =>
         {
             send(!is_basic).await
         }

@@ -17,7 +17,7 @@ use tribune_access::{TokenKind, new_id, tasks};
 use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
 use tribune_api::time::ZERO_TIME;
-use tribune_runtime::cluster::{Read, Write};
+use tribune_runtime::cluster::{ClusterError, Read, Write};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
@@ -79,6 +79,9 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
     match api.cluster.propose(Command::Acl(command), write).await? {
         Outcome::Refused(why @ Refusal::Bootstrapped(_)) => {
             Err(HttpError::new(StatusCode::FORBIDDEN, why.to_string()))
+        }
+        Outcome::Refused(Refusal::Level { .. }) if !api.cluster.contact().known_leader => {
+            Err(ClusterError::NoLeader.into())
         }
         Outcome::Refused(Refusal::Level { .. }) => Err(HttpError::internal(
             "access control is not ready: the cluster is still starting, or a server runs an \

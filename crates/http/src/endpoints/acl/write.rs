@@ -137,7 +137,11 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
             {
                 keep(&mut method.kind, &old.kind, "Type field of an Auth Method")?;
             }
-            Method::of(&row).map_err(HttpError::internal)?;
+            if let Some(limit) = Method::of(&row).map_err(HttpError::internal)?.ignored_limit() {
+                let why =
+                    format!("Invalid Auth Method: Config.{limit} has no effect with this type");
+                return Err(HttpError::internal(why));
+            }
         }
         Details::BindingRule(rule) => {
             if let Some(old) = find(api, caller, AclKind::BindingRule, &row.id).await? {

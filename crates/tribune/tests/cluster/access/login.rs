@@ -96,7 +96,7 @@ impl Provider {
         *self.requests.lock().expect("requests") += &request;
         // As strict as real providers and their firewalls are.
         let is_refused =
-            ["\nauthorization: Basic", "GET /userinfo"].iter().any(|it| request.contains(it))
+            ["\nauthorization: Basic", "GET /userinfo "].iter().any(|it| request.contains(it))
                 || !["user-agent:", "jwk-set+json"].iter().all(|it| request.contains(it));
         let (status, body) = page.map_or((503, String::new()), |body| (200, body));
         let status = if is_refused { 401 } else { status };
@@ -237,6 +237,10 @@ fn kubernetes_names_the_service_account() {
         "kubernetes",
         json!({ "Host": api.url, "CACert": api.ca, "ServiceAccountJWT": "ours" }),
     );
+    let bound = json!({
+        "Host": api.url, "CACert": api.ca, "ServiceAccountJWT": "ours", "BoundIssuer": "a",
+    });
+    assert_eq!(root.put("/v1/acl/auth-method/m", &json!({ "Config": bound })), 500);
     let review = |is_valid: bool| {
         let user = json!({ "username": "system:serviceaccount:shop:cart" });
         let review = json!({ "status": { "authenticated": is_valid, "user": user } });
@@ -300,6 +304,65 @@ fn a_person_logs_in_by_browser() {
         BASE64.encode(ring::digest::digest(&ring::digest::SHA256, verifier)),
         sent["code_challenge"]
     );
+}
+
+#[test]
+fn a_claim_that_the_provider_withholds_passes_no_rule_and_ends_no_login() {
+    let ((_agent, root), provider, issuer) = (closed(""), Provider::start(), Issuer::new());
+    let (url, back) = (&provider.url, "http://localhost/back");
+    provider.serve("/keys", &issuer.keys());
+    let discovery = json!({
+        "issuer": url, "jwks_uri": format!("{url}/keys"),
+        "userinfo_endpoint": format!("{url}/person"),
+        "authorization_endpoint": format!("{url}/page"), "token_endpoint": format!("{url}/token"),
+    });
+    provider.serve("/.well-known/openid-configuration", &discovery);
+    let config = json!({
+        "OIDCDiscoveryURL": url, "OIDCDiscoveryCACert": provider.ca, "OIDCClientID": "us",
+        "OIDCClientSecret": "s", "AllowedRedirectURIs": [back],
+        "ListClaimMappings": { "groups": "groups" },
+    });
+    method(&root, "oidc", config);
+    let mut rule = json!({ "AuthMethod": "m", "BindType": "service", "BindName": "staff" });
+    rule["Selector"] = "guests not in list.groups".into();
+    root.write("/v1/acl/binding-rule", &rule);
+    let post = |path: &str, body: Value| {
+        root.with("").send("POST", &format!("/v1/acl/oidc/{path}"), &body.to_string())
+    };
+    let guest = json!({ "sub": "7", "groups": ["guests"] });
+    for (mut claims, userinfo, is_staff) in [
+        (json!({}), None, false),
+        (json!({ "groups": [] }), None, true),
+        (json!({}), Some(json!({ "sub": "7" })), true),
+        (json!({ "groups": null }), Some(guest), false),
+        (json!({}), Some(json!({ "sub": 7, "groups": ["staff"] })), true),
+        (json!({}), Some(json!({ "sub": "8", "groups": ["staff"] })), false),
+        (json!({}), Some(json!({ "ok": false })), false),
+        (json!({ "_claim_names": { "groups": "src1" } }), Some(json!({ "sub": "7" })), false),
+    ] {
+        let case = format!("{claims} {userinfo:?}");
+        let page = parsed(&post(
+            "auth-url",
+            json!({ "AuthMethod": "m", "RedirectURI": back, "ClientNonce": "n" }),
+        ));
+        let fields = page["AuthURL"].as_str().expect("a page").split('&');
+        let sent: BTreeMap<_, _> = fields.filter_map(|pair| pair.split_once('=')).collect();
+        for (name, value) in
+            [("iss", url.as_str()), ("aud", "us"), ("sub", "7"), ("nonce", sent["nonce"])]
+        {
+            claims[name] = value.into();
+        }
+        provider.serve("/token", &json!({ "id_token": issuer.sign("ES256", &claims) }));
+        userinfo.iter().for_each(|page| provider.serve("/person", page));
+        let back =
+            json!({ "AuthMethod": "m", "State": sent["state"], "Code": "c", "ClientNonce": "n" });
+        let token = post("callback", back).good().expect(&case);
+        assert_eq!(
+            (token.contains("\"web\""), token.contains("\"staff\"")),
+            (true, is_staff),
+            "{case}"
+        );
+    }
 }
 
 #[test]
