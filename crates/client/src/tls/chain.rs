@@ -117,7 +117,8 @@ pub fn verify(
 
 /// Checks and removes the extended key usages.
 fn for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
-    let mut fields = Fields::of(certificate).ok_or(CertificateError::BadEncoding)?;
+    let mut fields =
+        Fields::of(certificate).ok_or(CertificateError::BadEncoding)?.without_policies();
     let wanted = [ANY_USAGE, &[0x2b, 6, 1, 5, 5, 7, 3, role as u8]];
     let allows = |list: &[u8]| {
         sequence(list).is_some_and(|all| all.iter().any(|it| wanted.contains(&it.content)))

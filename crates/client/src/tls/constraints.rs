@@ -1,4 +1,4 @@
-//! The name constraints that webpki lacks: for URIs and for directory names.
+//! The name constraints that webpki lacks: for URIs, email addresses and directory names.
 //!
 //! Source: RFC 5280, section 4.2.1.10.
 
@@ -10,6 +10,7 @@ use super::fields::Fields;
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
 const PERMITTED: u8 = 0xa0;
 const DIRECTORY: u8 = 0xa4;
+const EMAIL: u8 = 0x81;
 const URI: u8 = 0x86;
 
 /// Returns the constraints that are left for webpki. None if the leaf violates another one.
@@ -25,7 +26,7 @@ pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
         let (mut bases, mut others) = (Vec::new(), Vec::new());
         for subtree in elements(list.content)? {
             match *sequence(subtree.whole)?.first()? {
-                base @ Element { tag: DIRECTORY | URI, .. } => bases.push(base),
+                base @ Element { tag: DIRECTORY | EMAIL | URI, .. } => bases.push(base),
                 _ => others.push(subtree.whole),
             }
         }
@@ -51,8 +52,13 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     if name.tag == DIRECTORY {
         return Some(directory(name.content)?.starts_with(&directory(base)?));
     }
-    let host = Uri::try_from(name.content).ok()?.host()?.trim_end_matches('.').to_lowercase();
-    let base = str::from_utf8(base).ok()?.to_lowercase();
+    let (text, base) =
+        (str::from_utf8(name.content).ok()?, str::from_utf8(base).ok()?.to_lowercase());
+    let host = match name.tag {
+        EMAIL if base.contains('@') => return Some(text.to_lowercase() == base),
+        EMAIL => text.rsplit_once('@')?.1.to_lowercase(),
+        _ => Uri::try_from(text).ok()?.host()?.trim_end_matches('.').to_lowercase(),
+    };
     // As in Go, a host includes its subdomains.
     Some(
         base.is_empty()

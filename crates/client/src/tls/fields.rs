@@ -8,6 +8,7 @@ use super::der::{Element, SEQUENCE, element, sequence};
 
 /// The first field of a certificate. It counts from 0, and version 1 lacks it.
 const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
+const POLICIES: &[u8] = &[0x55, 0x1d, 32];
 const EXTENSIONS: u8 = 0xa3;
 const OCTET_STRING: u8 = 0x04;
 const BIT_STRING: u8 = 0x03;
@@ -56,6 +57,12 @@ impl<'a> Fields<'a> {
         })
     }
 
+    /// Any policy is acceptable, as in Go. webpki would refuse a critical list of them.
+    pub fn without_policies(mut self) -> Fields<'a> {
+        self.extensions.retain(|it| it.id != POLICIES);
+        self
+    }
+
     pub fn issuer(&self) -> Element<'a> {
         self.main[2]
     }
@@ -87,7 +94,9 @@ impl<'a> Fields<'a> {
 /// A certificate in version 3, the only one whose key and names webpki reads. Its signature may
 /// not fit any more.
 pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
-    Fields::of(certificate).and_then(|it| it.certificate()).unwrap_or_else(|| certificate.clone())
+    Fields::of(certificate)
+        .and_then(|it| it.without_policies().certificate())
+        .unwrap_or_else(|| certificate.clone())
 }
 
 /// Signs a certificate again, with the exact bytes of the CA's name as its issuer.

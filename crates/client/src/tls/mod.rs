@@ -268,7 +268,8 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
         ),
         _ => TlsError::new(
             key_file,
-            "it is not a P-256, P-384, P-521, Ed25519 or RSA key of 2048 to 4096 bits",
+            "it is not a P-256, P-384, P-521, Ed25519 or RSA key of 2048 to 4096 bits, or it has \
+             explicit curve parameters, the type RSA-PSS, or an RSA exponent below 65537",
         ),
     };
     let identity = (chain, key);

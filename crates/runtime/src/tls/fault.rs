@@ -105,7 +105,8 @@ impl TlsFault {
             ),
             TlsFault::Algorithm => format!(
                 "the certificate of {who} is signed with an algorithm that is weak or not \
-                 supported, such as SHA-1, Ed448, or RSA below 2048 bits"
+                 supported, such as SHA-1, Ed448, RSA below 2048 bits, or RSA-PSS with a salt that \
+                 is not as long as its hash"
             ),
             TlsFault::Unusable => format!(
                 "the certificate of {who} or one of its CAs has a field that is not accepted, such \

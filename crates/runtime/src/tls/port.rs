@@ -14,6 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::readable;
 use tribune_state::connect::CaRoot;
 
 use super::verifiers::{LaterVerifier, ServerVerifier};
@@ -138,9 +139,11 @@ impl PortTls {
             info.map(PeerRole::Node).ok_or(TlsFault::Unusable)
         };
         let role = match (verify(chain, roots, now), purpose) {
-            (Ok(certificate), Purpose::Servers) => ParsedCertificate::try_from(certificate)
-                .and_then(|parsed| verify_server_name(&parsed, &self.name))
-                .map_or(Err(TlsFault::NotServer), |()| Ok(PeerRole::Any)),
+            (Ok(certificate), Purpose::Servers) => {
+                ParsedCertificate::try_from(&readable(certificate))
+                    .and_then(|parsed| verify_server_name(&parsed, &self.name))
+                    .map_or(Err(TlsFault::NotServer), |()| Ok(PeerRole::Any))
+            }
             (Ok(_), _) => Ok(PeerRole::Any),
             (Err(TlsFault::OtherCa), Purpose::Servers) => {
                 by_built_in().and(Err(TlsFault::NotServer))
