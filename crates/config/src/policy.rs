@@ -11,6 +11,7 @@ use crate::hcl;
 use crate::value::{Data, Member, Position, Value};
 
 const TWICE: &str = "is set twice, and only the last one counts";
+const MERGED: &str = "is set twice: deny overrides write, which overrides list and read";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ParsedPolicy {
@@ -52,7 +53,7 @@ pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
 pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
     let root = hcl::parse(text).map_err(|error| unreadable(error.position, &error.message))?;
-    let mut policy = ParsedPolicy::default();
+    let (mut policy, mut named) = (ParsedPolicy::default(), BTreeSet::new());
     for Member { key, value, .. } in members(&root)? {
         let key = key.to_lowercase();
         let kind = key.strip_suffix("_prefix");
@@ -64,6 +65,10 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
                         let place =
                             Rule { is_prefix: kind.is_some(), ..resource.read(&block.key).rule() };
                         policy.rules.extend(rules_of(&key, &place, body)?);
+                        if !named.insert((key.clone(), &block.key)) {
+                            let (at, name) = (body.position, &block.key);
+                            policy.warnings.push(format!("at {at}: {key} {name:?} {MERGED}"));
+                        }
                         policy.warnings.extend(ignored_fields(&place, &members(body)?));
                     }
                 }
@@ -227,6 +232,8 @@ mod tests {
         let policy = parse("acl = \"write\"\nacl = \"read\"").unwrap();
         assert_eq!(policy.rules, [Resource::Acl.read("").rule()]);
         assert!(policy.warnings[0].contains(TWICE));
+        let policy = parse(r#"key "a" { policy = "write" } key "a" { policy = "read" }"#).unwrap();
+        assert!(policy.rules.len() == 2 && policy.warnings[0].contains(MERGED));
         assert!(parse("\nacl = \"raed\"").unwrap_err().hint().unwrap().contains("2:7"));
     }
 }

@@ -98,9 +98,28 @@ fn choice(row: &Row, value: &Json, findings: &mut Findings) {
 /// Refuses settings that are to keep others out, and that this release does not have.
 fn guards(settings: &Settings, findings: &mut Findings) {
     for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
-        if !path.is_empty() && !path.starts_with('/') {
-            findings
-                .rule(format!("block_endpoints: {path:?} blocks nothing: start it with a slash"));
+        let ui =
+            format!("/{}/", settings.get::<String>("ui_config.content_path").trim_matches('/'));
+        let overlaps = |start: &str| path.starts_with(start) || start.starts_with(&path);
+        let advice = match path.as_str() {
+            "" => continue,
+            _ if !path.starts_with('/') => "start it with a slash",
+            _ if path.ends_with('*') => "it is a prefix, so leave out the *",
+            _ if !["/v1/", "/debug/", "/ui/", &ui].into_iter().any(overlaps) => {
+                "API paths start with /v1/"
+            }
+            _ => continue,
+        };
+        findings.rule(format!("block_endpoints: {path:?} blocks nothing: {advice}"));
+    }
+    for (key, switch) in [
+        ("audit.sink", "audit.enabled"),
+        ("acl.tokens.initial_management", "acl.enabled"),
+        ("acl.enable_key_list_policy", "acl.enabled"),
+    ] {
+        let is_asked = settings.rows().any(|(row, value)| row.key == key && asks(value));
+        if is_asked && !settings.is_set(switch) && !settings.get::<bool>(switch) {
+            findings.warn(format!("{key} has no effect, since {switch} is not set"));
         }
     }
     for (row, value) in settings.rows() {

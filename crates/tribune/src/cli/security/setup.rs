@@ -150,8 +150,11 @@ fn change_servers(
     }
     plan.servers.extend(named.into_iter().filter(|server| !known.contains(server)));
     plan.servers.retain(|server| !removed.contains(server));
-    if plan.servers.is_empty() {
-        return Err(Failure::text("-remove would leave no server: add one with -servers"));
+    if !removed.is_empty() && known.iter().all(|server| removed.contains(server)) {
+        return Err(Failure::text(
+            "-remove would leave no server that has the data: add one with -servers, start it, \
+             and remove the others in a second run",
+        ));
     }
     Ok(removed)
 }

@@ -119,6 +119,8 @@ fn validate_refuses_what_the_agent_refuses() {
         ("ports { serf_lan = -1 }", "serf_lan is disabled"),
         ("acl { enabled = true msp_disable_bootstrap = true }", "anybody could bootstrap"),
         (r#"http_config { block_endpoints = ["v1/kv"] }"#, "blocks nothing"),
+        (r#"http_config { block_endpoints = ["/v1/kv/*"] }"#, "blocks nothing"),
+        (r#"http_config { block_endpoints = ["/kv"] }"#, "blocks nothing"),
         (r#"server = true bootstrap = true acl { initial_file = "first" }"#, "initial_file"),
     ] {
         let common = r#"data_dir = "data" bind_addr = "127.0.41.9""#;

@@ -162,6 +162,8 @@ fn all_folders_follow_replaced_servers_and_win_over_the_sample_file() {
     std::fs::write(edited, text.replace("\"]", "\",\r\n] # ours")).unwrap();
     setup(dir, &[ip(3)], " -remove=10.0.0.1");
     assert!(try_run(dir, "setup -out=out -remove=10.0.0.1").unwrap_err().contains("not a server"));
+    let all_at_once = try_run(dir, "setup -out=out -servers=10.0.0.4 -remove=10.0.0.2,10.0.0.3");
+    assert!(all_at_once.unwrap_err().contains("no server that has the data"));
     for folder in [folder_of(dir, ip(2)), dir.join("out/clients")] {
         let config = std::fs::read_to_string(folder.join("agent.hcl")).unwrap();
         assert!(config.contains(r#"retry_join = ["10.0.0.2", "10.0.0.3"]"#), "{config}");
