@@ -8,8 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::Serde;
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
+use minijinja::value::{Kwargs, Serde, StringInput, ValueKind};
+use minijinja::{
+    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, context, filters,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribune_client::io_text;
@@ -114,7 +116,44 @@ fn environment(
         let parsed = serde_json::from_str::<Json>(&text);
         parsed.map(|json| Value::from(Serde(json))).map_err(|error| invalid(error.to_string()))
     });
+    // These two would write a misspelled name as null, or as nothing.
+    environment.add_filter(
+        "tojson",
+        |state: &State, value: &Value, indent: Option<Value>, more: Kwargs| {
+            require_defined(state, value).and_then(|()| filters::tojson(value, indent, more))
+        },
+    );
+    environment.add_filter(
+        "join",
+        |state: &mut State,
+         value: &Value,
+         joiner: Option<StringInput<'_>>,
+         attribute: Option<&str>,
+         more: Kwargs| {
+            require_defined(state, value)?;
+            filters::join(state, value, joiner, attribute, more)
+        },
+    );
     Ok(environment)
+}
+
+/// Checks the items of lists and maps too.
+fn require_defined(state: &State, value: &Value) -> Result<(), Error> {
+    let (mut pending, mut fuel) = (vec![value.clone()], INSTRUCTIONS_MAX);
+    while let Some(value) = pending.pop() {
+        let is_map = match value.kind() {
+            ValueKind::Map => true,
+            ValueKind::Seq | ValueKind::Iterable => false,
+            // This filter accepts the result of an `if` without `else`, and no other.
+            ValueKind::Undefined => filters::string(state, &value).map(|_| false)?,
+            _ => continue,
+        };
+        for item in value.try_iter().into_iter().flatten() {
+            fuel = fuel.checked_sub(1).ok_or(ErrorKind::OutOfFuel)?;
+            pending.push(if is_map { value.get_item(&item)? } else { item });
+        }
+    }
+    Ok(())
 }
 
 /// From the answer of the health API.
@@ -179,12 +218,21 @@ mod tests {
     }
 
     #[test]
+    fn lists_and_maps_are_joined_and_written_as_json() {
+        let source = "{{ [1, 2 if false, 3] | join(',') }} \
+            {{ service('web') | map(attribute='port') | join }} {{ keys.j | fromjson | tojson }}";
+        assert_eq!(rendered(source).0.unwrap(), r#"1,,3 80 {"n": [7]}"#);
+    }
+
+    #[test]
     fn a_bad_template_says_what_is_wrong() {
         let forever = "{% for a in range(99999) %}{% for b in range(99999) %}";
         for (source, expected) in [
             ("a\n{% if %}", ":2)"),
             ("{{ key('no') }}", "\"app/no\" does not exist"),
             ("{{ typo }}", "undefined"),
+            ("{{ {'a': [keys.typo]} | tojson }}", "undefined"),
+            ("{{ ['a', keys.typo] | join(',') }}", "undefined"),
             ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
             (&format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
             (&format!("{forever}{}{{% endfor %}}{{% endfor %}}", "x".repeat(999)), "32 MiB"),

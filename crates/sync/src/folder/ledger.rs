@@ -68,9 +68,11 @@ impl Ledger {
         let access = |name: &String| {
             Some((name.clone(), FileAccess::of(&folder.tree.file(name).ok()?).ok()?))
         };
-        // Somebody may remove a file that is written now.
-        let written = changes.written.keys().filter(|_| folder.permissions.mode.is_none());
-        let found = BTreeMap::from_iter(changes.deleted.iter().chain(written).filter_map(access));
+        // Somebody may remove any of the files later.
+        let kept =
+            changes.written.keys().chain(keys.names.iter().filter(|_| folder.tag.is_empty()));
+        let kept = kept.filter(|_| folder.permissions.mode.is_none());
+        let found = BTreeMap::from_iter(changes.deleted.iter().chain(kept).filter_map(access));
         self.private.retain(|name, _| !found.contains_key(name));
         let private = found.into_iter().filter(|(_, it)| it.is_private()).chain(self.private);
         (self.private, self.keys) = (private.take(PRIVATE_MAX).collect(), keys);

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 use tribune_api::json::Base64;
 use tribune_api::kv::KvPair;
-use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, Written};
 use tribune_sync::folder::{Files, Folder, FolderError, Permissions};
 use tribune_sync::folder_prefix;
 
@@ -14,8 +14,8 @@ use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, Difference, SHORT};
 use super::folder::{self, is_hidden};
 use super::requests::{
-    DRY_RUN, PUSH, REASON, Requests, YES, all_flags, confirm, count, failure, left_out, params,
-    with_params,
+    DRY_RUN, PUSH, Params, REASON, Requests, YES, all_flags, confirm, count, failure, left_out,
+    params, with_params,
 };
 use super::{formats, steps};
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -112,7 +112,10 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let requests = Requests::new(console, flags)?;
     let (keys, index) = read_keys(&requests, &prefix)?;
     left_out(console, "Hidden", hidden);
-    let edits = edits(&prefix, &values, &keys, flags.bool("delete"));
+    let deletes = flags.bool("delete");
+    let held = keys.iter().filter(|(name, pair)| is_held(pair) && !values.contains_key(*name));
+    left_out(console, "Of a session", held.filter(|_| deletes).map(|(_, pair)| pair.key.clone()));
+    let edits = edits(&prefix, &values, &keys, deletes);
     if edits.iter().any(|edit| edit.delete) && !flags.bool("all") {
         refuse_sweeping_delete(&prefix, root, &values)?;
     }
@@ -127,7 +130,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let shown = edits.iter().map(|it| (&*it.key, value(it), (!it.delete).then_some(&*it.value.0)));
     difference::show(console, &shown.collect::<Vec<Difference<'_>>>(), SHORT);
     let kept = keys.keys().filter(|name| !values.contains_key(*name)).count();
-    if kept > 0 && !flags.bool("delete") {
+    if kept > 0 && !deletes {
         console.line(&format!("Without a file, and kept without -delete: {}", count(kept, "key")));
     }
     let mut pushed = None;
@@ -135,28 +138,17 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.line("No differences");
     } else if !flags.bool("dry-run") {
         confirm(console, flags, &format!("Write {}?", count(edits.len(), "key")))?;
-        let push = |edits: &[KeyEdit], query: &_| {
-            with_params(requests.client.kv().push(&prefix, edits), query)
-        };
         // If nobody has approved a difference, keys that have no file may change at any time.
-        let is_blind = flags.bool("yes") && !flags.bool("delete");
-        let written = requests.wait(async {
-            match push(&edits, &query).await {
-                Err(error) if is_blind && error.status() == Some(409) => {
-                    query.retain(|(name, _)| *name != "cas");
-                    let all = values.keys().map(|name| edit(&prefix, name, &values, &keys));
-                    push(&all.collect::<Vec<_>>(), &query).await
-                }
-                result => result,
-            }
-        })?;
+        let is_blind = flags.bool("yes") && !deletes;
+        let all = || values.keys().map(|name| edit(&prefix, name, &values, &keys)).collect();
+        let written = send(&requests, &prefix, &edits, query, is_blind.then_some(all))?;
         let keys = count(written.keys, "key");
         if is_in_steps {
             console.line(&format!("Began push {} of {keys} in steps", written.index));
             console.line(&format!("To stop and undo it: tribune kv steps -stop {prefix}"));
             if flags.bool("wait") {
                 steps::follow(console, &requests, &prefix, written.index)?;
-                return require_values(&requests, &prefix, &values);
+                return require_values(&requests, &prefix, &values, deletes);
             }
             console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
             return Ok(());
@@ -166,9 +158,30 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     if flags.bool("wait") && !flags.bool("dry-run") {
         applied::wait(console, &requests, &prefix, pushed, timeout)?;
-        require_values(&requests, &prefix, &values)?;
+        require_values(&requests, &prefix, &values, deletes)?;
     }
     Ok(())
+}
+
+/// After a conflict, `fallback` gives edits that are sent without the condition on the prefix.
+fn send(
+    requests: &Requests,
+    prefix: &str,
+    edits: &[KeyEdit],
+    mut query: Params,
+    fallback: Option<impl FnOnce() -> Vec<KeyEdit>>,
+) -> Result<Written, Failure> {
+    let push =
+        |edits: &[KeyEdit], query: &_| with_params(requests.client.kv().push(prefix, edits), query);
+    requests.wait(async {
+        match (push(edits, &query).await, fallback) {
+            (Err(error), Some(all)) if error.status() == Some(409) => {
+                query.retain(|(name, _)| *name != "cas");
+                push(&all(), &query).await
+            }
+            (result, _) => result,
+        }
+    })
 }
 
 /// Both are more likely a failed build or an empty variable than intended.
@@ -187,8 +200,13 @@ fn refuse_sweeping_delete(prefix: &str, root: &Path, values: &Files) -> Result<(
 }
 
 /// The servers know only the keys that a push has changed, and not the rest of its folder.
-fn require_values(requests: &Requests, prefix: &str, values: &Files) -> Result<(), Failure> {
-    let differing = edits(prefix, values, &read_keys(requests, prefix)?.0, false);
+fn require_values(
+    requests: &Requests,
+    prefix: &str,
+    values: &Files,
+    deletes: bool,
+) -> Result<(), Failure> {
+    let differing = edits(prefix, values, &read_keys(requests, prefix)?.0, deletes);
     let Some(KeyEdit { key, .. }) = differing.first() else { return Ok(()) };
     let why =
         format!("a later write has changed {key:?}, so the nodes no longer match the directory");
@@ -234,9 +252,15 @@ fn edits(
     keys: &BTreeMap<String, KvPair>,
     deletes: bool,
 ) -> Vec<KeyEdit> {
-    let names: BTreeSet<&String> = values.keys().chain(keys.keys().filter(|_| deletes)).collect();
+    let deleted = keys.iter().filter(|(_, pair)| deletes && !is_held(pair)).map(|(name, _)| name);
+    let names: BTreeSet<&String> = values.keys().chain(deleted).collect();
     let differs = |name: &&String| values.get(*name) != keys.get(*name).map(|pair| &pair.value.0);
     names.into_iter().filter(differs).map(|name| edit(prefix, name, values, keys)).collect()
+}
+
+/// If such a key were deleted, a second program could take the lock at once.
+fn is_held(pair: &KvPair) -> bool {
+    !pair.session.is_empty()
 }
 
 /// It needs its key to be as it was read.

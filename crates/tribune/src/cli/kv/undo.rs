@@ -83,21 +83,22 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             |it: &mut KeyDiff| it.before.iter().chain(&it.after).any(|it| !it.session.is_empty());
         left_out(console, "Of a session", keys.extract_if(.., is_held).map(|it| it.key));
     }
+    let mut undone = None;
     if keys.is_empty() {
         console.line("No differences");
-        return Ok(());
+    } else {
+        let back = difference::of_keys(&keys).into_iter().map(|(key, old, new)| (key, new, old));
+        difference::show(console, &Vec::from_iter(back), SHORT);
     }
-    let back = difference::of_keys(&keys).into_iter().map(|(key, old, new)| (key, new, old));
-    difference::show(console, &Vec::from_iter(back), SHORT);
-    if flags.bool("dry-run") {
-        return Ok(());
+    if !keys.is_empty() && !flags.bool("dry-run") {
+        confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
+        let undo = requests.client.kv().undo(key).option("cas", cas);
+        let written = requests.wait(with_params(undo, &of_undo))?;
+        console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
+        undone = Some(written);
     }
-    confirm(console, flags, &format!("Write {}?", count(keys.len(), "key")))?;
-    let undo = requests.client.kv().undo(key).option("cas", cas);
-    let written = requests.wait(with_params(undo, &of_undo))?;
-    console.line(&format!("Wrote {} at index {}", count(written.keys, "key"), written.index));
-    match flags.bool("wait") {
-        true => applied::wait(console, &requests, key, Some(written), timeout),
+    match flags.bool("wait") && !flags.bool("dry-run") {
+        true => applied::wait(console, &requests, key, undone, timeout),
         false => Ok(()),
     }
 }

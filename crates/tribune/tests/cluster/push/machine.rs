@@ -38,6 +38,19 @@ fn a_private_file_stays_private_even_after_its_key_was_deleted() {
 }
 
 #[test]
+fn a_private_file_stays_private_after_somebody_has_removed_it() {
+    let (agent, dir) = (with_keys(&[("password", "1"), ("other", "1")]), temp_dir());
+    let file = dir.path().join("password");
+    sync_once(&agent, 0, dir.path(), &[]);
+    fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+    push(agent.http, "", &[("other", "2")]).unwrap();
+    sync_once(&agent, 0, dir.path(), &[]);
+    fs::remove_file(&file).unwrap();
+    sync_once(&agent, 0, dir.path(), &[]);
+    assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+}
+
+#[test]
 fn a_pid_file_may_be_empty_or_have_more_lines_and_a_condition_needs_a_defined_name() {
     let (agent, dir) = (with_keys(&[("a", "1")]), temp_dir());
     let path = |name: &str| dir.path().join(name);

@@ -4,7 +4,9 @@ use std::fs;
 
 use tribune_testkit::http::request;
 
-use super::{Fleet, assert_has, column, get, push, run};
+use super::{
+    Fleet, assert_has, await_file, await_states, column, finish, get, push, run, send, spawn,
+};
 
 #[test]
 fn an_empty_variable_or_directory_never_means_everything() {
@@ -72,4 +74,38 @@ fn a_restore_saves_what_it_replaces_or_does_not_begin() {
     let versions = get(http, &format!("/v1/kv/app/?history&after={index}"));
     assert_eq!(column(&versions, "Author"), ["127.0.0.1"]);
     assert_has(&versions[0]["Reason"].to_string(), "restore of the backup");
+}
+
+#[test]
+fn a_push_deletes_no_held_lock() {
+    let fleet = Fleet::start(1, "");
+    let http = fleet.servers[0].http;
+    let session = send(http, "PUT", "/v1/session/create", "").expect("a session")["ID"].take();
+    let lock = format!("/v1/kv/app/leader?acquire={}", session.as_str().expect("an id"));
+    assert_eq!(send(http, "PUT", &lock, "1").expect("a lock"), true);
+    let output =
+        run(http, 0, &["kv push", "-yes", "-delete", "app/", &fleet.source(&[("one", "1")])]);
+    assert_has(&output, "Of a session, and left out: app/leader");
+    assert_eq!(get(http, "/v1/kv/app/leader")[0]["Session"], session);
+}
+
+#[test]
+fn a_wait_fails_unless_the_nodes_have_exactly_what_was_meant() {
+    let mut fleet = Fleet::start(1, "");
+    let check = r#"check = ["sh", "-c", "! grep -rq POISON {}"]"#;
+    let http = fleet.add(&[fleet.syncing("a", &format!("{check} {}", fleet.recorder("a")))]);
+    push(http, "", &[("one", "1")]).expect("a push");
+    await_states(http, "", &["current"]);
+
+    // Another key is added while the node runs its command.
+    fs::write(fleet.path("a.held"), "").expect("a file");
+    let source = fleet.source(&[("one", "2")]);
+    let pushing = spawn(http, &["kv push", "-yes", "-delete", "-wait", "app/", &source]);
+    await_file(&fleet.path("a/one"), "2");
+    push(http, "", &[("extra", "1")]).expect("a push");
+    fs::remove_file(fleet.path("a.held")).expect("the file");
+    assert_has(&finish(pushing, 2), "app/extra");
+
+    let index = format!("-index={}", push(http, "", &[("one", "POISON")]).expect("a push"));
+    assert_has(&run(http, 2, &["kv undo", "-yes", "-wait", &index, "app/"]), "No differences");
 }

@@ -4,17 +4,29 @@
 use std::collections::BTreeMap;
 
 use libyaml_safer::{EventData, Parser};
-use regex_lite::Regex;
+use regex_lite::{Captures, Regex};
 use saphyr_parser::{Event, ScalarStyle};
 
 /// The library panics on a tag that is followed by a comma.
-const TAG_WITH_COMMA: &str = r"(^|[\s\[{,:?\u{85}\u{2028}\u{2029}\u{feff}])!\S*,";
+const TAG_WITH_COMMA: &str = r"!\S*,";
+/// Stands in for `!`. It starts a plain string exactly where that would start a tag.
+const MARK: &str = "\u{e000}";
 
 /// The events in the form of the other parser; none after an error.
 pub(super) fn events(text: &str) -> Option<Vec<Event<'static>>> {
-    if Regex::new(TAG_WITH_COMMA).ok()?.is_match(text) {
+    let mark = |found: &Captures<'_>| found[0].replace('!', MARK);
+    let probe = Regex::new(TAG_WITH_COMMA).ok()?.replace_all(text, mark);
+    let is_tag = |event: &Event<'_>| match event {
+        Event::Scalar(value, ScalarStyle::Plain, ..) => value.starts_with(MARK),
+        _ => false,
+    };
+    if probe != text && parse(&probe)?.iter().any(is_tag) {
         return None;
     }
+    parse(text)
+}
+
+fn parse(text: &str) -> Option<Vec<Event<'static>>> {
     // It also panics if a block ends without a line end.
     let (mut parser, text) =
         (Parser::new(), format!("{}\n", text.strip_suffix('\n').unwrap_or(text)));
@@ -47,6 +59,16 @@ pub(super) fn events(text: &str) -> Option<Vec<Event<'static>>> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+
+    #[test]
+    fn an_exclamation_mark_in_a_comment_or_a_string_is_not_a_tag() {
+        for start in ["# !a, b", "m: \"Hello !name, welcome\"", "m: a !b, c", "m: !Ref a"] {
+            assert!(super::events(&format!("{start}\ns:\n  b: [\n  x\n  ]")).is_some(), "{start}");
+        }
+        for text in ["[!a, b]", "[\"a\"!b, c]", "[&a !b, c]", "[!a !b, c]"] {
+            assert!(super::events(text).is_none(), "{text}");
+        }
+    }
 
     proptest! {
         #[test]

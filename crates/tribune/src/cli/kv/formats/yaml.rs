@@ -62,7 +62,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 ));
             }
             Event::Scalar(text, style, anchor, _) => {
-                let is_null = style == ScalarStyle::Plain && ["~", "null"].contains(&&*text);
+                let is_null =
+                    style == ScalarStyle::Plain && ["~", "null", "Null", "NULL"].contains(&&*text);
                 leaves.add(Vec::new(), if is_null { String::new() } else { text.into() })?;
                 anchor
             }
