@@ -17,6 +17,7 @@ use tribune_runtime::clock::wall_ms;
 use tribune_state::Caller;
 
 use crate::audit_notes::{AuditNotes, DENIED, cut};
+use crate::error::MISPLACED_TOKEN;
 use crate::route::Route;
 use crate::wire::mux::clean;
 use crate::{Api, Call, HttpError, access};
@@ -84,7 +85,10 @@ impl AuditedRequest {
             _ => Cow::from(&call.rest[..]),
         };
         let rest = cut(&String::from_utf8_lossy(&rest));
-        let given = |name: &str| Some((name.to_owned(), cut(call.params.find(name)?).into()));
+        let given = |name: &str| {
+            let value = call.params.find(name)?.split(MISPLACED_TOKEN).next()?;
+            Some((name.to_owned(), cut(value).into()))
+        };
         let mut request = AuditedRequest {
             api: api.clone(),
             pattern: route.pattern,

@@ -181,6 +181,9 @@ fn the_standard_output_names_each_changed_key_and_is_never_rotated() {
         eventually(agent.http, "", method, &format!("/v1/{path}"), body);
         agent.process.wait_for_log(&format!("\"names\":[{names}]")).unwrap();
     }
+    let slip = send(agent.http, "", "PUT", "/v1/kv/a?cas=1?token=a-long-secret", "").unwrap();
+    assert!(slip.text().contains("1?token=hidden"), "{}", slip.text());
+    agent.process.wait_for_log(r#""parameters":{"cas":"1"}"#).unwrap();
     let at_agent = |words: &str| format!("{words} -http-addr={}", agent.http);
     run(dir.path(), &format!("{} saved", at_agent("snapshot save")));
     let restores = ["snapshot restore -prefix=a/", "snapshot restore"].map(at_agent);
