@@ -19,8 +19,12 @@ use tribune_watch::Watching;
 
 /// How soon the leader learns of a new token, and a new leader of all.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a refusal, for example by servers of an earlier version.
+/// The pause after a refusal by servers of an earlier version, or one that lasts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// A refusal may be over at any moment during this time, for example while a cluster is recovered.
+const RECOVERY_TIME: Duration = Duration::from_secs(3600);
+/// A restore waits this long for the report of an agent that has just found the leader.
+const REPORT_WAIT: Duration = Duration::from_millis(2500);
 
 /// Never returns.
 pub async fn report(
@@ -29,17 +33,27 @@ pub async fn report(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    let (mut reported, began) = (None, Instant::now());
+    let (mut reported, mut accepted_at) = (None, Instant::now());
     loop {
         let config = configs.borrow().clone();
         let (tokens, term) = (own_tokens(&config, &access, &local).await, cluster.status().term);
+        let mut pause = CHECK_INTERVAL;
+        // The next leader may be that of a new cluster, with the same term.
+        reported.take_if(|_| !cluster.contact().known_leader);
         if reported.replace((tokens.clone(), term)) != reported {
             let signal = Signal::ReportTokens(config.node.name.as_str().into(), tokens);
-            let sent = cluster.signal(signal, access.agent_token()).await;
-            reported.take_if(|_| sent.is_err());
+            if let Err(why) = cluster.signal(signal, access.agent_token()).await {
+                reported = None;
+                let (is_old, time) = (why == ClusterError::UnknownRequest, accepted_at.elapsed());
+                if time > if is_old { RETRY_INTERVAL } else { RECOVERY_TIME } {
+                    pause = RETRY_INTERVAL;
+                }
+            }
         }
-        let is_refused = reported.is_none() && began.elapsed() > RETRY_INTERVAL;
-        sleep(if is_refused { RETRY_INTERVAL } else { CHECK_INTERVAL }).await;
+        if reported.is_some() {
+            accepted_at = Instant::now();
+        }
+        sleep(pause).await;
     }
 }
 
@@ -69,6 +83,7 @@ pub(super) async fn keep(
             rows => rows?.iter().for_each(|row| present.put(Arc::new(row.clone()))),
         }
     }
+    sleep(REPORT_WAIT).await;
     let mut in_use = BTreeSet::from([fingerprint(caller.expose())]);
     match cluster.signal(Signal::Tokens, caller.clone()).await {
         Ok(SignalOutcome::Tokens(of_agents)) => in_use.extend(of_agents),

@@ -98,6 +98,13 @@ impl Claims {
                 .matches_by_depth(|depth| if depth == 1 { self } else { &all }, &Budget::default())
     }
 
+    /// An unknown claim must not be filled in as empty: that could be the name of another grant.
+    fn lacks_variable_of(&self, template: &str) -> bool {
+        let variables = template.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
+        let mut names = variables.map(|(name, _)| name.trim());
+        names.any(|name| self.unknown.iter().any(|path| path.join(".") == name))
+    }
+
     /// Has a valid name for each variable.
     pub fn example(method: &Method) -> Claims {
         let [namespace, name, uid] = ["a"; 3].map(str::to_owned);
@@ -175,6 +182,8 @@ pub(super) fn bind(
     datacenter: &str,
 ) -> Result<Option<Grant>, String> {
     let applies = rule.method.eq_ignore_ascii_case(&method.name)
+        && !claims.lacks_variable_of(&rule.bind_name)
+        && !rule.variable.as_ref().is_some_and(|name| claims.lacks_variable_of(name))
         && selector(rule)?.is_none_or(|filter| {
             unmapped(method, &filter).is_none() && claims.pass(method, &filter)
         });

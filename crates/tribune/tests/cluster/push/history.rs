@@ -15,7 +15,7 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
     let http = fleet.add(&[fleet.node("a")]);
     let first = push(http, "reason=begin", &[("one", "1")]).expect("a push");
     let second = push(http, "reason=more", &[("one", "2"), ("two", "2")]).expect("a push");
-    send(http, "DELETE", "/v1/kv/app/one?reason=gone", "").expect("a delete");
+    send(http, "DELETE", "/v1/kv/app/one?reason=gone?token=misplaced", "").expect("a delete");
 
     let versions = get(http, "/v1/kv/app/one?history");
     assert_eq!(column(&versions, "Reason"), ["gone", "more", "begin"]);
