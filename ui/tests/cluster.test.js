@@ -50,9 +50,15 @@ async function tab(t, path) {
 }
 
 test('an instance of another agent is drained, maintained and deregistered', async (t) => {
-  const page = await tab(t, 'dc1/services/web?node=c2&id=web-1');
-  await page.sees(/last run .* next run /);
   await until('both get requests', async () => (await answers()).size === 2);
+  const page = await tab(t, 'dc1/services/web?node=c2&id=web-1');
+  // A check that has not run yet, or is running, shows only one of the two times.
+  await until('the times of the check', async () => {
+    await page.reload();
+    const times = page.getByText(/last run .* next run /).first();
+    await times.waitFor({ timeout: 10_000 });
+    return true;
+  });
   const act = async (button, confirmation, result) => {
     await page.press(button);
     await page.press(confirmation, 'dialog');

@@ -305,7 +305,13 @@ async fn call_until_end(mut client: Client, answered: Arc<Semaphore>) {
             // The connection had ended before.
             Err(mut error) => {
                 let is_unsent = error.take_message().is_some();
-                assert!(is_unsent, "{:?}", error.into_error());
+                let error = error.into_error();
+                // A stream that crosses the GOAWAY was not processed, and gRPC clients repeat it.
+                let cause = std::error::Error::source(&error).and_then(|it| it.downcast_ref());
+                let is_unprocessed = cause.is_some_and(|it: &h2::Error| {
+                    it.is_go_away() && it.is_remote() && it.reason() == Some(h2::Reason::NO_ERROR)
+                });
+                assert!(is_unsent || is_unprocessed, "{error:?}");
             }
         }
     }
