@@ -177,9 +177,6 @@ impl From<HttpError> for Reply {
     }
 }
 
-/// A script that appends a token to a URL with parameters makes it a part of the last one.
-pub const MISPLACED_TOKEN: &str = "?token=";
-
 /// An error may repeat what the caller sent. It must not put the token into the caller's logs, and
 /// no browser may take it for a page.
 pub fn make_safe(reply: &mut Reply, token: &str) {

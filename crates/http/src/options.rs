@@ -81,18 +81,13 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
 /// # Errors
 /// As [`write()`], and for a long `reason`.
 pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
-    let (client, reason) = (call.transfer.client.to_canonical(), reason(call));
+    let (client, reason) = (call.transfer.client.to_canonical(), call.params.public("reason"));
     if reason.len() > REASON_BYTES_MAX {
         return Err(HttpError::bad(format!("the reason is longer than {REASON_BYTES_MAX} bytes")));
     }
     let address = Some(if client.is_loopback() { config.network.advertise } else { client });
     let note = Some(Box::new(WriteNote { address, reason: reason.to_owned() }));
     Ok(Write { note, ..write(call, config)? })
-}
-
-/// The parameter `reason`. Others can read it later, so it ends before a misplaced token.
-pub fn reason(call: &Call) -> &str {
-    call.params.get("reason").split(crate::error::MISPLACED_TOKEN).next().unwrap_or_default()
 }
 
 /// The datacenter of the parameters, if it is another one.

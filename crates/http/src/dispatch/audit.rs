@@ -17,7 +17,6 @@ use tribune_runtime::clock::wall_ms;
 use tribune_state::Caller;
 
 use crate::audit_notes::{AuditNotes, DENIED, cut};
-use crate::error::MISPLACED_TOKEN;
 use crate::route::Route;
 use crate::wire::mux::clean;
 use crate::{Api, Call, HttpError, access};
@@ -86,8 +85,7 @@ impl AuditedRequest {
         };
         let rest = cut(&String::from_utf8_lossy(&rest));
         let given = |name: &str| {
-            let value = call.params.find(name)?.split(MISPLACED_TOKEN).next()?;
-            Some((name.to_owned(), cut(value).into()))
+            call.params.has(name).then(|| (name.to_owned(), cut(call.params.public(name)).into()))
         };
         let mut request = AuditedRequest {
             api: api.clone(),

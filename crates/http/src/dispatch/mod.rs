@@ -27,7 +27,7 @@ use crate::{Api, Call, HttpError, ROUTES, Reply, access, error};
 /// Answers a request.
 pub async fn answer(api: &Arc<Api>, path: &str, mut call: Call) -> Reply {
     let (gzip, caller) = (accepts_gzip(&call.headers), call.caller.clone());
-    let misplaced = call.query.split_once(error::MISPLACED_TOKEN).map(|(_, rest)| rest.to_owned());
+    let misplaced = call.params.misplaced_token().map(str::to_owned);
     let mut reply = match find_route(api, path, &mut call) {
         Ok((number, route)) if api.security.audit.is_on() => {
             Box::pin(answer_audited(api, number, route, path, call)).await
@@ -37,7 +37,7 @@ pub async fn answer(api: &Arc<Api>, path: &str, mut call: Call) -> Reply {
     };
     if !reply.status.is_success() {
         error::make_safe(&mut reply, caller.expose());
-        if let Some(token) = misplaced.as_ref().and_then(|rest| rest.split('&').next()) {
+        if let Some(token) = &misplaced {
             error::make_safe(&mut reply, token);
         }
     }

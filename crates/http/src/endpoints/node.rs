@@ -21,7 +21,7 @@ use crate::wire::reply::TYPE_JSON;
 use crate::{Api, Call, HttpError, Reply, access, options, relay};
 
 pub async fn maintain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (enable, reason) = (enable(&call)?, crate::options::reason(&call).to_owned());
+    let (enable, reason) = (enable(&call)?, call.params.public("reason").to_owned());
     run(&api, &call, NodeWork::Maintain { enable, reason }).await
 }
 

@@ -30,6 +30,16 @@ impl Params {
         self.find(name).unwrap_or_default()
     }
 
+    /// The same for a value that others can read later: it ends before a misplaced token.
+    pub fn public(&self, name: &str) -> &str {
+        split_at_token(self.get(name)).0
+    }
+
+    /// A script that appends `?token=` to a URL with parameters makes it a part of the last one.
+    pub fn misplaced_token(&self) -> Option<&str> {
+        self.0.iter().find_map(|(_, value)| split_at_token(value).1)
+    }
+
     /// True if `name` is present, with or without a value.
     pub fn has(&self, name: &str) -> bool {
         self.find(name).is_some()
@@ -76,6 +86,15 @@ impl Params {
     }
 }
 
+fn split_at_token(value: &str) -> (&str, Option<&str>) {
+    const NAME: &str = "token=";
+    let split = value.match_indices('?').find_map(|(at, _)| {
+        let (name, token) = value.get(at + 1..)?.split_at_checked(NAME.len())?;
+        name.eq_ignore_ascii_case(NAME).then_some((value.get(..at)?, Some(token)))
+    });
+    split.unwrap_or((value, None))
+}
+
 /// The characters that Go escapes in a query.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
@@ -98,7 +117,8 @@ pub fn shown_target(path: &str, query: &str) -> String {
         let name = pair.split('=').next().unwrap_or_default();
         let is_secret = |name: String| name == "accessor" || name.to_lowercase().contains("token");
         // A client may put `?` or `;` in place of `&`.
-        match decode_plus(name).is_none_or(is_secret) || pair.contains("token=") {
+        let has_token = |pair: String| pair.to_lowercase().contains("token=");
+        match decode_plus(name).is_none_or(is_secret) || decode_plus(pair).is_none_or(has_token) {
             true => target.extend([name, "=", HIDDEN]),
             false => target.push_str(pair),
         }
@@ -172,6 +192,14 @@ mod tests {
     }
 
     #[test]
+    fn a_misplaced_token_is_found_in_any_spelling() {
+        for query in ["a=why??token=s3&b", "a=why??Token=s3", "a=why%3F%3Ftoken%3D%733"] {
+            let params = Params::parse(query);
+            assert_eq!((params.public("a"), params.misplaced_token()), ("why?", Some("s3")));
+        }
+    }
+
+    #[test]
     fn encoding_sorts_by_name_and_escapes() {
         for (query, expected) in
             [("recurse&cas=1", "cas=1&recurse="), ("k=a b&j=%26%2F", "j=%26%2F&k=a+b")]
@@ -188,6 +216,7 @@ mod tests {
             ("/v1/kv/a", "token=s3", "/v1/kv/a?token=<hidden>"),
             ("/v1/kv/a", "raw&t%6Fken=s3&x=1", "/v1/kv/a?raw&t%6Fken=<hidden>&x=1"),
             ("/v1/kv/a", "x;token=s3", "/v1/kv/a?x;token=<hidden>"),
+            ("/v1/kv/a", "cas=1%3FToken%3Ds3", "/v1/kv/a?cas=<hidden>"),
             ("/v1/acl/info/s3", "", "/v1/acl/info/<hidden>"),
             ("/v1/acl/tokens", "policy=a", "/v1/acl/tokens?policy=a"),
         ] {

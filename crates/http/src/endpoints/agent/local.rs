@@ -191,7 +191,7 @@ async fn maintain(
     call: &Call,
     service: Option<ServiceId>,
 ) -> Result<Reply, HttpError> {
-    let (enable, reason) = (enable(call)?, crate::options::reason(call).to_owned());
+    let (enable, reason) = (enable(call)?, call.params.public("reason").to_owned());
     let token = sync_token(api, &call.caller, "");
     change(api, &call.caller, local, Request::Maintain { service, enable, reason, token }).await
 }
