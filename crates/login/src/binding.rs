@@ -14,6 +14,7 @@ use super::method::MethodConfig;
 use super::{Method, jwt};
 
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
+const MAPS: &[&str] = &["value", "list"];
 
 /// What selectors and names can use.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -93,7 +94,7 @@ impl Claims {
             self.unknown.iter().any(|it| it.iter().zip(path).all(|(one, other)| one == other))
         };
         let all = self.completed(method);
-        !filter.selectors().iter().any(is_unknown)
+        !filter.selectors(MAPS).iter().any(is_unknown)
             && filter
                 .matches_by_depth(|depth| if depth == 1 { self } else { &all }, &Budget::default())
     }
@@ -205,7 +206,7 @@ fn unmapped(method: &Method, filter: &Filter) -> Option<String> {
         };
         path.get(1).is_none_or(|name| mappings.values().any(|to| to == name))
     };
-    filter.selectors().into_iter().find(|path| !is_mapped(path)).map(|path| path.join("."))
+    filter.selectors(MAPS).into_iter().find(|path| !is_mapped(path)).map(|path| path.join("."))
 }
 
 fn grant(

@@ -96,18 +96,18 @@ pub(super) async fn finish(
     if text(&claims, "/nonce") != state.nonce {
         return Err("the ID token belongs to another login".to_owned());
     }
-    let mut is_complete = true;
-    if let Ok(endpoint) = at("/userinfo_endpoint")
-        && let Err(why) = add_userinfo(&endpoint, text(&tokens, "/access_token"), &mut claims).await
-    {
-        // AD FS and Entra ID refuse an access token that is for the application itself.
-        is_complete = false;
-        if !Claims::mapped(method, &claims, is_complete)?.unknown.is_empty() {
-            endpoint.report(&why);
-        }
+    let mut refusal = None;
+    if let Ok(endpoint) = at("/userinfo_endpoint") {
+        let added = add_userinfo(&endpoint, text(&tokens, "/access_token"), &mut claims).await;
+        refusal = added.err().map(|why| (endpoint, why));
     }
     if config.logs_claims {
         tracing::debug!(method = method.name, %claims, "the claims of a login");
+    }
+    let claims = Claims::mapped(method, &claims, refusal.is_none())?;
+    // AD FS and Entra ID refuse an access token that is for the application itself.
+    if let Some((endpoint, why)) = refusal.filter(|_| !claims.unknown.is_empty()) {
+        endpoint.report(&why);
     }
     let logout = Some(&*config.logout_url)
         .filter(|url| !url.is_empty())
@@ -116,11 +116,7 @@ pub(super) async fn finish(
     let logout_url =
         url(logout, &[("client_id", &config.client_id), ("post_logout_redirect_uri", back)])
             .unwrap_or_default();
-    Ok(Identity {
-        claims: Claims::mapped(method, &claims, is_complete)?,
-        meta: state.meta,
-        logout_url,
-    })
+    Ok(Identity { claims, meta: state.meta, logout_url })
 }
 
 /// Adds the claims that the ID token lacks.

@@ -54,14 +54,20 @@ impl Filter {
         Ok(Filter(Arc::new(Inner { text: text.to_owned(), model, program })))
     }
 
-    /// The fields that it compares, each as its path.
-    pub fn selectors(&self) -> Vec<Vec<String>> {
+    /// The fields that it compares, each as its path. `key in map` counts as `map.key`, for the
+    /// maps at the top with these names.
+    pub fn selectors(&self, maps: &[&str]) -> Vec<Vec<String>> {
         let (mut open, mut found) = (Vec::from_iter(parse::parse(&self.0.text)), Vec::new());
         while let Some(expression) = open.pop() {
             match expression {
                 Expression::Or(all) | Expression::And(all) => open.extend(all),
                 Expression::Not(inner) => open.push(*inner),
-                Expression::Test(test) => found.push(test.selector),
+                Expression::Test(mut test) => {
+                    let is_map = matches!(&test.selector[..], [name] if maps.contains(&&**name));
+                    let is_key = is_map && test.operator == parse::Operator::In;
+                    test.selector.extend(is_key.then_some(test.value));
+                    found.push(test.selector);
+                }
             }
         }
         found

@@ -400,6 +400,7 @@ fn each_operator_handles_absent_null_and_empty_claims() {
     let rules = [
         ("x in value", "--++"),
         ("x not in value", "++--"),
+        ("typo not in value", "----"),
         ("x in list", "--++"),
         ("value is empty", "++--"),
         ("value.x == a", "---+"),
