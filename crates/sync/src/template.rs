@@ -131,10 +131,23 @@ fn environment(
          attribute: Option<&str>,
          more: Kwargs| {
             require_defined(state, value)?;
+            if let Some(path) = attribute.or(more.peek("attribute")?) {
+                value
+                    .try_iter()?
+                    .try_for_each(|item| require_defined(state, &field(item, path)?))?;
+            }
             filters::join(state, value, joiner, attribute, more)
         },
     );
     Ok(environment)
+}
+
+/// Follows a path such as `meta.zone` or `tags.0`.
+fn field(item: Value, path: &str) -> Result<Value, Error> {
+    path.split('.').try_fold(item, |value, name| match name.parse() {
+        Ok(index) => value.get_item_by_index(index),
+        Err(_) => value.get_attr(name),
+    })
 }
 
 /// Checks the items of lists and maps too.
@@ -233,6 +246,7 @@ mod tests {
             ("{{ typo }}", "undefined"),
             ("{{ {'a': [keys.typo]} | tojson }}", "undefined"),
             ("{{ ['a', keys.typo] | join(',') }}", "undefined"),
+            ("{{ [{'a': 1}] | join(',', attribute='typo') }}", "undefined"),
             ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
             (&format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
             (&format!("{forever}{}{{% endfor %}}{{% endfor %}}", "x".repeat(999)), "32 MiB"),
