@@ -44,10 +44,7 @@ pub async fn report(
             let signal = Signal::ReportTokens(config.node.name.as_str().into(), tokens);
             if let Err(why) = cluster.signal(signal, access.agent_token()).await {
                 reported = None;
-                let (is_old, time) = (why == ClusterError::UnknownRequest, accepted_at.elapsed());
-                if time > if is_old { RETRY_INTERVAL } else { RECOVERY_TIME } {
-                    pause = RETRY_INTERVAL;
-                }
+                pause = retry_pause(&why, accepted_at.elapsed());
             }
         }
         if reported.is_some() {
@@ -55,6 +52,12 @@ pub async fn report(
         }
         sleep(pause).await;
     }
+}
+
+fn retry_pause(why: &ClusterError, failing_for: Duration) -> Duration {
+    let is_old_server = *why == ClusterError::UnknownRequest;
+    let patience = if is_old_server { RETRY_INTERVAL } else { RECOVERY_TIME };
+    if failing_for > patience { RETRY_INTERVAL } else { CHECK_INTERVAL }
 }
 
 async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local) -> Vec<u64> {
@@ -91,4 +94,17 @@ pub(super) async fn keep(
         Err(error) => return Err(error),
     }
     Ok(Some(keep_needed(&present, restored, &in_use)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_repeated_within_the_wait_of_a_restore_until_the_refusal_lasts() {
+        let minute = Duration::from_secs(60);
+        assert!(2 * retry_pause(&ClusterError::NoLeader, minute) < REPORT_WAIT);
+        assert_eq!(retry_pause(&ClusterError::NoLeader, 61 * minute), RETRY_INTERVAL);
+        assert_eq!(retry_pause(&ClusterError::UnknownRequest, minute), RETRY_INTERVAL);
+    }
 }

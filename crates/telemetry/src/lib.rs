@@ -6,12 +6,10 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
-mod collectors;
 mod filter;
-
 mod prometheus;
-
 mod statsd;
+mod statsd_sender;
 mod summary;
 
 use std::sync::{Arc, PoisonError, RwLock};
@@ -26,9 +24,9 @@ use tribune_config::runtime::TelemetryConfig;
 use tribune_host::unix_time;
 use tribune_runtime::metrics::{INTERVAL, Registry, Snapshot};
 
-pub use self::collectors::Collector;
 use self::filter::Filter;
 use self::statsd::Dialect;
+pub use self::statsd_sender::Collector;
 
 /// At the end of the agent, collectors get their last metrics within this time, or not at all.
 const END_TIME_MAX: Duration = Duration::from_secs(1);

@@ -97,9 +97,8 @@ fn choice(row: &Row, value: &Json, findings: &mut Findings) {
 
 /// Refuses settings that are to keep others out, and that this release does not have.
 fn guards(settings: &Settings, findings: &mut Findings) {
+    let ui = format!("/{}/", settings.get::<String>("ui_config.content_path").trim_matches('/'));
     for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
-        let ui =
-            format!("/{}/", settings.get::<String>("ui_config.content_path").trim_matches('/'));
         let overlaps = |start: &str| path.starts_with(start) || start.starts_with(&path);
         let advice = match path.as_str() {
             "" => continue,

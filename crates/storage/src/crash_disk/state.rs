@@ -24,7 +24,6 @@ pub struct DiskState {
     /// True while the server writes a snapshot or the agent saves its registrations. Set by the
     /// world.
     pub is_writing_file: bool,
-    calls: u64,
 }
 
 /// A change of names that is not durable yet.
@@ -143,13 +142,7 @@ impl DiskState {
             stats: DiskStats::default(),
             stats_during: DiskStats::default(),
             is_writing_file: false,
-            calls: 0,
         }
-    }
-
-    /// The number of calls so far.
-    pub fn calls(&self) -> u64 {
-        self.calls
     }
 
     /// The sum of all file lengths.
@@ -231,7 +224,6 @@ impl DiskState {
 
     /// Counts a call, and fails it if a fault occurs.
     fn enter(&mut self, call: Call, what: &'static str, name: &str) -> Result<(), DiskError> {
-        self.calls += 1;
         match self.faults.planned.as_mut().filter(|_| call != Call::Read) {
             None | Some(Fault::IgnoredSyncs) => {}
             Some(Fault::ReadOnly) => return Err(DiskError::ReadOnly),

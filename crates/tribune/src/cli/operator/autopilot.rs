@@ -47,7 +47,7 @@ Changes settings of autopilot. Settings that you omit are left unchanged.
     flags: &[
         Flag::bool("cleanup-dead-servers", "Remove servers that are gone and have a replacement."),
         Flag::text("last-contact-threshold", "A server that is silent for longer is unhealthy."),
-        Flag::count("max-trailing-logs", "A server more log entries behind is unhealthy."),
+        Flag::count("max-trailing-logs", "How many log entries a healthy server may lag."),
         Flag::count("min-quorum", "The minimum number of running voters to keep."),
         Flag::text(
             "server-stabilization-time",
