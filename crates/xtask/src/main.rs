@@ -49,9 +49,9 @@ enum Task {
     Tidy,
     /// Check the format and the style, and run clippy and rustdoc
     Lint {
-        /// Skip clippy, because the build has run it
+        /// Skip clippy and rustdoc, because the build and the tests have run them
         #[arg(long)]
-        no_clippy: bool,
+        style_only: bool,
     },
     /// Check the licences and advisories of the dependencies
     Supply,
@@ -89,7 +89,13 @@ fn main() -> ExitCode {
         Task::Verify { without_simulation } => steps::verify(!without_simulation),
         Task::Fix => steps::fix(),
         Task::Tidy => tidy::run(),
-        Task::Lint { no_clippy } => steps::lint(!no_clippy),
+        Task::Lint { style_only } => {
+            if style_only {
+                steps::style()
+            } else {
+                steps::lint()
+            }
+        }
         Task::Supply => supply::run(),
         Task::Frozen(options) => frozen::run(&options),
         Task::Compat(options) => compat::run(&options),

@@ -12,7 +12,7 @@ use crate::{isolate, sim, tidy, workspace};
 /// The lints and tests of the whole workspace, and a minute of simulation.
 pub fn verify(simulate: bool) -> Result<()> {
     let before = tree_state();
-    lint(true)?;
+    lint()?;
     let mut tests = workspace::cargo();
     tests.args(["test", "--quiet", "--no-fail-fast"]).env("INSTA_UPDATE", "no");
     workspace::step("tests", &mut tests)?;
@@ -28,25 +28,29 @@ pub fn verify(simulate: bool) -> Result<()> {
 }
 
 /// All checks that run no code. Rustdoc reads only the client and its types, as users do.
-pub fn lint(runs_clippy: bool) -> Result<()> {
-    check_format()?;
-    tidy::run()?;
-    if runs_clippy {
-        workspace::step("clippy", &mut clippy())?;
-    }
+pub fn lint() -> Result<()> {
+    style()?;
+    workspace::step("clippy", &mut clippy(&[]))?;
     let mut docs = workspace::cargo();
     docs.args(["doc", "--quiet", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
     docs.args(["--package=tribune-api", "--package=tribune-client"]);
     workspace::step("rustdoc", &mut docs)
 }
 
+pub fn style() -> Result<()> {
+    check_format().and_then(|()| tidy::run())
+}
+
 pub fn check_format() -> Result<()> {
     workspace::step("format", formatter().arg("--check")).context("run `cargo xtask fix`")
 }
 
-pub fn clippy() -> Command {
+/// Without packages, it reads all.
+pub fn clippy(packages: &[&str]) -> Command {
     let mut clippy = workspace::cargo();
-    clippy.args(["clippy", "--quiet", "--all-targets", "--", "-D", "warnings"]);
+    clippy.args(["clippy", "--quiet", "--all-targets"]);
+    clippy.args(packages.iter().map(|name| format!("--package={name}")));
+    clippy.args(["--", "-D", "warnings"]);
     clippy
 }
 

@@ -63,6 +63,16 @@ pub fn select<'a>(packages: &'a [Package], files: &[&str]) -> Selection<'a> {
     selection
 }
 
+/// The packages that contain these files. A file that configures the build is in all of them.
+pub fn linted<'a>(packages: &'a [Package], files: &[&str]) -> Vec<&'a str> {
+    let contains = |package: &Package, file: &&str| match owner(packages, file) {
+        Some(owner) => owner.name == package.name,
+        None => !is_outside_the_build(file),
+    };
+    let changed = packages.iter().filter(|package| files.iter().any(|it| contains(package, it)));
+    changed.map(|package| &*package.name).collect()
+}
+
 /// True if a test runs the commands in this file.
 pub fn is_page(file: &str) -> bool {
     READERS.iter().any(|(path, _, tests)| *tests == "pages::" && file.starts_with(path))
@@ -70,10 +80,8 @@ pub fn is_page(file: &str) -> bool {
 
 /// The packages whose code or tests contain this file.
 fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
-    let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
-    let path = workspace::root().join(if is_embedded { "crates/http" } else { file });
-    let Some(owner) = packages.iter().find(|package| path.starts_with(package.folder())) else {
-        let is_known = file.ends_with(".md") || NOT_RUST.iter().any(|path| file.starts_with(path));
+    let Some(owner) = owner(packages, file) else {
+        let is_known = is_outside_the_build(file);
         return packages.iter().filter(|_| !is_known).map(|package| &*package.name).collect();
     };
     let mut found = vec![owner.name.as_str()];
@@ -87,6 +95,16 @@ fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
         found.push(&user.name);
     }
     found
+}
+
+fn owner<'a>(packages: &'a [Package], file: &str) -> Option<&'a Package> {
+    let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
+    let path = workspace::root().join(if is_embedded { "crates/http" } else { file });
+    packages.iter().find(|package| path.starts_with(package.folder()))
+}
+
+fn is_outside_the_build(file: &str) -> bool {
+    file.ends_with(".md") || NOT_RUST.iter().any(|path| file.starts_with(path))
 }
 
 /// Tests that read files outside their package: the start of the path, the package, the tests.
@@ -128,6 +146,13 @@ mod tests {
             ("tribune-xtask", "none"),
         ];
         all.map(package).into()
+    }
+
+    #[test]
+    fn only_changed_packages_are_linted() {
+        let packages = packages();
+        assert_eq!(linted(&packages, &["crates/state/src/lib.rs", "README.md"]), ["tribune-state"]);
+        assert_eq!(linted(&packages, &["clippy.toml"]).len(), packages.len());
     }
 
     #[test]

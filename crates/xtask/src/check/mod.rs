@@ -5,12 +5,14 @@ mod affected;
 mod programs;
 
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, mpsc};
+use std::thread;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 
-use self::affected::Package;
+use self::affected::{Package, Selection};
 use self::programs::TestProgram;
 use crate::{parallel, steps, tidy, workspace};
 
@@ -33,21 +35,7 @@ pub fn run(options: &Options) -> Result<()> {
     println!("check: testing {}", Vec::from_iter(selection.keys().copied()).join(", "));
     let style: [fn() -> Result<()>; 2] = [steps::check_format, tidy::run];
     parallel::map(&style, 2, |check| check()).into_iter().collect::<Result<()>>()?;
-    let mut programs = TestProgram::build(&packages, &selection).context("the build failed")?;
-    println!("check: built after {:.0?}", started.elapsed());
-
-    // The tests with real processes mostly wait, so they start first, next to all the rest.
-    programs.sort_by_key(|program| program.name != "cluster");
-    let mut jobs: Vec<Job<'_>> = programs.iter().map(Job::Tests).collect();
-    jobs.insert(jobs.len().min(1), Job::Clippy);
-    jobs.extend(programs.iter().any(|program| program.has_examples).then_some(Job::Examples));
-    if files.iter().any(|file| affected::is_page(file)) {
-        match PAGE_PROGRAMS.into_iter().find(|name| !is_installed(name)) {
-            Some(name) => println!("check: some pages are not tested: {name} is not installed"),
-            None => jobs.extend(programs.first().map(Job::IgnoredPages)),
-        }
-    }
-    let results = parallel::map(&jobs, parallel::cores() + 1, Job::run);
+    let results = build_and_test(&packages, &selection, &files);
     let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     let failed: Vec<_> = failed.iter().map(|error| format!("{error:#}")).collect();
     ensure!(failed.is_empty(), "{}", failed.join("; "));
@@ -58,6 +46,58 @@ pub fn run(options: &Options) -> Result<()> {
     }
     println!("check: passed in {:.0?}", started.elapsed());
     Ok(())
+}
+
+/// Runs each test program as soon as it is built: the build alone leaves the processors idle.
+fn build_and_test(
+    packages: &[Package],
+    selection: &Selection<'_>,
+    files: &[&str],
+) -> Vec<Result<()>> {
+    let (queue, queued) = mpsc::channel::<Job<'_>>();
+    let queued = Mutex::new(queued);
+    let next = || queued.lock().ok()?.recv().ok();
+    thread::scope(|scope| {
+        let work = || std::iter::from_fn(next).map(|job| job.run()).collect::<Vec<_>>();
+        let mut workers: Vec<_> = (0..parallel::cores()).map(|_| scope.spawn(work)).collect();
+        let (mut later, mut has_examples) = (Vec::new(), false);
+        let built = TestProgram::build(packages, selection, |program| {
+            has_examples |= program.has_examples;
+            if program.name == "cluster" {
+                later.extend(tests_pages(files).then(|| Job::IgnoredPages(program.clone())));
+                // The tests with real processes mostly wait, so they run next to all the rest.
+                workers.push(scope.spawn(|| vec![Job::Tests(program).run()]));
+            } else {
+                let _ = queue.send(Job::Tests(program));
+            }
+        });
+        drop(queue);
+        let mut results = vec![built.context("the build failed")];
+        if results.iter().all(Result::is_ok) {
+            let linted = affected::linted(packages, files);
+            later.extend((!linted.is_empty()).then_some(Job::Clippy(linted)));
+            later.extend(has_examples.then_some(Job::Examples));
+            results.extend(later.iter().rev().map(Job::run));
+        } else {
+            std::iter::from_fn(next).for_each(drop);
+        }
+        let joined = workers.into_iter().map(thread::ScopedJoinHandle::join);
+        let panicked = |_| vec![Err(anyhow!("a check has panicked"))];
+        results.extend(joined.flat_map(|results| results.unwrap_or_else(panicked)));
+        results
+    })
+}
+
+/// True if a page has changed, and its commands can run here.
+fn tests_pages(files: &[&str]) -> bool {
+    if !files.iter().any(|file| affected::is_page(file)) {
+        return false;
+    }
+    let missing = PAGE_PROGRAMS.into_iter().find(|name| !is_installed(name));
+    if let Some(name) = missing {
+        println!("check: some pages are not tested: {name} is not installed");
+    }
+    missing.is_none()
 }
 
 /// Each path ends with a zero byte. A moved file counts in both places.
@@ -73,9 +113,9 @@ fn is_installed(program: &str) -> bool {
 }
 
 enum Job<'a> {
-    Tests(&'a TestProgram<'a>),
-    IgnoredPages(&'a TestProgram<'a>),
-    Clippy,
+    Tests(TestProgram<'a>),
+    IgnoredPages(TestProgram<'a>),
+    Clippy(Vec<&'a str>),
     Examples,
 }
 
@@ -84,7 +124,7 @@ impl Job<'_> {
         match self {
             Job::Tests(program) => (&program.name, program.command(program.filters)),
             Job::IgnoredPages(program) => ("pages", program.command(&["--ignored", "pages::"])),
-            Job::Clippy => ("clippy", steps::clippy()),
+            Job::Clippy(packages) => ("clippy", steps::clippy(packages)),
             Job::Examples => {
                 let mut cargo = workspace::cargo();
                 cargo.args(["test", "--quiet", "--doc"]);
@@ -96,9 +136,12 @@ impl Job<'_> {
     /// Prints one line, or all output after a failure.
     fn run(&self) -> Result<()> {
         let ((name, mut command), started) = (self.name_and_command(), Instant::now());
+        // Real processes have real deadlines: the unit tests give way to them.
+        let is_urgent = !matches!(self, Job::Tests(_)) || name == "cluster";
+        if !is_urgent {
+            command.env("RUST_TEST_THREADS", parallel::cores().to_string());
+        }
         let mut output = || command.stdin(Stdio::null()).output();
-        // Real processes have real deadlines, and clippy takes longest: the rest gives way to them.
-        let is_urgent = ["cluster", "pages", "clippy"].contains(&name);
         let output = if is_urgent { output() } else { parallel::in_background(output) };
         let output = output.with_context(|| format!("cannot start {name}"))?;
         let text = String::from_utf8_lossy(&output.stdout);

@@ -3,16 +3,19 @@
 //! `cargo test --package` would choose other features and build the libraries again, and it runs
 //! one program at a time.
 
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::affected::{Package, Selection};
 use crate::workspace;
 
 /// Some tests of one test program.
+#[derive(Clone)]
 pub struct TestProgram<'a> {
     pub name: String,
     /// True if its package has examples that rustdoc tests.
@@ -23,12 +26,19 @@ pub struct TestProgram<'a> {
 }
 
 impl<'a> TestProgram<'a> {
-    /// Builds what is out of date, and returns the selected programs.
-    pub fn build(packages: &'a [Package], selection: &'a Selection<'_>) -> Result<Vec<Self>> {
+    /// Builds what is out of date, and passes on each selected program when it is ready.
+    ///
+    /// # Errors
+    /// Also for a warning, since clippy reads only the packages that have changed.
+    pub fn build(
+        packages: &'a [Package],
+        selection: &'a Selection<'_>,
+        mut ready: impl FnMut(Self),
+    ) -> Result<()> {
         let mut cargo = workspace::cargo();
-        cargo.args(["test", "--quiet", "--no-run", "--message-format=json-render-diagnostics"]);
-        let messages = workspace::output(cargo.stderr(Stdio::inherit()))?;
-        let selected = |message: Value| {
+        cargo.args(["test", "--quiet", "--no-run", "--message-format=json"]);
+        let mut cargo = cargo.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+        let selected = |message: &Value| {
             let path =
                 message["executable"].as_str().filter(|_| message["profile"]["test"] == true);
             let manifest = message["manifest_path"].as_str()?;
@@ -41,8 +51,19 @@ impl<'a> TestProgram<'a> {
                 filters: selection.get(package.name.as_str())?,
             })
         };
-        let messages = messages.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?;
-        Ok(messages.into_iter().filter_map(selected).collect())
+        let mut complaints = BTreeSet::new();
+        for line in BufReader::new(cargo.stdout.take().context("no output")?).lines() {
+            let message: Value = serde_json::from_str(&line?)?;
+            // A library and its tests report the same.
+            if let Some(text) = message["message"]["rendered"].as_str()
+                && complaints.insert(text.to_owned())
+            {
+                eprint!("{text}");
+            }
+            selected(&message).into_iter().for_each(&mut ready);
+        }
+        ensure!(cargo.wait()?.success() && complaints.is_empty(), "see the messages above");
+        Ok(())
     }
 
     /// The command that runs it as cargo does.
