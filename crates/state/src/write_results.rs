@@ -255,10 +255,18 @@ mod tests {
                 process.mark_dropped(sequence);
                 model[usize::try_from(sequence).unwrap()] = true;
                 prop_assert!(process.dropped.len() <= RANGES_MAX);
-                for (sequence, is_dropped) in (0..).zip(model) {
-                    let is_known = is_dropped || sequence <= process.answered;
-                    prop_assert_eq!(process.contains(sequence), is_known);
+                // The whole set at each step, without a search for each number.
+                let mut known = [false; 400];
+                let index = |sequence: u64| usize::try_from(sequence).unwrap();
+                for (first, last) in &process.dropped {
+                    known[index(*first)..=index(*last)].fill(true);
                 }
+                let after = index(process.answered) + 1;
+                prop_assert_eq!(&known[after..], &model[after..]);
+            }
+            for (sequence, is_dropped) in (0..).zip(model) {
+                let is_known = is_dropped || sequence <= process.answered;
+                prop_assert_eq!(process.contains(sequence), is_known);
             }
         }
     }

@@ -26,6 +26,8 @@ use crate::{Api, Call, Reply};
 
 /// Loaded once, because some tests start thousands of agents.
 static DEFAULT_CONFIG: LazyLock<Arc<RuntimeConfig>> = LazyLock::new(|| config(""));
+static POOL_CONFIG: LazyLock<Arc<RuntimeConfig>> =
+    LazyLock::new(|| config("ports { serf_lan = -1 }"));
 
 /// The parts of a running agent, with a log without readers.
 pub fn parts() -> AgentParts {
@@ -36,7 +38,7 @@ pub fn parts_of(reload: mpsc::Sender<ReloadRequest>) -> AgentParts {
     // One log for all: it has a thread of its own.
     static LOG: OnceLock<Log> = OnceLock::new();
     let log = LOG.get_or_init(|| log("info")).clone();
-    let telemetry = Telemetry::new(Registry::new(), &config("").telemetry, "machine");
+    let telemetry = Telemetry::new(Registry::new(), &DEFAULT_CONFIG.telemetry, "machine");
     AgentParts {
         membership: Membership { node_id: String::new(), lan: pool(), wan: Arc::default() },
         security: Security::default(),
@@ -52,8 +54,7 @@ pub fn log(level: &str) -> Log {
 
 /// A gossip pool with only this agent.
 pub fn pool() -> Arc<LanPool> {
-    let config = config("ports { serf_lan = -1 }");
-    Arc::new(LanPool::start(&config, &Identity::fresh(None), None).unwrap())
+    Arc::new(LanPool::start(&POOL_CONFIG, &Identity::fresh(None), None).unwrap())
 }
 
 pub fn api(hcl: &str) -> Arc<Api> {

@@ -235,11 +235,11 @@ fn a_service_keeps_its_own_index_when_others_change() {
 #[test]
 fn a_read_that_shows_the_checks_of_a_node_too_often_is_refused() {
     let mut world = World::default();
-    let checks = (0..1_500).map(|n| check(&format!("c{n}"), "", "passing")).collect();
-    world.done(register(node("a"), None, checks));
     for n in 0..1_400 {
         world.done(register(node("a"), Some(service(&format!("s{n}"), "s", n)), Vec::new()));
     }
+    let checks = (0..1_500).map(|n| check(&format!("c{n}"), "", "passing")).collect();
+    world.done(register(node("a"), None, checks));
     assert_eq!(world.ask(of("s")).1, "too costly");
     assert_eq!(world.ask(Catalog::Dump.into()).1, "too costly");
     world.done(register(node("b"), Some(service("", "other", 1)), Vec::new()));

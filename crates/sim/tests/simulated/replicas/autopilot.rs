@@ -116,6 +116,7 @@ fn a_server_that_lacks_entries_is_unhealthy() {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn the_level_rises_when_the_last_server_is_upgraded() {
     let mut cluster = Cluster::new(5, 3, true);
     let old = 2;

@@ -71,6 +71,7 @@ fn transfer(cluster: &mut Cluster, server: u64, to: Option<u64>) -> SignalOutcom
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn leadership_moves_when_any_server_is_asked() {
     for servers in [3, 5] {
         let mut cluster = cluster(servers);
@@ -158,6 +159,7 @@ fn a_server_that_could_not_leave_before_its_next_start_stays() {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_leaves_is_removed_and_returns_after_its_next_start() {
     for servers in [3, 5] {
         // A follower, and then the leader.
@@ -210,6 +212,7 @@ fn only_a_server_that_is_gone_can_be_forced_to_leave() {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_an_operator_removed_disturbs_nobody_and_needs_new_data() {
     let mut cluster = cluster(3);
     cluster.is_writing = true;
