@@ -123,7 +123,8 @@ impl AgentAccess {
             private_file::write(file, &serde_json::to_vec(&of_api)?)?;
         }
         let secret = |kind| of_api.get(kind).or(of_config.get(kind)).map_or("", Credential::expose);
-        let [default, agent, files, dns, recovery, _] = KINDS.map(secret).map(Caller::from);
+        let [default, agent, files, dns, recovery, replication] =
+            KINDS.map(secret).map(Caller::from);
         // A server holds all data anyway, so it needs no token for its own node.
         let agent = if self.is_server && self.resolver.settings.is_enabled {
             Caller::Server
@@ -131,7 +132,7 @@ impl AgentAccess {
             agent.or(&self.node_token)
         };
         let dns = if default.is_anonymous() { dns.or(&self.node_token) } else { dns };
-        let new = AgentTokens { default, agent, files, dns, recovery };
+        let new = AgentTokens { default, agent, files, dns, recovery, replication };
         self.tokens.send_if_modified(|tokens| std::mem::replace(tokens, new.clone()) != new);
         *secrets = (of_config, of_api);
         Ok(())

@@ -1,36 +1,41 @@
-//! Writes the network coordinate of this agent's node. Gossip will measure it; until then the node
-//! is at the origin, like the first member of a pool.
-//! It writes nothing if the node has a coordinate, so that one from a client stays.
+//! Writes the measured network coordinate of this agent's node to the catalog.
+//! It writes only if the node has moved, so a quiet cluster stays quiet.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
-use tribune_runtime::Cluster;
+use tribune_http::Api;
 use tribune_runtime::cluster::{Read, Signal};
-use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
+use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::{NodeName, query};
 
-/// How often the agent checks its coordinate.
+/// How often the agent checks its coordinate, in a small pool.
 ///
 /// Source: Consul 2.1 documentation, "Agent configuration reference",
-/// `sync_coordinate_interval_min`.
-const PERIOD: Duration = Duration::from_secs(15);
+/// `sync_coordinate_interval_min` and `sync_coordinate_rate_target`.
+const PERIOD_MIN: Duration = Duration::from_secs(15);
+/// The agents of a large pool check less often: so many in each second.
+const CHECKS_PER_S: u64 = 64;
 
-/// Runs until the agent ends.
-pub async fn report(
-    cluster: Arc<dyn Cluster>,
-    access: Arc<tribune_access::AgentAccess>,
-    node: NodeName,
-    shutdown: CancellationToken,
-) {
-    while shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+/// Never returns.
+pub async fn report(api: Arc<Api>) {
+    let (cluster, access, pool) = (&api.cluster, &api.security.access, &api.membership.lan);
+    let node = NodeName::from(api.config.node.name.as_str());
+    loop {
+        let agents = pool.watch().borrow().len() as u64;
+        tokio::time::sleep(PERIOD_MIN.max(Duration::from_secs(agents / CHECKS_PER_S))).await;
+        let coordinate = match pool.handle() {
+            Some(pool) => pool.coordinate().await.unwrap_or_default(),
+            None => Default::default(),
+        };
         let query = query::coordinates(CoordinateQuery::Node(node.clone(), None));
-        let read = Read::stale(&access.agent_token());
-        if !cluster.read(query, read).await.is_ok_and(|rows| rows.is_empty()) {
+        let stored = cluster.read(query, Read::stale(&access.agent_token())).await;
+        let is_due = |rows: &[Arc<CoordinateRow>]| {
+            rows.iter().all(|row| coordinate.replaces(&row.coordinate))
+        };
+        if !stored.is_ok_and(|rows| is_due(&rows)) {
             continue;
         }
-        let coordinate = Coordinate::default();
         let update = CoordinateRow { node: node.clone(), segment: String::new(), coordinate };
         if let Err(error) =
             cluster.signal(Signal::Coordinate(Box::new(update)), access.agent_token()).await

@@ -19,10 +19,12 @@ use tribune_runtime::client_agent::{
     ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
 };
 use tribune_runtime::entropy::random_uuid;
+use tribune_runtime::federation::{Federation, FederationConfig};
 use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
 use tribune_runtime::gossip::{DiskHealth, GossipKey};
 use tribune_runtime::local::Local;
 use tribune_runtime::metrics::Registry;
+use tribune_runtime::server::secondary::Secondary;
 use tribune_runtime::server::{
     self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
 };
@@ -90,6 +92,24 @@ impl Participant {
             Participant::Server(running) => Arc::new(running.server.clone()),
             Participant::Client(client) => Arc::new(client.agent.clone()),
         }
+    }
+
+    /// The way to other datacenters.
+    pub fn federation(&self, config: &RuntimeConfig, parts: &AgentParts) -> Arc<Federation> {
+        let federation = Federation::new(FederationConfig {
+            home: self.cluster(),
+            datacenter: config.node.datacenter.clone(),
+            is_server: config.role.server,
+            node: config.node.name.clone(),
+            server_wait: config.role.rpc_hold_timeout,
+            access: port_access(config, &parts.membership.lan, &parts.security.tls),
+            resolver: parts.security.access.resolver.clone(),
+            ending: parts.lifecycle.ending.clone(),
+        });
+        if let Participant::Server(running) = self {
+            running.server.set_federation(&federation);
+        }
+        federation
     }
 
     /// The server, if this agent is one.
@@ -283,14 +303,20 @@ async fn server_config(
     let Membership { lan: pool, wan: wan_pool, .. } = &parts.membership;
     let Security { access, tls, .. } = &parts.security;
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
+    let primary = &config.node.primary_datacenter;
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
         calls: CallSettings {
-            other_primary: Some(config.node.primary_datacenter.clone())
-                .filter(|it| *it != config.node.datacenter),
+            secondary: (*primary != config.node.datacenter).then(|| {
+                let has_all_tokens = config.security.acl_token_replication;
+                Secondary::new(primary, has_all_tokens, access.tokens.subscribe()).into()
+            }),
             backups: tribune_backup::previous::start(config, parts.long_work.0.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
+            lan: pool.handle().cloned(),
+            wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, pool, tls))),
+            federation: Default::default(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
         },
         joins: own_cluster::joins_others(config),

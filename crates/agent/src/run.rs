@@ -29,6 +29,7 @@ use tribune_pool::wan_pool::WanPool;
 use tribune_pool::{LanPool, own_cluster};
 use tribune_runtime::local::{CatalogAccess, Local};
 use tribune_runtime::metrics::Registry;
+use tribune_runtime::server::secondary::replication;
 use tribune_runtime::server::{DataDir, Identity, Server};
 use tribune_telemetry::{Collector, Telemetry};
 use tribune_tls::AgentTls;
@@ -121,7 +122,7 @@ async fn serve(
             () = wan_pool.keep_joining(&config.join, datacenter, &pool) => pending().await,
         }
     });
-    let membership = Membership { node_id, lan: pool.clone(), wan: wan_pool.clone() };
+    let membership = Membership::new(node_id, pool.clone(), wan_pool.clone());
     let (security, monitoring) = (secure(&config, &pool)?, Monitoring::new(log, telemetry));
     let lifecycle = Lifecycle::new(reload);
     let parts = AgentParts { membership, security, monitoring, lifecycle, long_work };
@@ -232,7 +233,7 @@ impl Agent {
     async fn open(
         &mut self,
         (args, loaded, files): (AgentArgs, Loaded, FileWatch),
-        parts: AgentParts,
+        mut parts: AgentParts,
         identity: &Identity,
         participant: &mut Participant,
         dns_threads: &Handle,
@@ -243,12 +244,8 @@ impl Agent {
         let (shutdown, tasks) = (&self.shutdown, &mut self.tasks);
         let (cluster, access) = (participant.cluster(), parts.security.access.clone());
         cluster.set_limits(&cluster_limits(&config.limits));
-        if !config.role.disable_coordinates {
-            let node = config.node.name.as_str().into();
-            let report =
-                coordinate::report(cluster.clone(), access.clone(), node, shutdown.clone());
-            tasks.spawn(report);
-        }
+        let federation = participant.federation(&config, &parts);
+        parts.membership.federation = Some(federation.clone());
         let prober = Arc::new(ReloadableProber::new(&config)?);
         let (tokens, name_holder) = (access.tokens.subscribe(), pool.name_holder());
         let of_catalog = (cluster.clone(), CatalogAccess { tokens, name_holder });
@@ -266,6 +263,9 @@ impl Agent {
         let handle = Arc::new(ApiHandle::new(api));
         let current = handle.clone();
         spawn_until(shutdown, tasks, tribune_http::relay::serve(move || current.api()));
+        if !config.role.disable_coordinates {
+            spawn_until(shutdown, tasks, coordinate::report(handle.api()));
+        }
         let mut syncs = Syncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
         let (reports, node) = (handle.api().reports.clone(), config.node.name.clone());
@@ -281,9 +281,8 @@ impl Agent {
             run_on_server(replica, &handle, shutdown, tasks);
         }
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
-        let dns = (dns_threads, tasks);
-        let dns =
-            tribune_dns::open(config.clone(), cluster, access, &registry, shutdown, dns).await?;
+        let (all, dns) = ((cluster, federation), (dns_threads, tasks));
+        let dns = tribune_dns::open(config.clone(), all, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
@@ -366,6 +365,7 @@ fn run_on_server(
     let (config, access) = (api.config.clone(), api.security.access.clone());
     let deletion = tribune_access::initial::delete_when_stored(server.clone(), config, access);
     spawn_until(shutdown, tasks, deletion);
+    spawn_until(shutdown, tasks, replication::run(server.clone()));
     spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
     if let Some(path) = api.config.role.data_dir.clone().filter(|_| !api.config.dev) {
         tasks.spawn(data::mark_log(server.clone(), path, shutdown.clone()));

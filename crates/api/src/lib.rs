@@ -26,6 +26,7 @@ pub mod kv;
 pub mod listing;
 pub mod messages;
 pub mod operator;
+pub mod prepared_query;
 pub mod schema;
 pub mod service;
 pub mod session;

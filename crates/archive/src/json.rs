@@ -4,6 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use tribune_api::catalog::{Node, NodeService};
 use tribune_api::health::HealthCheck;
+use tribune_api::prepared_query::PreparedQuery;
 use tribune_api::time::GoTime;
 use tribune_state::history::{Before, HistoryRow, Rule};
 use tribune_state::session::{Behavior, SessionRow};
@@ -43,6 +44,10 @@ pub fn to_json(row: &Row) -> Value {
                 shown.get_mut(secret).into_iter().for_each(|value| *value = "<hidden>".into());
             }
             shown
+        }
+        Row::Prepared(row) => {
+            let token = if row.token.is_empty() { "" } else { "<hidden>" };
+            json!(PreparedQuery { token: token.into(), ..row.query() })
         }
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),

@@ -105,6 +105,7 @@ pub fn record_name(row: &Row) -> &'static str {
         Row::Acl(row) => consul::record_name(row.kind()),
         Row::AclBootstrap(_) => "Index",
         Row::CaRoot(_) => "ConnectCA",
+        Row::Prepared(_) => "PreparedQuery",
         Row::History(_) => "KVHistory",
         Row::Autopilot(_) => "Autopilot",
         Row::FeatureGates(_) => "FeatureGates",

@@ -17,7 +17,7 @@ use tribune_runtime::cluster::{ClusterError, Read as ReadOptions, Write};
 use tribune_runtime::entropy::random_u64;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
-use tribune_state::level::LEVEL_HISTORY;
+use tribune_state::level::{LEVEL_HISTORY, LEVEL_QUERIES, Level};
 use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
 
 use super::{previous, tokens};
@@ -39,8 +39,8 @@ pub struct CheckedArchive {
     scope: RestoreScope,
     /// True if it has rows that only servers with access control can read.
     has_acl: bool,
-    /// The same for the history of keys.
-    has_history: bool,
+    /// The level that all servers need for its other rows, if they need one.
+    level: Option<Level>,
     /// The tokens, policies and so on. They are sent last, with the tokens that must stay.
     acl: AclTables,
     rows: Box<dyn Read + Send>,
@@ -67,7 +67,7 @@ impl CheckedArchive {
         };
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
-        let (mut has_acl, mut has_history, mut unusable) = (false, false, 0);
+        let (mut has_acl, mut level, mut unusable) = (false, None, 0);
         let mut acl = AclTables::default();
         let contents = tribune_archive::read(input, &mut |row| {
             match (&scope, &row) {
@@ -78,7 +78,11 @@ impl CheckedArchive {
                 _ => return Ok(()),
             }
             has_acl |= row.is_secret();
-            has_history |= matches!(row, Row::History(_));
+            level = level.max(match row {
+                Row::History(_) => Some(LEVEL_HISTORY),
+                Row::Prepared(_) => Some(LEVEL_QUERIES),
+                _ => None,
+            });
             if let Row::Acl(row) = row {
                 unusable += u64::from(!add_acl_row(&mut acl, row)?);
                 return Ok(());
@@ -109,7 +113,7 @@ impl CheckedArchive {
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
             *index = Index(report.index);
         }
-        Ok(Self { report, scope, has_acl, has_history, acl, rows })
+        Ok(Self { report, scope, has_acl, level, acl, rows })
     }
 
     /// What a restore would do now.
@@ -135,8 +139,8 @@ impl CheckedArchive {
             // The leader refuses this unless all servers can read such rows.
             write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
         }
-        if self.has_history {
-            await_history(cluster, caller).await?;
+        if let Some(level) = self.level {
+            await_level(cluster, caller, level).await?;
         }
         if saves {
             self.report.previous = previous::request(cluster, caller, id).await?;
@@ -185,12 +189,16 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     Ok(true)
 }
 
-/// Waits until all servers can read the rows of the history.
-async fn await_history(cluster: &dyn Cluster, caller: &Caller) -> Result<(), RestoreError> {
+/// Waits until all servers can read the rows of a level.
+async fn await_level(
+    cluster: &dyn Cluster,
+    caller: &Caller,
+    level: Level,
+) -> Result<(), RestoreError> {
     let began = Instant::now();
     loop {
         let (why, time_max) = match cluster.read(query::system(), ReadOptions::of(caller)).await {
-            Ok(info) if info.servers.iter().all(|it| it.level >= LEVEL_HISTORY) => return Ok(()),
+            Ok(info) if info.servers.iter().all(|it| it.level >= level) => return Ok(()),
             Ok(_) => (EARLIER_VERSION.to_owned(), LEVEL_TIME_MAX),
             Err(why) => (why.to_string(), RETRY_TIME_MAX),
         };

@@ -8,6 +8,7 @@
 
 mod forward;
 mod lookup;
+mod metadata;
 pub mod names;
 mod question;
 mod record_sets;
@@ -19,12 +20,13 @@ mod wire;
 
 use tribune_config::RuntimeConfig;
 use tribune_state::Query;
+use tribune_state::prepared_query::execute::Execute;
 
 pub use self::forward::{Forward, Forwarder};
 use self::lookup::Found;
 use self::record_sets::RecordSets;
 pub use self::serve::open;
-use self::source::{Shuffler, Source, limit};
+use self::source::{Scope, Shuffler, Source, limit};
 use self::wire::{CLASS_IN, Code, Limits, Reply, TYPE_SRV, UDP_BYTES};
 
 /// The longest answer by UDP, whatever payload the requester offers: its address may be forged, and
@@ -64,6 +66,10 @@ pub enum Response {
     Forward(Box<Forward>),
     /// Ask the cluster this query, then respond again with the answer.
     Missing(Box<Query>),
+    /// Respond again with the data of this datacenter.
+    Elsewhere(String),
+    /// Run this prepared query, then respond again with the result.
+    Execute(Box<Execute>),
 }
 
 /// The type of the question, if it has a response now, and the response. `sets` are only for UDP:
@@ -102,6 +108,14 @@ fn respond(
         }
         Found::Reply(reply) => Response::Answer(wire::encode(&request, &reply, limits)),
         Found::Forward(alias) => Response::Forward(Box::new(Forward { request, limits, alias })),
+        Found::Elsewhere(datacenter) => return (None, Response::Elsewhere(datacenter)),
+        Found::Execute(name) => {
+            let client = request.edns.as_ref().and_then(request::Edns::client);
+            return (
+                None,
+                Response::Execute(Execute { name, client, ..Execute::default() }.into()),
+            );
+        }
         Found::Missing(query) => return (None, Response::Missing(Box::new(query))),
     };
     (Some(qtype), response)

@@ -8,10 +8,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tribune_state::catalog::{
-    Catalog, CheckStatus, Consumer, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
+    Catalog, CheckStatus, Consumer, Instance, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
+    wan_address,
 };
+use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
-use tribune_state::{Index, NodeName, Query, ServiceName, TextMap};
+use tribune_state::{Index, NodeName, Query, ServiceName};
 
 use super::question::{Lookup, address_label, local_name};
 use super::record_sets::Basis;
@@ -20,7 +22,8 @@ use super::wire::{
     CLASS_ANY, CLASS_IN, Code, Data, Name, Record, Reply, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_AXFR,
     TYPE_CNAME, TYPE_IXFR, TYPE_NS, TYPE_SOA, TYPE_SRV, TYPE_TXT,
 };
-use super::{Shuffler, Source, limit};
+use super::{Scope, Shuffler, Source, limit, metadata};
+use crate::source::seconds;
 
 /// The number of name servers in an answer.
 const NAME_SERVERS_MAX: usize = 3;
@@ -28,8 +31,6 @@ const NAME_SERVERS_MAX: usize = 3;
 const ALIAS_DEPTH_MAX: u8 = 3;
 /// The number of followed aliases within the domain for one answer, since each may lead to several.
 const ALIASES_MAX: u8 = 16;
-/// Text records have only the value of node metadata with this prefix.
-const META_BARE_PREFIX: &str = "rfc1035-";
 
 /// Who answers a request.
 pub enum Found {
@@ -42,6 +43,10 @@ pub enum Found {
     Forward(Option<(Reply, Name)>),
     /// Nobody yet: the agent must first ask the cluster this query.
     Missing(Query),
+    /// The datacenter with this name.
+    Elsewhere(String),
+    /// Nobody yet: a server must first run the prepared query with this name.
+    Execute(String),
 }
 
 /// Looks a request up.
@@ -59,8 +64,18 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     if is_transfer {
         return Found::Reply(Reply::empty(Code::NotImp));
     }
+    if let (Lookup::Elsewhere(datacenter), Scope::All) = (&local.lookup, source.scope)
+        && ![TYPE_SOA, TYPE_NS].contains(&request.qtype)
+    {
+        return Found::Elsewhere(datacenter.clone());
+    }
     if source.is_too_old {
         return Found::Reply(failure());
+    }
+    match (&local.lookup, &source.executed) {
+        (Lookup::Prepared(name), None) => return Found::Execute(name.clone()),
+        (Lookup::Prepared(_), Some(Err(_))) => return Found::Reply(failure()),
+        _ => {}
     }
     let mut finder = Finder {
         source,
@@ -146,16 +161,17 @@ impl Finder<'_> {
         match lookup {
             Lookup::Service { service, tag, connect } => {
                 let live = self.live(service, tag.as_deref(), *connect);
-                if live.is_empty() {
-                    return self.nothing(Code::NxDomain);
-                }
-                let ttl_s = self.source.service_ttl_s(service.as_str());
-                let addresses = live.iter().map(address_of);
-                let reply = match qtype {
-                    TYPE_SRV => self.srv_reply(owner, &live, ttl_s),
-                    _ => Reply::of(self.addresses(owner, addresses, qtype, ttl_s, 0)),
+                self.instances_reply(request, &live, self.source.service_ttl_s(service.as_str()))
+            }
+            Lookup::Prepared(_) => {
+                let found = self.source.executed.clone().and_then(Result::ok).unwrap_or_default();
+                let live = Vec::from_iter(found.instances.iter().map(Instance::status));
+                let ttl_s = match found.ttl() {
+                    Some(ttl) => seconds(ttl),
+                    None => self.source.service_ttl_s(&found.service.to_lowercase()),
                 };
-                if reply.answers.is_empty() { self.nothing(Code::NoError) } else { reply }
+                let is_for_subnet = !live.is_empty();
+                Reply { is_for_subnet, ..self.instances_reply(request, &live, ttl_s) }
             }
             Lookup::Node(name) => match self.node(name) {
                 Some(node) => self.node_reply(owner, &node, qtype),
@@ -182,8 +198,20 @@ impl Finder<'_> {
                 Some(target) => Reply::of([Record::new(owner, 0, Data::Ptr(target))]),
                 None => self.nothing(Code::NxDomain),
             },
-            Lookup::Unknown => self.nothing(Code::NxDomain),
+            Lookup::Unknown | Lookup::Elsewhere(_) => self.nothing(Code::NxDomain),
         }
+    }
+
+    fn instances_reply(&mut self, request: &Request, live: &[InstanceStatus], ttl_s: u32) -> Reply {
+        if live.is_empty() {
+            return self.nothing(Code::NxDomain);
+        }
+        let (owner, addresses) = (&request.name, live.iter().map(address_of));
+        let reply = match request.qtype {
+            TYPE_SRV => self.srv_reply(owner, live, ttl_s),
+            qtype => Reply::of(self.addresses(owner, addresses, qtype, ttl_s, 0)),
+        };
+        if reply.answers.is_empty() { self.nothing(Code::NoError) } else { reply }
     }
 
     /// The domain in lower case, for SOA records and the names of name servers.
@@ -378,19 +406,25 @@ impl Finder<'_> {
     /// The name of an instance's host, and the records that resolve it.
     fn target(&mut self, one: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
         let data = address_data(address_of(one))?;
+        // The name of a node stands for another address in its own datacenter.
+        let is_home = self.source.scope != Scope::Remote
+            && is_same_datacenter(self.datacenter(&one.node), &self.source.config.node.datacenter);
+        let is_translated = !is_home
+            && self.source.config.node.uses_wan_addresses
+            && wan_address(&one.node).is_some();
         let (name, texts) = match data {
             Data::Cname(name) => {
                 let followed = self.follow(&name, TYPE_ANY, 1);
                 return Some((name, followed));
             }
-            Data::Ip(ip) if !one.service.address.is_empty() => {
+            Data::Ip(ip) if !one.service.address.is_empty() || is_translated => {
                 let (label, datacenter) = (address_label(ip), self.datacenter(&one.node));
                 let name = format!("{label}.addr.{datacenter}.{}", self.domain);
                 (Name::parse(&name)?, Vec::new())
             }
             _ => {
                 let name = self.node_name(&one.node, self.domain)?;
-                let texts = self.meta(&name, &one.node, ttl_s);
+                let texts = metadata::records(&self.source.config, &name, &one.node, ttl_s);
                 (name, texts)
             }
         };
@@ -406,7 +440,7 @@ impl Finder<'_> {
 
     fn node_reply(&mut self, owner: &Name, node: &NodeRow, qtype: u16) -> Reply {
         let ttl_s = self.source.node_ttl_s();
-        let mut texts = self.meta(owner, node, ttl_s);
+        let mut texts = metadata::records(&self.source.config, owner, node, ttl_s);
         let mut records = match qtype {
             TYPE_TXT => Vec::new(),
             _ => self.addresses(owner, [node.address.as_str()], qtype, ttl_s, 0),
@@ -417,16 +451,6 @@ impl Finder<'_> {
         let has_texts = [TYPE_A, TYPE_AAAA, TYPE_CNAME].contains(&qtype);
         let additional = if has_texts { texts } else { Vec::new() };
         Reply { additional, ..Reply::of(records) }
-    }
-
-    /// A node's metadata as text records.
-    fn meta(&self, owner: &Name, node: &NodeRow, ttl_s: u32) -> Vec<Record> {
-        if !self.source.config.dns.node_meta_txt {
-            return Vec::new();
-        }
-        let pairs = node.meta.iter().flat_map(TextMap::iter);
-        let texts = pairs.map(|(key, value)| Data::Txt(meta_text(key, value)));
-        texts.map(|text| Record::new(owner, ttl_s, text)).collect()
     }
 
     /// The name of the node that has an address, else of the service.
@@ -453,21 +477,4 @@ fn has_address(qtype: u16, ip: IpAddr) -> bool {
         TYPE_ANY | TYPE_TXT => true,
         _ => false,
     }
-}
-
-/// A pair in the format of RFC 1464: a grave accent escapes characters that would end the key.
-fn meta_text(key: &str, value: &str) -> String {
-    if key.to_lowercase().starts_with(META_BARE_PREFIX) {
-        return value.to_owned();
-    }
-    let mut text = String::with_capacity(key.len() + value.len() + 1);
-    for letter in key.chars() {
-        if matches!(letter, '`' | '=' | ' ' | '\t') {
-            text.push('`');
-        }
-        text.push(letter);
-    }
-    text.push('=');
-    text.push_str(value);
-    text
 }

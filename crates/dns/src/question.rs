@@ -21,12 +21,16 @@ pub enum Lookup {
         connect: bool,
     },
     Node(NodeName),
+    /// The result of the prepared query with this name or id.
+    Prepared(String),
     /// The address that the name spells.
     Address(IpAddr),
     /// The virtual address of a service.
     Virtual(ServiceName),
     /// The node or service that has this address.
     Reverse(IpAddr),
+    /// Something in the datacenter with this name, if there is one.
+    Elsewhere(String),
     /// A name in the domain that has none of these forms: it does not exist.
     Unknown,
 }
@@ -86,14 +90,20 @@ fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
         {
             of_kind(rest)
         }
+        [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if is_kind(rest.last()) => {
+            of_kind(rest).map(|_| Lookup::Elsewhere((*datacenter).to_owned()))
+        }
         [service, tag] => rfc2782(service, tag),
         [service, tag, datacenter] if is_local(datacenter) => rfc2782(service, tag),
+        [service, tag, datacenter] => {
+            rfc2782(service, tag).map(|_| Lookup::Elsewhere((*datacenter).to_owned()))
+        }
         _ => None,
     }
 }
 
-/// The labels that mark services, nodes and addresses.
-const KINDS: [&str; 5] = ["service", "connect", "virtual", "node", "addr"];
+/// The labels that mark services, nodes, addresses and prepared queries.
+const KINDS: [&str; 6] = ["service", "connect", "virtual", "node", "addr", "query"];
 
 /// The labels with the kind as the last one.
 fn of_kind(labels: &[&str]) -> Option<Lookup> {
@@ -112,6 +122,10 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
         }
         ("virtual", [.., service]) => Some(Lookup::Virtual((*service).into())),
         ("node", [_, ..]) => Some(Lookup::Node(rest.join(".").into())),
+        ("query", [name, tag]) if name.starts_with('_') && tag.starts_with('_') => {
+            name.strip_prefix('_').map(|name| Lookup::Prepared(name.to_owned()))
+        }
+        ("query", [_, ..]) => Some(Lookup::Prepared(rest.join("."))),
         ("addr", [hex]) => address(hex).map(Lookup::Address),
         _ => None,
     }

@@ -150,7 +150,7 @@ impl RecordSet {
             additional.for_each(|one| put(at + SRV_TARGET_OFFSET, one));
             at += 2 + record.len();
         }
-        (count > 0).then(|| writer.finish(request, Code::NoError))
+        (count > 0).then(|| writer.finish(request, &Reply::empty(Code::NoError)))
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Invariant: any bytes result in a request, a refusal or no answer. Source: RFC 1035, 6891, 7871.
 
+use std::net::IpAddr;
+
 use bytes::Buf as _;
 
 use super::wire::{Code, FLAG_RECURSION_DESIRED, FLAG_RESPONSE, HEADER_BYTES, Name, TYPE_OPT};
@@ -38,6 +40,19 @@ pub struct Edns {
     pub dnssec_ok: bool,
     /// The client's subnet, as it was sent.
     pub subnet: Option<Vec<u8>>,
+}
+
+impl Edns {
+    /// The first address of the client's subnet.
+    pub fn client(&self) -> Option<IpAddr> {
+        let (head, start) = self.subnet.as_ref()?.split_at_checked(SUBNET_HEAD_BYTES)?;
+        let byte = |at| start.get(at).copied().unwrap_or(0);
+        match head {
+            [0, 1, 1..=u8::MAX, _] => Some(IpAddr::from(std::array::from_fn::<u8, 4, _>(byte))),
+            [0, 2, 1..=u8::MAX, _] => Some(IpAddr::from(std::array::from_fn::<u8, 16, _>(byte))),
+            _ => None,
+        }
+    }
 }
 
 /// Reads a request.

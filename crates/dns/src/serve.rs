@@ -23,15 +23,19 @@ use tribune_config::RuntimeConfig;
 use tribune_host::client_slots::ClientSlots;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_host::{Failure, unix_time};
-use tribune_runtime::Cluster;
-use tribune_runtime::cluster::Read;
+use tribune_runtime::cluster::{ClusterError, Consistency, NoMemory, Read};
 use tribune_runtime::entropy::random_u64;
+use tribune_runtime::federation::or_anonymous;
 use tribune_runtime::metrics::{Counter, Registry, Sample};
+use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_runtime::shared::SharedAnswer;
+use tribune_runtime::{Cluster, Federation};
+use tribune_state::prepared_query::execute::{Execute, Execution};
 
 use super::record_sets::RecordSets;
 use super::udp::AnsweringSocket;
 use super::wire::TYPE_PTR;
-use super::{Forward, Forwarder, Response, Shuffler, Source, Transport, names, respond};
+use super::{Forward, Forwarder, Response, Scope, Shuffler, Source, Transport, names, respond};
 
 /// Requests are short: longer ones are malformed.
 const REQUEST_BYTES_MAX: usize = 4_096;
@@ -61,7 +65,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// At the first address that cannot be listened on.
 pub async fn open(
     config: Arc<RuntimeConfig>,
-    cluster: Arc<dyn Cluster>,
+    (cluster, federation): (Arc<dyn Cluster>, Arc<Federation>),
     access: Arc<AgentAccess>,
     registry: &Registry,
     shutdown: &CancellationToken,
@@ -70,6 +74,7 @@ pub async fn open(
     names::warn_of_node(&config.node.name);
     let (sender, receiver) = watch::channel(config.clone());
     let responder = Responder::new(cluster, access, receiver, registry);
+    let responder = Responder { federation: Some(federation), ..responder };
     for address in &config.network.dns {
         // The threads that open a socket also wait for it.
         let open = async || threads.spawn(bind(*address)).await.map_err(io::Error::other)?;
@@ -91,6 +96,7 @@ pub async fn bind(address: SocketAddr) -> io::Result<(Arc<AnsweringSocket>, TcpL
 #[derive(Clone)]
 pub struct Responder {
     cluster: Arc<dyn Cluster>,
+    federation: Option<Arc<Federation>>,
     access: Arc<AgentAccess>,
     /// The configuration in force.
     config: watch::Receiver<Arc<RuntimeConfig>>,
@@ -99,6 +105,8 @@ pub struct Responder {
     pub connections: Arc<ClientSlots>,
     /// The requests of all listeners that wait for the cluster.
     asks: Arc<ClientSlots>,
+    /// Those that may wait for other datacenters.
+    remote_asks: Arc<ClientSlots>,
     name_times: Sample,
     pointer_times: Sample,
     stale_answers: Counter,
@@ -117,11 +125,13 @@ impl Responder {
         let node = config.borrow().node.name.clone();
         Responder {
             cluster,
+            federation: None,
             access,
             config,
             forwarder: Arc::default(),
             connections: ClientSlots::new(CONNECTIONS_MAX, Duration::ZERO),
             asks: ClientSlots::new(ASKS_MAX, Duration::ZERO),
+            remote_asks: ClientSlots::new(ASKS_MAX, Duration::ZERO),
             name_times: registry.sample("dns.domain_query", vec![("node", node.clone())]),
             pointer_times: registry.sample("dns.ptr_query", vec![("node", node)]),
             stale_answers: registry.counter("dns.stale_queries", Vec::new()),
@@ -150,7 +160,33 @@ impl Responder {
         let unix_s = u32::try_from(unix_time().as_secs()).unwrap_or(u32::MAX);
         let caller = self.access.dns_token();
         let (memory, asked) = (self.cluster.memory(&caller), Vec::new());
-        Source { memory, caller, asked, is_stale, is_too_old, config, unix_s }
+        let scope = if self.federation.is_some() { Scope::All } else { Scope::Home };
+        Source {
+            memory,
+            caller,
+            asked,
+            executed: None,
+            is_stale,
+            is_too_old,
+            config,
+            scope,
+            unix_s,
+        }
+    }
+
+    /// The servers of another datacenter, and a source without data for it. No servers if it is
+    /// unknown, or nobody can say.
+    async fn remote(&self, name: String) -> (Option<Arc<dyn Cluster>>, Source) {
+        let home = Source { scope: Scope::Home, ..self.source() };
+        let Some(federation) = &self.federation else { return (None, home) };
+        let cluster = match federation.cluster(&name).await {
+            Err(ClusterError::NoPathToDatacenter) => return (None, home),
+            cluster => cluster.ok(),
+        };
+        let mut config = RuntimeConfig::clone(&home.config);
+        config.node.datacenter = name;
+        let (memory, config, scope) = (Arc::new(NoMemory), config.into(), Scope::Remote);
+        (cluster, Source { memory, config, scope, is_stale: false, is_too_old: false, ..home })
     }
 
     fn answer(
@@ -178,35 +214,92 @@ impl Responder {
     async fn answer_later(&self, request: UnansweredRequest) -> Option<Vec<u8>> {
         let client = request.client;
         let response = match request.response {
-            Response::Missing(_) => self.ask_cluster(request).await?,
+            Response::Missing(_) | Response::Elsewhere(_) | Response::Execute(_) => {
+                self.ask_cluster(request).await?
+            }
             response => response,
         };
         match response {
             Response::Answer(bytes) => Some(bytes),
             Response::Forward(forward) => Some(self.forward(client, *forward).await),
-            Response::Silence | Response::Missing(_) => None,
+            _ => None,
         }
     }
 
     /// Asks the cluster until its answers are sufficient for a response.
     async fn ask_cluster(&self, request: UnansweredRequest) -> Option<Response> {
         let UnansweredRequest { bytes, transport, client, mut response, mut shuffler } = request;
-        let slot = self.asks.take(client, CancellationToken::new());
+        // A silent datacenter must not take the places of this one.
+        let is_remote = matches!(response, Response::Elsewhere(_) | Response::Execute(_));
+        let slots = if is_remote { &self.remote_asks } else { &self.asks };
+        let slot = slots.take(client, CancellationToken::new());
         let until = tokio::time::Instant::now() + ASK_TIME_MAX;
         let mut asked = Vec::new();
         let work = async {
+            let (mut cluster, mut remote) = (Some(self.cluster.clone()), None);
+            if let Response::Elsewhere(name) = response {
+                let source;
+                (cluster, source) = self.remote(name).await;
+                response = self.answer(&bytes, transport, &source, &mut shuffler, None);
+                remote = Some(source);
+            }
+            let mut executed = None;
+            if let Response::Execute(request) = response {
+                let request = Execute { client: request.client.or(Some(client)), ..*request };
+                let result = timeout_at(until, self.execute(cluster.as_deref(), request)).await;
+                executed = Some(result.unwrap_or(Err(ClusterError::NoLeader)));
+                let base = remote.clone().unwrap_or_else(|| self.source());
+                let source = Source { executed: executed.clone(), ..base };
+                response = self.answer(&bytes, transport, &source, &mut shuffler, None);
+            }
             while let Response::Missing(query) = response {
-                let read = Read::stale(&self.access.dns_token());
-                let answer = timeout_at(until, self.cluster.ask((*query).clone(), read)).await;
-                let answer = answer.ok().and_then(Result::ok);
+                let ask = async {
+                    let (cluster, caller) = (cluster.as_ref()?, self.access.dns_token());
+                    let ask = |caller| cluster.ask((*query).clone(), Read::stale(&caller));
+                    if remote.is_some() {
+                        or_anonymous(&caller, ask).await
+                    } else {
+                        ask(caller).await
+                    }
+                    .ok()
+                };
+                let mut answer = timeout_at(until, ask).await.ok().flatten();
+                if remote.as_ref().is_some_and(|it| it.config.node.uses_wan_addresses) {
+                    answer = answer.map(SharedAnswer::with_wan_addresses);
+                }
                 asked.push((*query, answer.map(|shared| shared.answer().body.clone())));
-                let source = Source { asked, ..self.source() };
+                let base = remote.clone().unwrap_or_else(|| self.source());
+                let source = Source { asked, executed: executed.clone(), ..base };
                 response = self.answer(&bytes, transport, &source, &mut shuffler, None);
                 asked = source.asked;
             }
             response
         };
         slot.ended.run_until_cancelled(work).await
+    }
+
+    /// Lets a server run a prepared query.
+    async fn execute(
+        &self,
+        cluster: Option<&dyn Cluster>,
+        request: Execute,
+    ) -> Result<Arc<Execution>, ClusterError> {
+        let config = self.config.borrow().clone();
+        let request = Execute {
+            agent: config.node.name.as_str().into(),
+            agent_datacenter: config.node.datacenter.clone(),
+            uses_wan_addresses: config.node.uses_wan_addresses,
+            client: request.client.map(|address| address.to_canonical()),
+            ..request
+        };
+        let mode = if config.dns.allow_stale { Consistency::Stale } else { Consistency::Default };
+        let call = ServerCall::Execute(request.into(), mode);
+        match cluster.ok_or(ClusterError::NoLeader)?.call(call, self.access.dns_token()).await {
+            Ok(CallOutcome::Executed(Ok(found))) => Ok(found.into()),
+            // A server of an earlier version has no prepared queries.
+            Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Arc::default()),
+            Err(error) => Err(error),
+        }
     }
 
     async fn forward(&self, client: IpAddr, forward: Forward) -> Vec<u8> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_config::RuntimeConfig;
-use tribune_runtime::cluster::Memory;
+use tribune_runtime::cluster::{ClusterError, Memory};
+use tribune_state::prepared_query::execute::Execution;
 use tribune_state::{Body, Query};
 
 /// The data of an answer.
@@ -15,13 +16,29 @@ pub struct Source {
     pub caller: tribune_state::Caller,
     /// The answers of the cluster to queries that the memory does not answer; none after a failure.
     pub asked: Vec<(Query, Option<Body>)>,
+    /// The result of the prepared query that the request names, once a server was asked. An unknown
+    /// query has no instances.
+    pub executed: Option<Result<Arc<Execution>, ClusterError>>,
     /// True if there is no leader: the state may be old, and the agent answers all the same.
     pub is_stale: bool,
     /// True if the state is older than the configuration allows.
     pub is_too_old: bool,
+    /// Its datacenter is the one whose data this is.
     pub config: Arc<RuntimeConfig>,
+    pub scope: Scope,
     /// The serial number of the SOA record: the time in seconds since 1970.
     pub unix_s: u32,
+}
+
+/// Which datacenters a lookup can reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The agent's own; names in others do not exist.
+    Home,
+    /// The agent's own; for a name in another one, the lookup starts again there.
+    All,
+    /// Only another one.
+    Remote,
 }
 
 impl Source {

@@ -247,9 +247,11 @@ fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
         memory: Arc::new((memory, Rights::All)),
         caller: Default::default(),
         asked,
+        executed: Some(Ok(Arc::default())),
         is_stale: false,
         is_too_old: false,
         config,
+        scope: Scope::Home,
         unix_s: SERIAL,
     }
 }
@@ -317,7 +319,7 @@ fn replay(recording: &str, hcl: &str, meta: &[(&str, &str)]) -> usize {
             .map(|line| line.replace("<port-server>", &SERVER_PORT.to_string()))
             .collect();
         if let Some(line) = first.strip_prefix("DIG ") {
-            // Prepared queries are not there yet.
+            // A server runs prepared queries, so only the whole program replays these.
             if line.to_lowercase().contains("query.") && !line.contains("none.") {
                 continue;
             }

@@ -159,6 +159,8 @@ pub enum Data {
 pub struct Reply {
     pub code: Code,
     pub is_authoritative: bool,
+    /// True if clients in other subnets may get another answer.
+    pub is_for_subnet: bool,
     /// Each with its additional records, which are left out together with it.
     pub answers: Vec<(Record, Vec<Record>)>,
     pub authority: Vec<Record>,
@@ -240,6 +242,7 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
             let bare = Reply {
                 answers: reply.answers.iter().map(|(a, _)| (a.clone(), Vec::new())).collect(),
                 is_authoritative: reply.is_authoritative,
+                is_for_subnet: reply.is_for_subnet,
                 ..Reply::empty(reply.code)
             };
             let one = build(request, &bare, most.min(1), limits);
@@ -265,7 +268,7 @@ fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<
         writer.name(&record.owner, true);
         writer.record_after_owner(record);
     }
-    writer.finish(request, reply.code)
+    writer.finish(request, reply)
 }
 
 /// The extensions of a request, if its answer has some too.
@@ -329,11 +332,12 @@ impl<'a> Writer<'a> {
     }
 
     /// The whole answer, after its last record.
-    pub fn finish(mut self, request: &Request, code: Code) -> Vec<u8> {
+    pub fn finish(mut self, request: &Request, reply: &Reply) -> Vec<u8> {
+        let code = reply.code;
         if let Some(edns) = edns_of(request, code) {
-            // The answers are not signed, and do not depend on the subnet.
+            // The answers are not signed.
             let extended = u32::from(code as u16 >> CODE_BITS_IN_HEADER) << EXTENDED_CODE_SHIFT;
-            self.edns(edns.payload_bytes, extended, edns);
+            self.edns(edns.payload_bytes, extended, edns, reply.is_for_subnet);
         }
         self.out
     }
@@ -420,8 +424,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes the record of extensions. It repeats the client's subnet with the scope 0.
-    pub fn edns(&mut self, payload_bytes: u16, flags: u32, edns: &Edns) {
+    /// Writes the record of extensions. It repeats the client's subnet, with the scope 0 unless
+    /// the answer is only for that subnet.
+    pub fn edns(&mut self, payload_bytes: u16, flags: u32, edns: &Edns, is_for_subnet: bool) {
         self.out.push(0);
         self.out.put_u16(TYPE_OPT);
         self.out.put_u16(payload_bytes);
@@ -434,7 +439,7 @@ impl<'a> Writer<'a> {
         let start = self.out.len();
         self.out.extend_from_slice(subnet);
         if let Some(scope) = self.out.get_mut(start + 3) {
-            *scope = 0;
+            *scope = subnet.get(2).copied().filter(|_| is_for_subnet).unwrap_or(0);
         }
     }
 }

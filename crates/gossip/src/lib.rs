@@ -4,8 +4,7 @@
 //!
 //! [`Pool::step`] takes an input and the time, and returns effects. It has no clock, socket or
 //! thread; the same inputs and seed give the same effects.
-//! Not built: coordinates, and queries except those about keys. Other queries are passed on, so
-//! that they reach everybody.
+//! Not built: queries except those about keys. Others are passed on, so that they reach everybody.
 //! Invariant: bytes of another pool change nothing.
 
 #![forbid(unsafe_code)]
@@ -13,6 +12,7 @@
 
 mod broadcasts;
 mod config;
+mod coordinates;
 mod effect;
 mod exchanges;
 mod gossip;
@@ -43,6 +43,7 @@ pub use self::messages::EVENT_BYTES_MAX;
 pub use self::pool::{Input, Pool};
 pub use self::tags::{Tags, TagsError};
 pub use self::wire::WireError;
+pub use self::wire::coordinate::Coordinate;
 pub use self::wire::envelope::{GossipKey, LABEL_BYTES_MAX, STREAM_BYTES_MAX};
 pub use self::wire::message::Versions;
 pub use self::wire::query::{Asker, KEY_QUERY_TIME_MAX, KeyAnswer, KeyRequest};

@@ -9,11 +9,12 @@ use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
 use crate::effect::{Effect, ExchangeId, JoinId, Notice};
 use crate::keyring::Keyring;
-use crate::member::Member;
+use crate::member::{Member, NodeName};
 use crate::nodes::below;
 use crate::state::State;
 use crate::tags::Tags;
 use crate::timers::Timer;
+use crate::wire::coordinate::Coordinate;
 use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
 use crate::wire::serf::LeaveIntent;
@@ -108,6 +109,17 @@ impl Pool {
         self.state.members.iter()
     }
 
+    /// The name of this node.
+    pub fn name(&self) -> &NodeName {
+        &self.state.local.name
+    }
+
+    /// The coordinate of this node, or the last one that another node has answered a probe with.
+    pub fn coordinate(&self, node: &str) -> Option<Coordinate> {
+        let coordinates = &self.state.probes.coordinates;
+        if *node == **self.name() { Some(coordinates.own) } else { coordinates.of(node).copied() }
+    }
+
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
         self.advance_clock(now);
@@ -181,7 +193,10 @@ fn on_timer(state: &mut State, timer: Timer) {
                 exchanges::reconnect(state, address);
             }
         }
-        Timer::Reap => members::on_reap_due(state),
+        Timer::Reap => {
+            members::on_reap_due(state);
+            state.probes.coordinates.retain(|name| state.nodes.get(name).is_some());
+        }
         // `leave::advance` sees that it is no longer set.
         Timer::Leave => {}
     }
@@ -213,7 +228,7 @@ fn on_message(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), W
     match Message::decode(bytes)? {
         Message::Ping(ping) => probes::on_ping(state, from, &ping),
         Message::IndirectPing(request) => probes::on_indirect_ping(state, from, &request),
-        Message::Ack(sequence) => probes::on_ack(state, sequence),
+        Message::Ack(sequence, payload) => probes::on_ack(state, sequence, payload),
         Message::Nack(sequence) => probes::on_nack(state, sequence),
         Message::Suspect(accusation) => liveness::on_suspect(state, &accusation),
         Message::Alive(alive) => liveness::on_alive(state, &alive, Topic::Liveness),

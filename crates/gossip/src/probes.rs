@@ -8,6 +8,7 @@ use crate::gossip::send;
 use crate::member::NodeName;
 use crate::state::{ForwardedProbe, Probe, State};
 use crate::timers::Timer;
+use crate::wire::coordinate::Coordinate;
 use crate::wire::message::{Accusation, IndirectPing, Message, Ping};
 use crate::wire::stream::State as NodeState;
 use crate::{exchanges, liveness};
@@ -26,6 +27,7 @@ pub(crate) fn on_due(state: &mut State) {
     let node = name.clone();
     state.probes.current = Some(Probe {
         sequence,
+        sent_at: state.now,
         node,
         incarnation,
         address,
@@ -89,14 +91,19 @@ pub(crate) fn on_end(state: &mut State) {
     liveness::suspect(state, &accusation);
 }
 
-pub(crate) fn on_ack(state: &mut State, sequence: u32) {
-    if state.probes.current.take_if(|probe| probe.sequence == sequence).is_some() {
+pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
+    if let Some(probe) = state.probes.current.take_if(|probe| probe.sequence == sequence) {
+        // An answer that a helper has passed on has none.
+        if let Ok(coordinate) = Coordinate::decode(payload) {
+            let round_trip = state.now.saturating_sub(probe.sent_at);
+            state.probes.coordinates.measure(probe.node, coordinate, round_trip);
+        }
         state.timers.clear(&Timer::ProbeTimeout);
         state.timers.clear(&Timer::ProbeEnd);
         state.change_awareness(-1);
     } else if let Some(forwarded) = state.probes.forwarded.remove(&sequence) {
         state.timers.clear(&Timer::ForwardedProbe(sequence));
-        send(state, forwarded.requester, &[Message::Ack(forwarded.sequence)]);
+        send(state, forwarded.requester, &[Message::Ack(forwarded.sequence, &[])]);
     }
 }
 
@@ -118,7 +125,8 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     if !is_for_self(state, ping) {
         return;
     }
-    let mut answer = vec![Message::Ack(ping.sequence)];
+    let coordinate = state.probes.coordinates.own.encode();
+    let mut answer = vec![Message::Ack(ping.sequence, &coordinate)];
     let (node, own_name) = (ping.source_node, state.local.name.clone());
     if let Some(known) = state.nodes.get(node).filter(|known| known.state == NodeState::Dead) {
         // It was cut off, and does not know that others take it for failed.

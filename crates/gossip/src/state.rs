@@ -9,6 +9,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::broadcasts::{BroadcastId, Broadcasts};
 use crate::config::{AllowedNetworks, PoolConfig, TagRules, Timing};
+use crate::coordinates::Coordinates;
 use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
 use crate::member::{NodeDescription, NodeName};
 use crate::members::Members;
@@ -173,6 +174,7 @@ pub(crate) struct Probes {
     pub current: Option<Probe>,
     /// Probes for other nodes, by their sequence numbers here.
     pub forwarded: BTreeMap<u32, ForwardedProbe>,
+    pub coordinates: Coordinates,
 }
 
 impl Probes {
@@ -185,6 +187,7 @@ impl Probes {
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub sequence: u32,
+    pub sent_at: Duration,
     pub node: NodeName,
     pub incarnation: u32,
     pub address: SocketAddr,

@@ -9,7 +9,7 @@ use tribune_state::acl::Resource::*;
 
 use crate::endpoints::{
     acl, agent, catalog, connect, coordinate, event, feed, health, internal, kv, list, node,
-    operator, session, status, txn, unsupported,
+    operator, prepared_query, session, status, txn, unsupported,
 };
 use crate::error::HttpError;
 use crate::route::Permission::{Named, Needs, OfPath, Open, Rows, Token};
@@ -149,13 +149,14 @@ routes! {
         DELETE: Needs(Peering, Write) => "peering"
     ],
     "/v1/peerings" Quick [GET: Needs(Peering, Read) => "peering"],
-    "/v1/query" Quick [
-        GET: Named(&[Query], Read) => unsupported::prepared_query,
-        POST: Named(&[Query], Write) => unsupported::prepared_query
+    "/v1/query" Long [
+        GET: Rows(Query) => prepared_query::list,
+        POST: Named(&[Query], Write) => prepared_query::create
     ],
     "/v1/query/" Quick [
-        GET: Named(&[Query], Read) => unsupported::prepared_query,
-        PUT DELETE: Named(&[Query], Write) => unsupported::prepared_query
+        GET: Named(&[Query], Read) => prepared_query::read,
+        PUT: Named(&[Query], Write) => prepared_query::update,
+        DELETE: Named(&[Query], Write) => prepared_query::delete
     ],
     "/v1/coordinate/datacenters" Quick [GET: Open => coordinate::datacenters],
     "/v1/coordinate/nodes" Long [GET: Rows(Node) => coordinate::nodes],

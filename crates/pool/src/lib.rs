@@ -29,10 +29,11 @@ use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_runtime::gossip::agents::server_address;
 use tribune_runtime::gossip::clusters::{self, ClusterTag};
 use tribune_runtime::gossip::keys::{self, PoolKeys};
+use tribune_runtime::gossip::known_agents::LAN;
 use tribune_runtime::gossip::{
     AllowedNetworks, DISK, DiskHealth, Gossip, GossipKey, GossipSockets, Keyring, Member,
-    MemberStatus, Members, NodeDescription, NodeName, PoolConfig, Stopped, Tags, Timing, UserEvent,
-    agents, known_agents,
+    MemberStatus, Members, NodeDescription, NodeName, PoolConfig, PoolHandle, Stopped, Tags,
+    Timing, UserEvent, agents, known_agents,
 };
 use tribune_runtime::server::Identity;
 
@@ -200,6 +201,11 @@ impl LanPool {
         self.gossip.as_ref().map(|gossip| &gossip.keys)
     }
 
+    /// None without gossip.
+    pub fn handle(&self) -> Option<&PoolHandle> {
+        self.gossip.as_ref().map(|gossip| &gossip.handle)
+    }
+
     /// True if this agent has a key, of the configuration or of its data directory.
     pub fn has_key(&self) -> bool {
         self.keys().is_some_and(|keys| !keys.keyring.borrow().keys.is_empty())
@@ -225,7 +231,7 @@ impl LanPool {
 
     /// True if there were other agents before a restart.
     fn knew_any(&self) -> bool {
-        let known = self.data_dir.as_deref().and_then(|dir| known_agents::read(dir).ok());
+        let known = self.data_dir.as_deref().and_then(|dir| known_agents::read(dir, LAN).ok());
         known.is_some_and(|known| !known.is_empty())
     }
 
@@ -243,7 +249,9 @@ impl LanPool {
 
     /// Joins the agents that were in the pool before a restart, until one answers.
     async fn rejoin(&self, gossip: &Gossip, retry_interval: Duration) {
-        let earlier = self.use_disk(known_agents::read).await.unwrap_or_default();
+        let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, LAN))
+            .await
+            .unwrap_or_default();
         let earlier: Vec<String> = earlier.iter().map(ToString::to_string).collect();
         let mut delay = RETRY_DELAY_MIN;
         while !earlier.is_empty() && self.members.borrow().len() < 2 {
@@ -264,7 +272,8 @@ impl LanPool {
             // If all have failed, they may come back.
             if others != written && !others.is_empty() {
                 written.clone_from(&others);
-                self.use_disk(move |dir| known_agents::write(dir, &others)).await;
+                use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, LAN, &others))
+                    .await;
             }
         }
     }
@@ -272,25 +281,7 @@ impl LanPool {
     /// Writes the known agents to the disk now, because this one is about to start again.
     pub async fn record_agents_now(&self) {
         let others = known_agents::others(&self.members.borrow(), &self.name);
-        self.use_disk(move |dir| known_agents::write(dir, &others)).await;
-    }
-
-    /// Reads or writes the known agents. None without a data directory, or if that fails.
-    async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
-        &self,
-        work: impl FnOnce(&Path) -> Result<T, E> + Send + 'static,
-    ) -> Option<T> {
-        let dir = self.data_dir.clone()?;
-        // Without this, an agent whose directory was removed would make a new one.
-        let work = move || dir.is_dir().then(|| work(&dir));
-        let done = tokio::task::spawn_blocking(work).await.ok()??;
-        done.inspect_err(|error| {
-            tracing::warn!(
-                %error,
-                "cannot read or write the known agents; a restart may need retry_join"
-            );
-        })
-        .ok()
+        use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, LAN, &others)).await;
     }
 
     /// Says in the pool to which cluster this agent belongs, and whether its disk is good.
@@ -412,7 +403,7 @@ impl LanPool {
             && gossip.leave().await.is_ok()
             && !self.rejoins_after_leave
         {
-            self.use_disk(|dir| known_agents::write(dir, &[])).await;
+            use_disk(self.data_dir.clone(), |dir| known_agents::write(dir, LAN, &[])).await;
         }
     }
 }
@@ -450,6 +441,24 @@ fn timing(config: &JoinConfig) -> Timing {
         reconnect_timeout: config.reconnect_timeout,
         ..Timing::default()
     }
+}
+
+/// Reads or writes the known agents. None without a data directory, or if that fails.
+async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
+    data_dir: Option<PathBuf>,
+    work: impl FnOnce(&Path) -> Result<T, E> + Send + 'static,
+) -> Option<T> {
+    let dir = data_dir?;
+    // Without this, an agent whose directory was removed would make a new one.
+    let work = move || dir.is_dir().then(|| work(&dir));
+    let done = tokio::task::spawn_blocking(work).await.ok()??;
+    done.inspect_err(|error| {
+        tracing::warn!(
+            %error,
+            "cannot read or write the known agents; a restart may need retry_join"
+        );
+    })
+    .ok()
 }
 
 #[cfg(test)]

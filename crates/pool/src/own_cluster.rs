@@ -73,7 +73,7 @@ pub fn joins_others(config: &RuntimeConfig) -> bool {
         // Look-ups of names take long. One may have other addresses.
         ip.map_or(true, |ip| !own_ips.contains(&ip))
     };
-    let known = || data_dir(config).and_then(|dir| known_agents::read(dir).ok());
+    let known = || data_dir(config).and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
     let has_gossip = config.network.serf_lan.is_some() && !config.dev;
     has_gossip
         && (config.join.agents.iter().any(is_other) || known().is_some_and(|all| !all.is_empty()))
@@ -136,7 +136,7 @@ mod tests {
         let mut config = Arc::unwrap_or_clone(tribune_fixtures::config(""));
         config.role.data_dir = Some(path.clone());
         assert!(!joins_others(&config));
-        known_agents::write(&path, &[([127, 0, 7, 1], 8301).into()]).unwrap();
+        known_agents::write(&path, known_agents::LAN, &[([127, 0, 7, 1], 8301).into()]).unwrap();
         assert!(joins_others(&config));
         std::fs::remove_dir_all(path).unwrap();
     }

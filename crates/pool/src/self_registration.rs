@@ -124,7 +124,7 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
         ("build", &build),
         ("dc", &config.node.datacenter),
         ("id", &identity.node_id.to_string()),
-        (agents::PORT_VERSION, agents::PORT_VERSION_PROOFS),
+        (agents::PORT_VERSION, agents::PORT_VERSION_DATACENTERS),
         (agents::ROLE, agents::ROLE_CLIENT),
         ("segment", ""),
         ("vsn", "2"),

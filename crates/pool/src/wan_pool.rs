@@ -1,5 +1,5 @@
 //! The gossip pool of the servers of all datacenters, on `ports.serf_wan`. It shows which servers
-//! there are; requests are not passed on to other datacenters yet.
+//! there are, and how far away.
 //!
 //! The servers of one datacenter join each other here too. So a join with any server of another
 //! datacenter connects all.
@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,20 +18,23 @@ use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::keys::PoolKeys;
+use tribune_runtime::gossip::known_agents::{self, WAN};
 use tribune_runtime::gossip::{
-    AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, TagRules,
-    Tags, Timing,
+    AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, PoolHandle,
+    TagRules, Tags, Timing,
 };
 use tribune_runtime::server::Identity;
 
 use crate::joining::{join_one, keep_joining_agent};
-use crate::{LanPool, keyring, self_registration};
+use crate::{LanPool, keyring, self_registration, use_disk};
 
 /// This server's part in the pool.
 #[derive(Debug, Default)]
 pub struct WanPool {
     /// None on client agents, and if the pool is disabled or its port in use.
     gossip: Option<Gossip>,
+    /// None if the agent stores nothing.
+    data_dir: Option<PathBuf>,
 }
 
 /// How often the servers of the own datacenter are compared with the pool.
@@ -81,12 +85,18 @@ impl WanPool {
             },
             timing: timing(&config.join),
         };
-        Ok(WanPool { gossip: Some(Gossip::start(sockets, settings, key_file)?) })
+        let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
+        Ok(WanPool { gossip: Some(Gossip::start(sockets, settings, key_file)?), data_dir })
     }
 
     /// None without the pool.
     pub fn keys(&self) -> Option<&PoolKeys> {
         self.gossip.as_ref().map(|gossip| &gossip.keys)
+    }
+
+    /// None without the pool.
+    pub fn handle(&self) -> Option<&PoolHandle> {
+        self.gossip.as_ref().map(|gossip| &gossip.handle)
     }
 
     /// The servers of all datacenters, named `node.datacenter`.
@@ -116,7 +126,36 @@ impl WanPool {
                 pause = COMPARE_INTERVAL.min(pause * 2);
             }
         };
-        tokio::join!(joins, follow);
+        let rejoin = async {
+            let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
+            let earlier = Vec::from_iter(earlier.iter().flatten().map(ToString::to_string));
+            let mut pause = FIRST_PAUSE;
+            while !earlier.is_empty()
+                && !has_other(&gossip.watch().borrow())
+                && gossip.join(&earlier).await.is_ok()
+            {
+                sleep(pause).await;
+                pause = interval.max(FIRST_PAUSE).min(pause * 2);
+            }
+        };
+        tokio::join!(joins, follow, rejoin, self.record_servers(gossip, datacenter));
+    }
+
+    /// Keeps the servers of other datacenters on disk, for the next start.
+    async fn record_servers(&self, gossip: &Gossip, datacenter: &str) {
+        let (mut members, mut written) = (gossip.watch(), Vec::new());
+        while members.changed().await.is_ok() {
+            let mut others = members.borrow_and_update().clone();
+            others.retain(|_, member| member.tags.get("dc") != Some(datacenter));
+            let living = known_agents::others(&others, "");
+            // Failed servers may come back, unlike those that have left.
+            let may_return = others.values().any(|member| member.status == MemberStatus::Failed);
+            if living != written && !(living.is_empty() && may_return) {
+                written.clone_from(&living);
+                use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, WAN, &living))
+                    .await;
+            }
+        }
     }
 
     /// Joins the server of another datacenter.
@@ -144,6 +183,7 @@ impl WanPool {
         if let Some(gossip) = &self.gossip {
             // It has left already if somebody else called this.
             let _ = gossip.leave().await;
+            use_disk(self.data_dir.clone(), |dir| known_agents::write(dir, WAN, &[])).await;
         }
     }
 }

@@ -24,8 +24,9 @@ pub const ROLE_CLIENT: &str = "node";
 /// The tag with the version of the protocol on the server port that an agent speaks. Agents without
 /// it speak the first one, in which nobody proves anything.
 pub const PORT_VERSION: &str = "port_vsn";
-/// The version in which agents prove that they know the key of gossip.
-pub const PORT_VERSION_PROOFS: &str = "2";
+/// The version in which servers take requests from other datacenters. Since version 2, agents prove
+/// that they know the key of gossip.
+pub const PORT_VERSION_DATACENTERS: &str = "3";
 /// The end of the tag `build` of Tribune's agents. Those of Consul do not use the server port.
 const BUILD: &str = ":tribune";
 

@@ -15,6 +15,7 @@ mod clock;
 pub mod clusters;
 mod config;
 mod consensus;
+pub mod datacenters;
 pub mod disk_health;
 mod effect;
 mod fatal;

@@ -100,6 +100,11 @@ pub trait ClusterStatus: Send + Sync + 'static {
     /// server.
     fn status(&self) -> Status;
 
+    /// Makes [`ClusterStatus::status`] current. A new link to another datacenter has none yet.
+    fn refresh_status(&self) -> PendingResult<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// The server that a client agent is connected to.
     fn current_server(&self) -> Option<SocketAddr> {
         None

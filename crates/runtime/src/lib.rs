@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod disk;
 pub mod entropy;
 pub mod export;
+pub mod federation;
 pub mod feed;
 pub mod gossip;
 pub mod local;
@@ -25,5 +26,6 @@ mod test_log;
 pub mod tls;
 
 pub use self::cluster::Cluster;
+pub use self::federation::Federation;
 pub use self::local::Local;
 pub use self::rpc::{PortAccess, RpcConfig};

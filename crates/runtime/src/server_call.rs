@@ -1,12 +1,16 @@
 //! Work that only a server can do, and that is neither a command nor a query: it needs the gossip
-//! pool of the servers, makes a private key, or writes to a server's disk.
+//! pool of the servers, uses a stored secret, makes a private key, or writes to a server's disk.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_gossip::KeyAction;
+use tribune_replica::datacenters::Datacenter;
+use tribune_replica::requests::Consistency;
 use tribune_state::Secret;
+use tribune_state::prepared_query::PreparedError;
+use tribune_state::prepared_query::execute::{Execute, Execution};
 
 use crate::tls::signatures::{Note, ServerKeys};
 
@@ -20,6 +24,17 @@ pub enum ServerCall {
     KeeperNote([u8; 32]),
     /// Saves a backup before the restore with this id. Repeat it while it is `Pending`.
     SaveBackup(u64),
+    /// Lists the datacenters. It needs no token.
+    Datacenters,
+    /// Sends an event to all agents of the server's datacenter.
+    SendEvent {
+        name: String,
+        payload: Vec<u8>,
+    },
+    /// Runs a prepared query.
+    Execute(Box<Execute>, Consistency),
+    /// Asks how the copying from the primary datacenter goes. It needs no token.
+    Replication,
 }
 
 /// Variants are appended, never reordered.
@@ -33,6 +48,31 @@ pub enum CallOutcome {
     Pending,
     /// The name of the server, and the path of the file. `Done` if the server stores nothing.
     Saved(String, String),
+    Datacenters(Vec<Datacenter>),
+    Executed(Result<Execution, PreparedError>),
+    Replication(ReplicationStatus),
+}
+
+/// How a datacenter copies tokens and policies. Times are milliseconds since 1970, or 0.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ReplicationStatus {
+    /// Empty in the primary datacenter itself.
+    pub primary: String,
+    pub has_all_tokens: bool,
+    /// The primary's indexes.
+    pub policy_index: u64,
+    pub role_index: u64,
+    pub token_index: u64,
+    pub last_success_ms: u64,
+    pub last_error_ms: u64,
+    pub error: String,
+}
+
+impl ReplicationStatus {
+    /// True if the last attempt has succeeded.
+    pub fn is_running(&self) -> bool {
+        self.last_success_ms > self.last_error_ms
+    }
 }
 
 /// What an operator wants to do with the gossip keys.

@@ -56,6 +56,18 @@ impl SharedAnswer {
         SharedAnswer { contact: Some(contact), ..SharedAnswer::from(answer) }
     }
 
+    /// The same for callers in another datacenter.
+    pub fn with_wan_addresses(self: Arc<Self>) -> Arc<SharedAnswer> {
+        if !matches!(self.answer().body, Body::Catalog(_)) {
+            return self;
+        }
+        let mut answer = self.answer().clone();
+        if let Body::Catalog(rows) = &mut answer.body {
+            tribune_state::catalog::translate_body(rows);
+        }
+        Arc::new(SharedAnswer::of_server(answer, self.contact.unwrap_or_default()))
+    }
+
     /// The contact of the server that answered with the leader; none if that of the agent holds.
     pub fn contact(&self) -> Option<Contact> {
         self.contact

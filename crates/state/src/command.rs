@@ -6,10 +6,11 @@ use crate::backup::{BackupCommand, RestoreScope};
 use crate::connect::ConnectCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
-    LEVEL_ACL, LEVEL_BACKUP, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_OPERATOR, LEVEL_ROOTS,
-    LEVEL_SAFETY, Level, known,
+    LEVEL_ACL, LEVEL_BACKUP, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_OPERATOR,
+    LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level, known,
 };
 use crate::outcome::Refusal;
+use crate::prepared_query::PreparedCommand;
 use crate::push::PushCommand;
 use crate::system::SystemCommand;
 use crate::{acl, catalog, coordinate, kv, session, txn};
@@ -39,6 +40,8 @@ pub enum Command {
     History(HistoryCommand),
     /// A part of a push, or a step of one.
     Push(PushCommand),
+    /// Stores or deletes a prepared query.
+    Prepared(PreparedCommand),
 }
 
 /// Whether a cluster of this level may write a command; leaders check it before they propose.
@@ -63,6 +66,7 @@ fn level_of(command: &Command) -> Level {
             LEVEL_OPERATOR
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::Prepared(_) | Command::Acl(acl::AclCommand::Copy(_)) => LEVEL_QUERIES,
         Command::Acl(_)
         | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
@@ -228,7 +232,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 10 is above 9, the highest that this program knows"
+            "the level cannot rise: level 11 is above 10, the highest that this program knows"
         );
     }
 }

@@ -81,4 +81,6 @@ pub enum Event {
     JournalTurned,
     /// A staged rollout has begun a step, or has ended.
     Rollout,
+    /// A prepared query was stored or deleted.
+    PreparedQueries,
 }

@@ -40,8 +40,11 @@ pub const LEVEL_HISTORY: Level = Level(8);
 /// follows a clock that was set back.
 pub const LEVEL_SAFETY: Level = Level(9);
 
+/// This level has prepared queries, and copies of the primary datacenter's tokens and policies.
+pub const LEVEL_QUERIES: Level = Level(10);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_SAFETY;
+pub const LEVEL_MAX: Level = LEVEL_QUERIES;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -30,6 +30,7 @@ pub mod kv;
 pub mod level;
 pub mod listing;
 pub mod outcome;
+pub mod prepared_query;
 pub mod push;
 pub mod query;
 pub mod secret;

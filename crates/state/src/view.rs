@@ -14,7 +14,8 @@ use crate::stamp::Origin;
 use crate::store::Tables;
 use crate::watch::Topic;
 use crate::{
-    backup, catalog, connect, coordinate, history, kv, listing, push, session, summary, system, txn,
+    backup, catalog, connect, coordinate, history, kv, listing, prepared_query, push, session,
+    summary, system, txn,
 };
 
 /// The state after one entry. A clone is cheap.
@@ -67,13 +68,7 @@ impl View {
                 let index = catalog::indexes(&tables.catalog, query).answer;
                 (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
-            Query::Txn(query) => {
-                let ops = codec::decode_ops(&query.ops).unwrap_or_default();
-                let refused = acl::refused_ops(&tables.catalog, rights, &ops);
-                let mut outcome = refused.unwrap_or_else(|| Box::new(txn::read(tables, &ops)));
-                filter.filter_results(&mut outcome);
-                (Index(1), Body::Txn(outcome))
-            }
+            Query::Txn(query) => (Index(1), Body::Txn(self.txn(query, rights, filter))),
             Query::ConnectRoots => {
                 (tables.connect.index, Body::ConnectRoots(tables.connect.public_roots()))
             }
@@ -83,11 +78,13 @@ impl View {
                 (index, Body::Coordinate(rows))
             }
             Query::Acl(query) => acl::answer(&tables.acl, query, rights),
-            Query::Autopilot => (tables.system.index, Body::Autopilot(tables.autopilot.clone())),
+            Query::Autopilot => {
+                (tables.system.index, Body::Autopilot(tables.settings.autopilot.clone()))
+            }
             Query::System => (tables.system.index, Body::System(Box::new(system::info(tables)))),
             Query::Summary => (Index(1), Body::Summary(Box::new(summary::summary(tables, filter)))),
             Query::FeatureGates => {
-                (tables.system.index, Body::FeatureGates(tables.feature_gates.clone()))
+                (tables.system.index, Body::FeatureGates(tables.settings.feature_gates.clone()))
             }
             Query::BackupSchedule => (Index(1), Body::BackupSchedule(self.backup_schedule())),
             Query::TxnBytes(query) => {
@@ -115,10 +112,27 @@ impl View {
                 let (index, rows) = push::answer(tables, query, filter);
                 (index, Body::Push(rows))
             }
+            Query::Prepared(read) => {
+                let rows = prepared_query::answer(&tables.prepared, read, rights, filter);
+                (tables.prepared.index, Body::Prepared(rows))
+            }
             Query::SignOnMethods => {
                 (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
             }
         }
+    }
+
+    fn txn(
+        &self,
+        query: &txn::TxnQuery,
+        rights: &Rights,
+        filter: &RowFilter<'_>,
+    ) -> Box<txn::TxnOutcome> {
+        let ops = codec::decode_ops(&query.ops).unwrap_or_default();
+        let refused = acl::refused_ops(&self.tables.catalog, rights, &ops);
+        let mut outcome = refused.unwrap_or_else(|| Box::new(txn::read(&self.tables, &ops)));
+        filter.filter_results(&mut outcome);
+        outcome
     }
 
     /// The rows of the answer alone. This is faster for reads of the catalog.
@@ -143,6 +157,7 @@ impl View {
             }
             Query::List(_) | Query::History(_) => Vec::new(),
             Query::Push(_) => vec![Topic::Rollouts],
+            Query::Prepared(_) => vec![Topic::PreparedQueries],
             Query::Feed(query) => feed::topics(self, query),
             Query::ListIndex(source) => source.topics(),
             Query::Acl(_) | Query::SignOnMethods => vec![Topic::Acl],
@@ -203,6 +218,10 @@ impl View {
         self.chain
     }
 
+    pub(crate) fn tables(&self) -> &Tables {
+        &self.tables
+    }
+
     pub(crate) fn history(&self) -> &history::HistoryTables {
         &self.tables.history
     }
@@ -240,6 +259,11 @@ impl View {
         &self.tables.acl
     }
 
+    /// True once this datacenter has copied the tokens and policies of a primary.
+    pub fn has_acl_copies(&self) -> bool {
+        self.tables.settings.has_acl_copies
+    }
+
     pub fn catalog(&self) -> &catalog::CatalogTables {
         &self.tables.catalog
     }
@@ -261,12 +285,12 @@ impl View {
 
     /// The settings of autopilot; none in a new cluster.
     pub fn autopilot(&self) -> Option<&system::AutopilotSettings> {
-        self.tables.autopilot.as_ref().map(|row| &row.settings)
+        self.tables.settings.autopilot.as_ref().map(|row| &row.settings)
     }
 
     /// The feature gates; none until all servers know them.
     pub fn feature_gates(&self) -> Option<&system::FeatureGates> {
-        self.tables.feature_gates.as_ref()
+        self.tables.settings.feature_gates.as_ref()
     }
 
     /// The servers of the cluster, by Raft id.

@@ -46,6 +46,8 @@ pub enum Topic {
     FeedJournal,
     /// The staged rollouts.
     Rollouts,
+    /// The definitions of prepared queries.
+    PreparedQueries,
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -82,6 +84,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::Acl { .. } => wake(Topic::Acl),
         Event::JournalTurned => wake(Topic::FeedJournal),
         Event::Rollout => wake(Topic::Rollouts),
+        Event::PreparedQueries => wake(Topic::PreparedQueries),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
         Event::Reset | Event::Restored => {}

@@ -17,6 +17,8 @@ use crate::schedule::random;
 /// to the longest: the network may be slow.
 const DIAL_FIRST: Duration = Duration::from_secs(1);
 const DIAL_LONGEST: Duration = Duration::from_secs(4);
+/// The same for another continent: TLS and the proofs take five round trips.
+const DIAL_REMOTE: Duration = Duration::from_secs(3);
 /// The wait after all servers have failed. Each further round doubles it.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 /// The longest wait after a round.
@@ -52,6 +54,8 @@ pub(super) struct Connections {
     leaderless_since: Option<Duration>,
     leaderless_max: Duration,
     rng: ChaCha8Rng,
+    /// True for the servers of another datacenter.
+    pub is_remote: bool,
 }
 
 /// The purpose of a connection that has ended.
@@ -78,6 +82,7 @@ impl Connections {
             leaderless_since: None,
             leaderless_max: LEADERLESS_FIRST,
             rng: ChaCha8Rng::from_seed(seed),
+            is_remote: false,
         }
     }
 
@@ -176,7 +181,8 @@ impl Connections {
         }
         self.last += 1;
         self.dialled = Some((ConnectionId(self.last), address));
-        self.dialled_until = now + self.dial_time;
+        let least = if self.is_remote { DIAL_REMOTE } else { Duration::ZERO };
+        self.dialled_until = now + self.dial_time.max(least);
         self.dialled
     }
 
@@ -203,7 +209,8 @@ impl Connections {
         self.replaced.remove(&connection);
         let is_this = |entry: &mut (ConnectionId, SocketAddr)| entry.0 == connection;
         if let Some((_, address)) = self.current.take_if(is_this) {
-            self.failed.insert(address);
+            // A server in between may have closed it, so a remote one gets another try.
+            self.failed.extend((!self.is_remote).then_some(address));
             (self.dial_at, self.is_doubted) = (now, false);
             return ClosedConnection::Current;
         }

@@ -92,6 +92,14 @@ impl<W> ServerRequests<W> {
         }
     }
 
+    /// The same for another datacenter. While all its servers have failed, every request fails at
+    /// once: callers have somewhere else to go.
+    #[must_use]
+    pub fn to_remote(mut self) -> ServerRequests<W> {
+        self.connections.is_remote = true;
+        self
+    }
+
     /// The effects since the last call, in order.
     pub fn take_effects(&mut self) -> Vec<ServerEffect<W>> {
         std::mem::take(&mut self.effects)
@@ -162,7 +170,7 @@ impl<W> ServerRequests<W> {
         self.requests.insert(number, request);
         self.set_deadline(number, now + self.server_wait);
         self.send(now, number);
-        if !kind.waits() && self.connections.is_unreachable() {
+        if !self.waits_for_server(kind) && self.connections.is_unreachable() {
             self.fail(number);
         }
         Ticket { number, caller: caller_number }
@@ -303,7 +311,7 @@ impl<W> ServerRequests<W> {
             self.set_deadline(number, deadline);
         }
         if self.connections.is_unreachable() {
-            let impatient = self.requests.iter().filter(|(_, request)| !request.kind.waits());
+            let impatient = self.requests.iter().filter(|(_, it)| !self.waits_for_server(it.kind));
             let impatient: Vec<u64> = impatient.map(|(number, _)| *number).collect();
             impatient.into_iter().for_each(|number| self.fail(number));
         }
@@ -333,6 +341,10 @@ impl<W> ServerRequests<W> {
         if let Some((connection, address)) = self.connections.dial(now) {
             self.effects.push(ServerEffect::Connect(connection, address));
         }
+    }
+
+    fn waits_for_server(&self, kind: RequestKind) -> bool {
+        kind.waits() && !self.connections.is_remote
     }
 
     fn give_up(&mut self, now: Duration, connection: ConnectionId) {

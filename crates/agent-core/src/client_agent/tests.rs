@@ -520,3 +520,34 @@ fn a_login_is_lost_with_its_connection() {
     requests.closed(seconds(1), first);
     assert_eq!(failed(requests.take_effects()), [(1, Failure::Lost)]);
 }
+
+#[test]
+fn requests_to_a_silent_datacenter_fail_at_once_until_it_answers() {
+    let failed = |requests: &mut Requests| {
+        let effects = requests.take_effects().into_iter();
+        Vec::from_iter(effects.filter_map(|effect| match effect {
+            ServerEffect::Fail(caller, _) => Some(caller),
+            _ => None,
+        }))
+    };
+    let mut requests = ServerRequests::new(SERVER_WAIT, [1; 32]).to_remote();
+    requests.set_servers(seconds(1), [server(1)].into(), &BTreeSet::new());
+    let (first, _) = connect(&mut requests, seconds(1));
+    requests.begin(seconds(1), RequestKind::Write, Bytes::new(), 1);
+    // A closed connection alone is no failure.
+    requests.closed(seconds(1), first);
+    connect(&mut requests, seconds(1));
+    assert_eq!(failed(&mut requests), [0; 0]);
+
+    let mut now = seconds(1);
+    while !requests.is_unreachable() {
+        now = requests.next_deadline().unwrap();
+        requests.tick(now);
+    }
+    assert_eq!((failed(&mut requests), now), (vec![1], seconds(1) + GONE_AFTER));
+    requests.begin(now, RequestKind::Wait, Bytes::new(), 2);
+    assert_eq!(failed(&mut requests), [2]);
+    requests.connected(now, ConnectionId(3));
+    requests.begin(now, RequestKind::Write, Bytes::new(), 3);
+    assert_eq!(failed(&mut requests), [0; 0]);
+}

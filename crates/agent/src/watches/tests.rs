@@ -22,7 +22,7 @@ fn api() -> Arc<Api> {
     let lan = tribune_pool::LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
     let telemetry = tribune_telemetry::Telemetry::new(Registry::new(), &config.telemetry, "");
     let parts = AgentParts {
-        membership: Membership { node_id: String::new(), lan, wan: Arc::default() },
+        membership: Membership::new(String::new(), lan, Arc::default()),
         security: Security::default(),
         monitoring: Monitoring::new(tribune_log::Log::open(&config.log).unwrap(), telemetry),
         lifecycle: Lifecycle::new(mpsc::channel(1).0),

@@ -16,6 +16,7 @@ const REGISTER: u8 = 0;
 const KEY: u8 = 2;
 const SESSION: u8 = 3;
 const COORDINATES: u8 = 6;
+const PREPARED_QUERY: u8 = 7;
 const AUTOPILOT: u8 = 9;
 const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
@@ -36,7 +37,7 @@ const RECORD_TYPES: &[RecordType] = &[
     (4, "ACL", Some(("legacy ACL tokens", NO_LEGACY))),
     (5, "Tombstone", INTERNAL),
     (COORDINATES, "CoordinateBatchUpdate", None),
-    (7, "PreparedQuery", Some(("prepared queries", "Tribune has no prepared queries yet"))),
+    (PREPARED_QUERY, "PreparedQuery", None),
     (AUTOPILOT, "Autopilot", None),
     (11, "ACLBootstrap", INTERNAL),
     (12, "Intention", Some(("intentions", NO_MESH))),

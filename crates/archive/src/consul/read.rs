@@ -11,8 +11,8 @@ use tribune_state::acl::AclKind;
 
 use super::msgpack::Decoder;
 use super::{
-    AUTOPILOT, CONFIG_ENTRY, COORDINATES, INDEX, KEY, NO_LEGACY, NO_PEERING, RECORD_TYPES,
-    REGISTER, SESSION, acl, rows,
+    AUTOPILOT, CONFIG_ENTRY, COORDINATES, INDEX, KEY, NO_LEGACY, NO_PEERING, PREPARED_QUERY,
+    RECORD_TYPES, REGISTER, SESSION, acl, rows,
 };
 use crate::error::invalid;
 use crate::{Contents, Row};
@@ -81,6 +81,7 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
         KEY => vec![rows::key(decoder)?],
         SESSION => vec![rows::session(decoder.value()?)?],
         COORDINATES => rows::coordinates(decoder.value()?)?,
+        PREPARED_QUERY => vec![rows::prepared_query(decoder.value()?)?],
         AUTOPILOT => vec![rows::autopilot(decoder.value()?)?],
         CONFIG_ENTRY => config_entry(&decoder.bytes()?).map(|()| Vec::new())?,
         _ => decoder.value().map(|_| Vec::new())?,

@@ -12,6 +12,7 @@ use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::health::HealthCheck;
 use tribune_api::operator::AutopilotConfiguration;
+use tribune_api::prepared_query::PreparedQuery;
 use tribune_state::catalog::ServiceRow;
 use tribune_state::coordinate::{Coordinate, CoordinateRow};
 use tribune_state::kv::{KvRow, Lock};
@@ -135,6 +136,12 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
     let session = Uuid::try_parse(&record.session).ok().map(SessionId);
     row.set_lock(Lock { session, lock_index: record.lock_index });
     Ok(Row::Key(Arc::new(row)))
+}
+
+pub(super) fn prepared_query(record: Value) -> io::Result<Row> {
+    let query: PreparedQuery = decode(record)?;
+    require(&query.id, "the id of the query")?;
+    Ok(Row::Prepared(Arc::new(query.into())))
 }
 
 pub(super) fn session(record: Value) -> io::Result<Row> {

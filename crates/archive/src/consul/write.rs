@@ -11,7 +11,7 @@ use tribune_state::catalog::NodeRow;
 use tribune_state::kv::KvRow;
 
 use super::msgpack::{put, put_bytes};
-use super::{AUTOPILOT, COORDINATES, INDEX, KEY, REGISTER, SESSION, VERSION, acl};
+use super::{AUTOPILOT, COORDINATES, INDEX, KEY, PREPARED_QUERY, REGISTER, SESSION, VERSION, acl};
 use crate::error::invalid;
 use crate::{ArchiveWriter, Meta, Row, to_json};
 
@@ -60,6 +60,7 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Check(check) => (REGISTER, with_node(to_json(row), &check.node, nodes)?),
         Row::Coordinate(_) => (COORDINATES, json!([to_json(row)])),
         Row::Session(_) => (SESSION, to_json(row)),
+        Row::Prepared(row) => (PREPARED_QUERY, json!(row.query())),
         Row::Autopilot(_) => (AUTOPILOT, to_json(row)),
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),

@@ -164,7 +164,6 @@ pub fn complete(
     telemetry::collectors(&config.telemetry, settings, host, findings);
     backup::complete(config, settings, findings);
     acls(settings, findings);
-    secondary(config, findings);
     entries(&settings.get::<Vec<Json>>("config_entries.bootstrap"), findings);
     watches(config.watches.expose(), findings);
     config.load_balancers.extend(entrance(config, settings));
@@ -353,16 +352,6 @@ fn acls(settings: &Settings, findings: &mut Findings) {
         findings.rule(format!(
             "{policy}: \"deny\" has no effect, since acl.enabled is not set: every request would \
              be allowed. Set acl.enabled to true, or to false if you mean that"
-        ));
-    }
-}
-
-fn secondary(config: &RuntimeConfig, findings: &mut Findings) {
-    let (own, primary) = (&config.node.datacenter, &config.node.primary_datacenter);
-    if config.role.server && config.security.acl_enabled && own != primary {
-        findings.warn(format!(
-            "primary_datacenter: this release does not replicate tokens from {primary:?}, and \
-             refuses `acl bootstrap` here. Use acl.tokens.initial_management"
         ));
     }
 }

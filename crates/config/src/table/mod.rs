@@ -116,7 +116,7 @@ mod tests {
         let asks = |key: &str, value: Json| find(key).unwrap().asks_for_change(&value);
         for (key, quiet, warned) in [
             ("disable_remote_exec", json!(true), json!(false)),
-            ("translate_wan_addrs", json!(false), json!(true)),
+            ("connect.enable_mesh_gateway_wan_federation", json!(false), json!(true)),
             ("protocol", json!(2), json!(3)),
             ("ports.grpc_tls", json!(-1), json!(8503)),
             ("xds.update_max_per_second", json!(250), json!(10)),

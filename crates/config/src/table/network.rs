@@ -14,6 +14,8 @@ settings! { NodeConfig "The identity of the node."
     region "locality.region" Text "" : "region the node is in";
     zone "locality.zone" Text "" : "zone of the region the node is in";
     tagged_addresses "tagged_addresses" Map "" : "additional addresses of the node by name";
+    uses_wan_addresses "translate_wan_addrs" Bool "false"
+        : "answer with WAN addresses for other datacenters";
 }
 
 /// The addresses of the agent.
@@ -41,7 +43,6 @@ pub const NETWORK: &[Row] = keys! {
         : "gossip address within the datacenter; bind_addr if empty";
     "serf_wan" Text "" flag("serf-wan-bind") used guards
         : "gossip address between datacenters; bind_addr if empty";
-    "translate_wan_addrs" Bool "false" : "answer with WAN addresses for other datacenters";
     "unix_sockets.user" Text "" used guards : "owner of unix sockets, name or number";
     "unix_sockets.group" Text "" used guards : "group of unix sockets, name or number";
     "unix_sockets.mode" Text "" used guards : "permissions of unix sockets, in octal";

@@ -24,7 +24,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     acl_role_ttl "acl.role_ttl" Duration "30s" : "the same, if it is shorter";
     acl_key_list_policy "acl.enable_key_list_policy" Bool "false" guards
         : "listing keys needs the list permission";
-    "acl.enable_token_replication" Bool "false" : "copy tokens from the primary datacenter";
+    acl_token_replication "acl.enable_token_replication" Bool "false"
+        : "copy all tokens from the primary datacenter, and allow local ones";
     acl_token_persistence "acl.enable_token_persistence" Bool "false"
         : "keep tokens set by the API on disk";
     acl_initial_file "acl.initial_file" Path ""
@@ -35,7 +36,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "acl.tokens.agent_recovery" Secret "" used reload
         : "token that manages the agent while no server answers";
     "acl.tokens.default" Secret "" used reload : "token for requests that carry none";
-    "acl.tokens.replication" Secret "" reload : "token that copies from the primary datacenter";
+    "acl.tokens.replication" Secret "" used reload
+        : "token that copies from the primary datacenter";
     "acl.tokens.config_file_service_registration" Secret "" used reload
         : "token that registers services defined in files";
     "acl.tokens.dns" Secret "" used reload : "token for DNS and load balancers";

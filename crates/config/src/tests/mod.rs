@@ -437,10 +437,10 @@ fn one_expected_server_means_bootstrap() {
 
 #[test]
 fn keys_without_effect_are_reported() {
-    let hcl = "translate_wan_addrs = true disable_remote_exec = true ports { http = 1 }";
+    let hcl = "retry_max_wan = 5 disable_remote_exec = true ports { http = 1 }";
     let loaded = check(hcl).unwrap();
-    assert_eq!(loaded.unused, ["translate_wan_addrs"]);
-    let said = "these settings have no effect in this release: translate_wan_addrs";
+    assert_eq!(loaded.unused, ["retry_max_wan"]);
+    let said = "these settings have no effect in this release: retry_max_wan";
     assert_eq!(loaded.warnings, [said]);
     let raft = "raft_trailing_logs = 1 raft_snapshot_interval = \"1s\" raft_snapshot_threshold = 1";
     assert_eq!(check(raft).unwrap().unused, ["raft_snapshot_interval", "raft_trailing_logs"]);

@@ -72,7 +72,7 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
         let least = u16::try_from(UDP_BYTES).unwrap_or(UDP_ANSWER_BYTES_MAX);
         let payload_bytes = edns.payload_bytes.clamp(least, UDP_ANSWER_BYTES_MAX);
         let flags = if edns.dnssec_ok { EDNS_FLAG_DNSSEC_OK } else { 0 };
-        writer.edns(payload_bytes, flags.into(), edns);
+        writer.edns(payload_bytes, flags.into(), edns, false);
     }
     writer.out
 }

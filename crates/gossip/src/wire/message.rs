@@ -11,8 +11,8 @@ pub enum Message<'a> {
     Ping(Ping<'a>),
     /// Requests a ping of a third node.
     IndirectPing(IndirectPing<'a>),
-    /// Answers a ping with its number. The coordinates that serf adds are not read.
-    Ack(u32),
+    /// Answers a ping with its number. A direct answer also has the sender's coordinate.
+    Ack(u32, &'a [u8]),
     /// Answers an indirect ping that was in vain.
     Nack(u32),
     Suspect(Accusation<'a>),
@@ -70,7 +70,7 @@ impl<'a> Message<'a> {
         Ok(match kind {
             PING => Message::Ping(Ping::read(reader)?),
             INDIRECT_PING => Message::IndirectPing(IndirectPing::read(reader)?),
-            ACK => Message::Ack(sequence(reader)?),
+            ACK => Message::Ack(sequence(&mut reader.clone())?, payload(reader)?),
             NACK => Message::Nack(sequence(reader)?),
             SUSPECT => Message::Suspect(Accusation::read(reader)?),
             ALIVE => Message::Alive(Alive::read(reader)?.0),
@@ -91,10 +91,12 @@ impl<'a> Message<'a> {
                 ping.write_source(writer);
             }
             Message::IndirectPing(request) => request.write(&mut out),
-            Message::Ack(sequence) => {
+            Message::Ack(sequence, payload) => {
                 out.push(ACK);
                 let writer = &mut Writer::new(&mut out);
-                writer.map(2).text("Payload").nil().text("SeqNo").unsigned(*sequence);
+                writer.map(2).text("Payload");
+                let writer = if payload.is_empty() { writer.nil() } else { writer.bytes(payload) };
+                writer.text("SeqNo").unsigned(*sequence);
             }
             Message::Nack(sequence) => {
                 out.push(NACK);
@@ -256,6 +258,18 @@ pub(super) fn sequence(reader: &mut Reader<'_>) -> Result<u32, WireError> {
         Ok(())
     })?;
     Ok(sequence)
+}
+
+fn payload<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], WireError> {
+    let mut payload = &[][..];
+    reader.record(|key, value| {
+        match key {
+            "Payload" => payload = value.bytes()?,
+            _ => value.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(payload)
 }
 
 /// An address of 4 or 16 bytes; none if there are no bytes.

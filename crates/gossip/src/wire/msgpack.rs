@@ -17,7 +17,7 @@ enum Token<'a> {
     Nil,
     Boolean(bool),
     Unsigned(u64),
-    /// A negative number or a float: no message that we read has them.
+    /// A negative number or a float.
     Other,
     Bytes(&'a [u8]),
     Array(usize),
@@ -70,6 +70,14 @@ impl<'a> Reader<'a> {
             _ => return Err(WireError::Malformed("expected a number above zero")),
         };
         T::try_from(value).map_err(|_| WireError::Malformed("a number is too large"))
+    }
+
+    /// A float of 64 bits.
+    pub fn float(&mut self) -> Result<f64, WireError> {
+        match self.number(1)? {
+            0xcb => Ok(f64::from_bits(self.number(8)?)),
+            _ => Err(WireError::Malformed("expected a float")),
+        }
     }
 
     /// The length of an array, whose values follow; nil is an empty one.
@@ -210,6 +218,11 @@ impl<'a> Writer<'a> {
             [0, 0, 0, 0, low @ ..] => self.marked(0xce, &low),
             _ => self.marked(0xcf, &bytes),
         }
+        self
+    }
+
+    pub fn float(&mut self, value: f64) -> &mut Self {
+        self.marked(0xcb, &value.to_be_bytes());
         self
     }
 

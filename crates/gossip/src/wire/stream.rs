@@ -68,7 +68,7 @@ impl<'a> StreamMessage<'a> {
     pub fn encode(&self) -> Vec<u8> {
         match self {
             StreamMessage::Ping(ping) => Message::Ping(*ping).encode(),
-            StreamMessage::Ack(sequence) => Message::Ack(*sequence).encode(),
+            StreamMessage::Ack(sequence) => Message::Ack(*sequence, &[]).encode(),
             StreamMessage::PushPull(exchange) => exchange.encode(),
             StreamMessage::User(bytes) => {
                 let mut out = vec![tag::USER];

@@ -74,9 +74,14 @@ fn packets_are_read_and_written_like_those_of_serf() {
 }
 
 #[test]
-fn the_coordinate_of_an_ack_is_skipped() {
-    assert_eq!(Message::decode(&recorded("ack-with-coordinate")), Ok(Message::Ack(1)));
-    assert_eq!(Message::Ack(11).encode(), recorded("stream-ack"));
+fn a_direct_ack_has_a_coordinate() {
+    let (bytes, origin) = (recorded("ack-with-coordinate"), crate::Coordinate::default());
+    let payload = origin.encode();
+    assert_eq!(Message::decode(&bytes), Ok(Message::Ack(1, &payload)));
+    assert_eq!(Message::Ack(1, &payload).encode(), bytes);
+    assert_eq!(crate::Coordinate::decode(&payload), Ok(origin));
+    assert!((0..payload.len()).all(|len| crate::Coordinate::decode(&payload[..len]).is_err()));
+    assert_eq!(Message::Ack(11, &[]).encode(), recorded("stream-ack"));
 }
 
 #[test]

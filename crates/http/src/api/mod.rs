@@ -15,8 +15,9 @@ use std::sync::Arc;
 use hyper::header::{HeaderName, HeaderValue};
 use tokio_util::task::TaskTracker;
 use tribune_api::json::Layout;
+use tribune_api::messages;
 use tribune_config::RuntimeConfig;
-use tribune_runtime::cluster::{Consistency, Read};
+use tribune_runtime::cluster::{ClusterError, Consistency, Read};
 use tribune_runtime::shared::{Rows, SharedAnswer};
 use tribune_runtime::{Cluster, Local};
 use tribune_state::catalog::CatalogBody;
@@ -118,6 +119,26 @@ impl Api {
         Api { response_headers: response_headers(&config), config, ..self.clone() }
     }
 
+    /// The same for another datacenter; none if there is no such datacenter.
+    ///
+    /// # Errors
+    /// If no server can say whether there is.
+    pub(crate) async fn in_datacenter(&self, name: &str) -> Result<Option<Api>, HttpError> {
+        let Some(federation) = &self.membership.federation else { return Ok(None) };
+        let cluster = match federation.cluster(name).await {
+            Err(ClusterError::NoPathToDatacenter) => return Ok(None),
+            cluster => cluster?,
+        };
+        let mut config = RuntimeConfig::clone(&self.config);
+        config.node.datacenter = name.to_lowercase();
+        // Its servers say what a caller may do, whatever this agent's own setting is.
+        config.security.acl_enabled = true;
+        let membership = Membership { is_remote: true, ..self.membership.clone() };
+        let (config, local, caches, reports) =
+            (config.into(), None, Arc::default(), Arc::default());
+        Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
+    }
+
     /// Sends a query to the cluster, with these options.
     ///
     /// # Errors
@@ -136,9 +157,9 @@ impl Api {
         options: &Options,
     ) -> Result<Arc<SharedAnswer>, HttpError> {
         let Some(most) = options.stale_max else {
-            return check_steps(self.cluster.ask(query, options.read.clone()).await?);
+            return self.checked(self.cluster.ask(query, options.read.clone()).await?);
         };
-        let answer = check_steps(self.cluster.ask(query.clone(), options.read.clone()).await?)?;
+        let answer = self.checked(self.cluster.ask(query.clone(), options.read.clone()).await?)?;
         let contact = answer.contact().unwrap_or_else(|| self.cluster.contact());
         let age_ms = u128::from(contact.last_contact_ms);
         if age_ms <= most.as_millis() {
@@ -146,7 +167,17 @@ impl Api {
         }
         let read =
             Read { consistency: Consistency::Default, is_cached: false, ..options.read.clone() };
-        check_steps(self.cluster.ask(query, read).await?)
+        self.checked(self.cluster.ask(query, read).await?)
+    }
+
+    /// Refuses an answer whose filter would take too long, and applies `translate_wan_addrs`.
+    fn checked(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
+        let translates = self.membership.is_remote && self.config.node.uses_wan_addresses;
+        match &shared.answer().body {
+            Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
+            _ if translates => Ok(shared.with_wan_addresses()),
+            _ => Ok(shared),
+        }
     }
 
     /// Makes an answer of about so many bytes. If it is long, this reserves its memory first, and
@@ -185,9 +216,27 @@ impl Api {
         if self.config.dev || params.has("pretty") { Layout::Pretty } else { Layout::Compact }
     }
 
+    /// If there is no leader, the error goes on with the cause and the way out.
+    pub(crate) async fn explain<T>(&self, result: Result<T, HttpError>) -> Result<T, HttpError> {
+        let mut error = match result {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        if std::mem::take(&mut error.lacks_leader)
+            && let Some(cause) = self.why_no_leader().await
+        {
+            error.text = messages::no_leader(&cause).into();
+        }
+        Err(error)
+    }
+
     /// Why this agent has no leader; none if it has one.
     pub async fn why_no_leader(&self) -> Option<String> {
         let cause = self.cluster.why_no_leader().await;
+        if self.membership.is_remote {
+            let datacenter = &self.config.node.datacenter;
+            return cause.map(|cause| format!("in datacenter {datacenter:?}, {cause}"));
+        }
         let why_alone = self.membership.lan.why_alone();
         let why_alone = why_alone.filter(|_| !self.cluster.contact().known_leader);
         match (cause, why_alone) {
@@ -203,13 +252,8 @@ impl Api {
 /// The headers of every answer, without invalid ones.
 fn response_headers(config: &RuntimeConfig) -> Vec<(HeaderName, HeaderValue)> {
     let headers = config.http.response_headers.iter();
-    headers.filter_map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?))).collect()
-}
-
-/// Refuses an answer whose filter would take too long.
-fn check_steps(shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
-    match &shared.answer().body {
-        Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
-        _ => Ok(shared),
-    }
+    let translates = HeaderName::from_static("x-consul-translate-addresses");
+    let translates = config.node.uses_wan_addresses.then(|| (translates, crate::meta::flag(true)));
+    let parsed = |(name, value): (&String, &String)| name.parse().ok().zip(value.parse().ok());
+    headers.filter_map(parsed).chain(translates).collect()
 }

@@ -7,6 +7,8 @@ use tribune_log::Log;
 use tribune_log::audit::AuditLog;
 use tribune_pool::LanPool;
 use tribune_pool::wan_pool::WanPool;
+use tribune_runtime::federation::{Datacenter, Federation};
+use tribune_runtime::gossip::Member;
 use tribune_telemetry::Telemetry;
 use tribune_tls::AgentTls;
 
@@ -29,6 +31,29 @@ pub struct Membership {
     pub lan: Arc<LanPool>,
     /// The servers of all datacenters.
     pub wan: Arc<WanPool>,
+    /// The way to other datacenters. It starts after the pools.
+    pub federation: Option<Arc<Federation>>,
+    /// True while a handler serves another datacenter, whose agents are not in `lan`.
+    pub(crate) is_remote: bool,
+}
+
+impl Membership {
+    pub fn new(node_id: String, lan: Arc<LanPool>, wan: Arc<WanPool>) -> Membership {
+        Membership { node_id, lan, wan, federation: None, is_remote: false }
+    }
+
+    /// The agents of the datacenter that a handler serves, as far as this one knows them.
+    pub(crate) fn agents(&self) -> Vec<Member> {
+        if self.is_remote { Vec::new() } else { self.lan.members() }
+    }
+
+    /// This agent's datacenter first, and then the nearest; none without the WAN pool.
+    pub(crate) async fn datacenters(&self) -> Arc<[Datacenter]> {
+        match &self.federation {
+            Some(federation) => federation.datacenters().await,
+            None => Arc::default(),
+        }
+    }
 }
 
 /// The agent's tokens, certificates and audit log.

@@ -4,6 +4,7 @@ mod audit;
 pub(crate) mod guards;
 pub mod handle;
 mod redirect;
+mod remote;
 mod serve;
 mod strict;
 
@@ -13,12 +14,13 @@ use std::time::Instant;
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 use tribune_api::messages;
+use tribune_runtime::cluster::Pending;
 use tribune_state::acl::Denial;
 
 use crate::dispatch::audit::AuditedRequest;
 use crate::dispatch::redirect::redirect;
 use crate::error::unknown_path;
-use crate::route::{Route, UI_PATTERN};
+use crate::route::{Action, Route, UI_PATTERN};
 use crate::wire::mux::Matched;
 use crate::wire::params::{decode_percent, is_printable, shown_target};
 use crate::wire::reply::accepts_gzip;
@@ -119,15 +121,13 @@ async fn answer_route(
     let (method, from) = (call.method.clone(), call.transfer.address());
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
     let service = measure.names_service(number).then(|| call.rest_text());
-    let answer = match guards::action(api, route, path, &mut call) {
-        Ok(action) if api.config.security.acl_enabled => {
-            Box::pin(access::run(api, route, action, call)).await
-        }
-        Ok(_) if route.is_about_acl() => Err(Denial::Disabled.into()),
-        Ok(action) => route.run(api, action, call).await,
-        Err(reply) => Ok(*reply),
+    let mut reply = match guards::action(api, route, path, &mut call) {
+        Ok(action) => match remote::datacenter(api, route, &call) {
+            Some(name) => Box::pin(run_remote(api, &name, route, action, call)).await,
+            None => explained(api, run(api, route, action, call).await).await,
+        },
+        Err(reply) => *reply,
     };
-    let mut reply = explained(api, answer).await;
     if route.pattern.starts_with("/v1/") {
         let settings = &api.security.access.resolver.settings;
         let policy =
@@ -142,6 +142,43 @@ async fn answer_route(
         measure.count_service_read(number, &service, &reply);
     }
     reply
+}
+
+fn run<'a>(
+    api: &'a Arc<Api>,
+    route: &'static Route,
+    action: &'static Action,
+    call: Call,
+) -> PendingReply<'a> {
+    if api.config.security.acl_enabled {
+        Box::pin(access::run(api, route, action, call))
+    } else if route.is_about_acl() {
+        Box::pin(async { Err(Denial::Disabled.into()) })
+    } else {
+        route.run(api, action, call)
+    }
+}
+
+type PendingReply<'a> = Pending<'a, Result<Reply, HttpError>>;
+
+async fn run_remote(
+    home: &Arc<Api>,
+    name: &str,
+    route: &'static Route,
+    action: &'static Action,
+    call: Call,
+) -> Reply {
+    let api = match home.in_datacenter(name).await {
+        Ok(Some(api)) => Arc::new(api),
+        // Each handler reports an unknown datacenter as Consul's does.
+        Ok(None) => return explained(home, run(home, route, action, call).await).await,
+        Err(error) => return explained(home, Err(error)).await,
+    };
+    let answer = match remote::prepare(&api, route).await {
+        Ok(()) => run(&api, route, action, call).await,
+        Err(error) => Err(error),
+    };
+    explained(&api, answer).await
 }
 
 /// Applies `discovery_max_stale` to reads of catalog and health without a consistency mode.
@@ -169,18 +206,9 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
     Reply::text(StatusCode::OK, messages::UI_DISABLED)
 }
 
-/// The reply of a handler. If there is no leader, the text goes on with the cause and the way out.
+/// The reply of a handler.
 async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
-    let mut error = match answer {
-        Ok(reply) => return reply,
-        Err(error) => error,
-    };
-    if error.lacks_leader
-        && let Some(cause) = api.why_no_leader().await
-    {
-        error.text = messages::no_leader(&cause).into();
-    }
-    error.into()
+    api.explain(answer).await.unwrap_or_else(Reply::from)
 }
 
 /// Longer bodies are compressed on the threads for long work. Up to this size it takes less than a

@@ -18,21 +18,29 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 /// The pool of servers across datacenters, as Consul names it.
 const AREA_WAN: &str = "wan";
 
-/// The coordinates of each datacenter's servers: this server alone, at the origin.
+/// The coordinates of each datacenter's servers, as one server of this datacenter knows them.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     enabled(&api)?;
-    let own_row = CoordinateRow {
-        // Without the datacenter, so that clients find it among the nodes. `rtt -wan` adds it.
-        node: NodeName::from(api.config.node.name.as_str()),
-        segment: String::new(),
-        coordinate: Coordinate::default(),
+    // Names lack the datacenter, so that clients find them among the nodes. `rtt -wan` adds it.
+    let of_node = |node: &str, coordinate| {
+        entry(&CoordinateRow { node: node.into(), segment: String::new(), coordinate })
     };
-    let map = wire::DatacenterMap {
-        datacenter: api.config.node.datacenter.clone(),
+    let map = |datacenter: &str, coordinates| wire::DatacenterMap {
+        datacenter: datacenter.to_owned(),
         area_id: AREA_WAN.to_owned(),
-        coordinates: vec![entry(&own_row)],
+        coordinates,
     };
-    Ok(Reply::json(&[map], api.layout(&call.params)))
+    let mut maps = Vec::new();
+    for datacenter in api.membership.datacenters().await.iter() {
+        let servers = datacenter.servers.iter();
+        let measured = servers.filter_map(|it| Some(of_node(&it.node, it.coordinate.clone()?)));
+        maps.push(map(&datacenter.name, measured.collect()));
+    }
+    if maps.is_empty() {
+        let own = &api.config.node;
+        maps.push(map(&own.datacenter, vec![of_node(&own.name, Coordinate::default())]));
+    }
+    Ok(Reply::json(&maps, api.layout(&call.params)))
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -84,6 +92,7 @@ fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     enabled(&api)?;
     options::refuse_tenancy(&call)?;
+    options::own_datacenter(&call.params, &api.config)?;
     let entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
     let coordinate = coordinate(entry.coord)?;
     let node = NodeName::from(entry.node);

@@ -15,6 +15,7 @@ use tribune_backup::resync;
 use tribune_runtime::cluster::{ClusterError, Read};
 use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::{self, EVENT_BYTES_MAX};
+use tribune_runtime::server_call::ServerCall;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::ServiceRow;
 use tribune_state::filter::{Budget, FilterError, Pattern};
@@ -50,13 +51,18 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     own_datacenter?;
     ask_server(&api, &call.caller, &event.name).await?;
     event.id = uuid::Uuid::new_v4().to_string();
-    let is_wanted = is_wanted(&api, &filters).await?;
     // The message has the name already.
     let encoded = to_json(&UserEvent { name: String::new(), ..event.clone() }, Layout::Compact);
     let bytes = event.name.len() + encoded.len();
     if bytes > EVENT_BYTES_MAX {
         return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, too_long(bytes)));
     }
+    if api.membership.is_remote {
+        let send = ServerCall::SendEvent { name: event.name.clone(), payload: encoded };
+        api.cluster.call(send, call.caller).await?;
+        return Ok(Reply::json(&event, layout));
+    }
+    let is_wanted = is_wanted(&api, &filters).await?;
     let sent = api.membership.lan.send_event(event.name.clone(), encoded).await;
     let ltime = sent.map_err(|_| ClusterError::Stopping)?;
     if is_wanted {
@@ -71,7 +77,7 @@ async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpEr
     let has_acl = |member: &gossip::Member| {
         member.tags.get(ROLE) == Some(ROLE_SERVER) && member.tags.get("acls") == Some("1")
     };
-    if !api.membership.lan.members().iter().any(has_acl) {
+    if !api.membership.agents().iter().any(has_acl) {
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {

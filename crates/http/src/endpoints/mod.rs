@@ -14,6 +14,7 @@ pub mod kv;
 pub mod list;
 pub mod node;
 pub mod operator;
+pub mod prepared_query;
 pub mod session;
 pub mod status;
 pub mod txn;

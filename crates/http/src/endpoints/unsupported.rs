@@ -9,9 +9,8 @@ use serde::Deserialize;
 use tribune_api::decode::{Unknown, decode};
 use tribune_api::messages;
 use tribune_state::acl::{Need, Resource};
-use tribune_state::{Caller, Query, query};
+use tribune_state::{Caller, Query};
 
-use crate::meta::Meta;
 use crate::options::Options;
 use crate::wire::body::{RequestBody, too_large};
 use crate::{Api, Call, HttpError, Reply, access};
@@ -53,30 +52,15 @@ async fn nothing(
         return Err(HttpError::not_yet(feature));
     }
     let options = Options::parse(call, &api.config)?;
-    let query = if feature == QUERIES { query::nothing().query.into() } else { Query::System };
-    let meta = api.meta(&*api.ask(query, &options).await?, &options);
-    let meta = match (feature, &not_found) {
-        (QUERIES, Some(_)) => Meta::unread(),
-        (QUERIES, None) => Meta { effective: Some(options.read.consistency), ..meta },
-        _ => meta,
-    };
+    let meta = api.meta(&*api.ask(Query::System, &options).await?, &options);
     Ok(meta.put(match not_found {
         Some(text) => Reply::text(StatusCode::NOT_FOUND, text),
         None => Reply::json(&[(); 0], api.layout(&call.params)),
     }))
 }
 
-const QUERIES: &str = "prepared queries";
 const ENTRIES: &str = "config entries";
 const INTENTIONS: &str = "intentions";
-
-pub async fn prepared_query(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    if call.method == Method::GET {
-        let not_found = (!call.rest.is_empty()).then(|| "Query not found".to_owned());
-        return nothing(&api, &call, QUERIES, not_found).await;
-    }
-    refuse(&api, &call.caller, Resource::Query.write(&names(call.body).await?.name), QUERIES).await
-}
 
 pub async fn config_entry(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let path = call.rest_text();

@@ -40,7 +40,7 @@ pub fn parts_of(reload: mpsc::Sender<ReloadRequest>) -> AgentParts {
     let log = LOG.get_or_init(|| log("info")).clone();
     let telemetry = Telemetry::new(Registry::new(), &DEFAULT_CONFIG.telemetry, "machine");
     AgentParts {
-        membership: Membership { node_id: String::new(), lan: pool(), wan: Arc::default() },
+        membership: Membership::new(String::new(), pool(), Arc::default()),
         security: Security::default(),
         monitoring: Monitoring::new(log, telemetry),
         lifecycle: Lifecycle::new(reload),

@@ -33,7 +33,7 @@ async fn unknown_paths_and_methods_have_the_answers_of_consul() {
             ("GET /v1/acl/policies", "", S::UNAUTHORIZED, m::ACL_DISABLED),
             ("PUT /v1/agent/token/agent", "{}", S::UNAUTHORIZED, m::ACL_DISABLED),
             ("GET /v1/operator/utilization", "", S::NOT_FOUND, m::UTILIZATION_ENTERPRISE),
-            ("GET /v1/query", "", S::NOT_IMPLEMENTED, "prepared queries: not implemented yet"),
+            ("GET /v1/peerings", "", S::NOT_IMPLEMENTED, "peering: not implemented yet"),
             ("PATCH /v1/kv/k", "", S::METHOD_NOT_ALLOWED, "method PATCH not allowed"),
             ("GET /v1/kv/k%07", "", S::BAD_REQUEST, ""),
             ("GET /robots.txt", "", S::OK, m::ROBOTS),

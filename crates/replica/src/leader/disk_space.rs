@@ -5,6 +5,7 @@
 use tribune_state::acl::AclCommand;
 use tribune_state::backup::BackupCommand;
 use tribune_state::history::HistoryCommand;
+use tribune_state::prepared_query::PreparedCommand;
 use tribune_state::push::PushCommand;
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp, Verb};
@@ -92,6 +93,7 @@ fn frees_space(command: &Command) -> bool {
             matches!(command, HistoryCommand::Purge(_) | HistoryCommand::Limit(..))
         }
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
+        Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }
 }

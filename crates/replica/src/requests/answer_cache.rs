@@ -230,6 +230,7 @@ pub fn rows_bytes(body: &Body) -> usize {
         Body::Feed(batch) => return batch.rows().map(Row::bytes).sum(),
         Body::History(rows) => return tribune_state::codec::encoded_bytes(rows),
         Body::Push(rows) => return tribune_state::codec::encoded_bytes(rows),
+        Body::Prepared(rows) => return tribune_state::codec::encoded_bytes(rows),
         Body::Acl(rows) => return tribune_state::codec::encoded_bytes(rows),
         _ => return ROW_BYTES,
     };

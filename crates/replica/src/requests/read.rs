@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tribune_state::acl::Denial;
 use tribune_state::codec::{decode_answer, encode_query};
+use tribune_state::level::LEVEL_QUERIES;
 use tribune_state::{LogIndex, Query, Rights, View};
 
 use super::answer_cache::CountedAnswer;
@@ -75,6 +76,13 @@ impl ReadRequest {
         let view = server.view();
         // With a slow disk, the other servers can show entries that this one has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
+        // A leader of an earlier version cannot read this query, and there is no such row yet.
+        let is_too_new =
+            matches!(self.query, Query::Prepared(_)) && view.system().level < LEVEL_QUERIES;
+        if is_too_new && role.caught_up {
+            self.is_confirmed = true;
+            return self.check(server, &view);
+        }
         match self.read.consistency {
             Consistency::Default if is_current => self.check(server, &view),
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {

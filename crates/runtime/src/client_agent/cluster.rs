@@ -183,10 +183,17 @@ impl Cluster for ClientAgent {
 
     fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
         Box::pin(async {
+            let kind = match call {
+                ServerCall::Datacenters
+                | ServerCall::Replication
+                | ServerCall::Execute(_, Consistency::Stale) => RequestKind::Stale,
+                ServerCall::SendEvent { .. } => RequestKind::Once,
+                _ => RequestKind::Read,
+            };
+            self.link.check_rate(call != ServerCall::Datacenters)?;
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            self.link.check_rate(true)?;
             self.link.admit(Priority::Write, work.len())?;
-            match self.link.request_reply(RequestKind::Read, work.into()).await?.as_ref() {
+            match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),
                 _ => Err(ClusterError::UnknownRequest),
             }
@@ -227,6 +234,10 @@ impl ClusterStatus for ClientAgent {
             last_contact_ms: contact.last_contact_ms,
             ..status
         }
+    }
+
+    fn refresh_status(&self) -> PendingResult<'_, ()> {
+        Box::pin(self.link.refresh_status())
     }
 
     fn current_server(&self) -> Option<std::net::SocketAddr> {

@@ -25,6 +25,7 @@ use tribune_replica::clusters::OwnCluster;
 use self::keepers::Keeper;
 pub use self::keepers::KeeperConfig;
 pub use self::link::NoCertificate;
+pub(crate) use self::link::Remote;
 use self::link::{Dialer, ServerLink};
 use self::reads::Reader;
 pub use self::servers::{PoolChanges, follow_pool};
@@ -68,11 +69,28 @@ impl ClientAgent {
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
     ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
+        ClientAgent::start_link(config, own_cluster, None)
+    }
+
+    /// The same for the servers of another datacenter.
+    pub(crate) fn start_remote(
+        config: ClientAgentConfig,
+        servers: watch::Receiver<OwnCluster>,
+        remote: Remote,
+    ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
+        ClientAgent::start_link(config, servers, Some(remote))
+    }
+
+    fn start_link(
+        config: ClientAgentConfig,
+        own_cluster: watch::Receiver<OwnCluster>,
+        remote: Option<Remote>,
+    ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
         let ClientAgentConfig { datacenter, node, server_wait, access, metrics, rights, views } =
             config;
         let greeting = Greeting { process: random_u64(), node, datacenter };
         let (refusal, foreign_server, keepers, ending, feeds) = Default::default();
-        let dialer = Dialer { access, greeting, own_cluster, refusal, foreign_server };
+        let dialer = Dialer { access, greeting, own_cluster, refusal, foreign_server, remote };
         let link = Arc::new(ServerLink::new(dialer, server_wait, &metrics));
         let store = Arc::new(CopyStore::open(link.clone(), views, rights));
         let reader = Arc::new(Reader { link: link.clone(), store: store.clone(), keepers, ending });
@@ -84,6 +102,12 @@ impl ClientAgent {
     /// Ends all waiting queries, and lets no other wait. To be called before the agent stops.
     pub fn end_blocking_queries(&self) {
         self.reader.ending.cancel();
+    }
+
+    /// Closes its connections, which would otherwise outlive it.
+    pub(crate) fn disconnect(&self) {
+        let connections = std::mem::take(&mut self.link.state().connections);
+        drop(connections);
     }
 
     /// Takes part in the keepers of the pool, as long as the future is polled.

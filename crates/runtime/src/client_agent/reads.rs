@@ -18,7 +18,7 @@ use tribune_state::feed::FeedQuery;
 use tribune_state::{Caller, Query, Source};
 
 use super::keepers::Keepers;
-use super::link::{ReadResult, ReceivedRows, ServerLink};
+use super::link::{ReadResult, ReceivedRows, Remote, ServerLink};
 use super::store::CopyStore;
 use crate::clock::whole_ms;
 use crate::cluster::ClusterError::{self, LeadershipLost, NoLeader};
@@ -50,6 +50,9 @@ impl Reader {
     async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
         let key = &encode_query(query, &caller);
         self.link.admit(Priority::of_read(query, read), key.len())?;
+        if let Some(remote) = &self.link.dialer.remote {
+            return Box::pin(self.read_remote(remote, query, key, read)).await;
+        }
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
         let (is_blocking, is_internal) = (read.wait.is_some(), read.source == Source::Agent);
         let mode = ReadMode { accepts_copy, is_blocking, is_internal };
@@ -69,6 +72,28 @@ impl Reader {
             self.store.step(|it, _| it.copies.deny(key, &caller, why));
         }
         answer
+    }
+
+    /// Another datacenter answers each read itself.
+    async fn read_remote(
+        &self,
+        remote: &Remote,
+        query: &Query,
+        key: &Bytes,
+        read: &Read,
+    ) -> ReadResult {
+        let mut changed = None;
+        if let Some(wait) = read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+            let change = self.request(key, read, RequestKind::Wait, wait.index.0);
+            let change = timeout(wait_time(wait.max, random_u64()), change);
+            changed = remote.ending.run_until_cancelled(change).await.and_then(Result::ok);
+        }
+        let is_stale = read.consistency == Consistency::Stale;
+        let kind = if is_stale { RequestKind::Stale } else { RequestKind::Read };
+        match changed {
+            Some(rows) => rows?.decode().await,
+            None => self.request(key, read, kind, 0).await?.decode().await,
+        }
     }
 
     async fn request(&self, key: &Bytes, read: &Read, kind: RequestKind, after: u64) -> RowsResult {

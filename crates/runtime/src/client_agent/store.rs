@@ -160,6 +160,11 @@ impl CopyStore {
         caller: &Caller,
         consistency: Consistency,
     ) -> Result<Rights, ClusterError> {
+        // Another datacenter has its own settings, and nothing of it is cached.
+        if self.link.dialer.remote.is_some() {
+            let rules = Box::pin(self.link.request_rules(caller, consistency)).await?;
+            return Ok(rules.map_or(Rights::All, |rules| self.resolver.compile(caller, rules)));
+        }
         if !self.resolver.settings.is_enabled {
             return Ok(Rights::All);
         }

@@ -13,6 +13,7 @@ use tribune_gossip::{
     Asker, Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent,
     NodeName, Pool, UserEvent,
 };
+use tribune_replica::datacenters::PoolCoordinates;
 
 use super::log::Log;
 use super::{Members, streams};
@@ -26,6 +27,8 @@ pub(super) enum Request {
     SendEvent(Input, oneshot::Sender<u64>),
     /// With the relay factor. The answers come until their receiver is dropped.
     AskKeys(KeyRequest, u8, KeyAnswers),
+    /// The coordinate of this agent, and if true those of the others too.
+    Coordinates(bool, oneshot::Sender<PoolCoordinates>),
     /// Any other input. It is answered after the step.
     Step(Input, oneshot::Sender<()>),
 }
@@ -168,6 +171,11 @@ impl Driver {
                 self.keys.sent.retain(|_, answers| !answers.is_closed());
                 self.keys.sent.insert(id, answers);
                 self.step(Input::AskKeys { id, request, relay_factor });
+            }
+            Request::Coordinates(of_all, answer) => {
+                let others = self.pool.members().take_while(|_| of_all).map(|it| &it.name);
+                let known = |name: &NodeName| Some((name.clone(), self.pool.coordinate(name)?));
+                let _ = answer.send(others.chain([self.pool.name()]).filter_map(known).collect());
             }
             Request::Step(input, answer) => {
                 self.step(input);

@@ -9,7 +9,9 @@ use tribune_storage::{DiskError, read_file, replace_file};
 use super::{MemberStatus, Members, agents};
 use crate::disk::FileDisk;
 
-const FILE: &str = "known-agents.json";
+/// The files of the agents of this datacenter, and of the servers of the others.
+pub const LAN: &str = "known-agents.json";
+pub const WAN: &str = "known-wan-servers.json";
 /// One that answers is enough to join. An address has at most 64 bytes in the file.
 const AGENTS_MAX: usize = 64;
 
@@ -30,8 +32,8 @@ pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
 ///
 /// # Errors
 /// If the disk fails.
-pub fn read(data_dir: &Path) -> Result<Vec<SocketAddr>, DiskError> {
-    let bytes = read_file(&FileDisk::open_existing(data_dir)?, FILE)?;
+pub fn read(data_dir: &Path, file: &str) -> Result<Vec<SocketAddr>, DiskError> {
+    let bytes = read_file(&FileDisk::open_existing(data_dir)?, file)?;
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
@@ -39,7 +41,7 @@ pub fn read(data_dir: &Path) -> Result<Vec<SocketAddr>, DiskError> {
 ///
 /// # Errors
 /// If they cannot be written. The earlier ones then remain.
-pub fn write(data_dir: &Path, agents: &[SocketAddr]) -> Result<(), DiskError> {
+pub fn write(data_dir: &Path, file: &str, agents: &[SocketAddr]) -> Result<(), DiskError> {
     let text = serde_json::to_vec(agents).unwrap_or_default();
-    replace_file(&mut FileDisk::open_existing(data_dir)?, FILE, &text)
+    replace_file(&mut FileDisk::open_existing(data_dir)?, file, &text)
 }

@@ -5,6 +5,7 @@
 //! Invariant: a change is in [`Gossip::members`] before the request that made it is answered.
 
 mod driver;
+mod handle;
 pub mod keys;
 pub mod known_agents;
 mod log;
@@ -34,6 +35,7 @@ pub use tribune_replica::disk_health::{DISK, DiskHealth};
 pub use tribune_replica::{agents, clusters};
 
 use self::driver::{Driver, Published, Request};
+pub use self::handle::PoolHandle;
 use self::keys::PoolKeys;
 use crate::entropy::random_bytes;
 
@@ -42,10 +44,8 @@ use crate::entropy::random_bytes;
 #[derive(Debug)]
 pub struct Gossip {
     pub keys: PoolKeys,
+    pub handle: PoolHandle,
     port: u16,
-    requests: mpsc::Sender<Request>,
-    members: watch::Receiver<Members>,
-    events: broadcast::Sender<UserEvent>,
     /// The last agent that could not be joined, and why.
     join_failure: Mutex<Option<(String, String)>>,
     name_holder: watch::Receiver<Option<SocketAddr>>,
@@ -125,6 +125,7 @@ impl Gossip {
         let (key_requests, own_key_requests) = mpsc::channel(REQUESTS_MAX);
         runtime.spawn(keys::serve(keys.clone(), key_file, own_key_requests));
         let keyring = keys.keyring.subscribe();
+        let name = pool.name().clone();
         let driver = {
             let _context = runtime.enter();
             let (events, knows_pool) = (events.clone(), knows_pool.clone());
@@ -144,10 +145,8 @@ impl Gossip {
         let join_failure = Mutex::default();
         Ok(Gossip {
             keys,
+            handle: PoolHandle { name, requests, members, events },
             port,
-            requests,
-            members,
-            events,
             join_failure,
             name_holder,
             knows_pool,
@@ -158,13 +157,13 @@ impl Gossip {
 
     /// All members as they are now, in the order of their names.
     pub fn members(&self) -> Vec<Member> {
-        self.members.borrow().values().cloned().collect()
+        self.handle.members.borrow().values().cloned().collect()
     }
 
     /// The members, and each change of them. A reader that is late sees only the last one. Do not
     /// hold a borrowed value for long, since the pool waits for it.
     pub fn watch(&self) -> watch::Receiver<Members> {
-        self.members.clone()
+        self.handle.members.clone()
     }
 
     /// True once this agent has the state of another one, or there is no other. Before, it may know
@@ -225,7 +224,7 @@ impl Gossip {
     /// # Errors
     /// If this agent has left the pool.
     pub async fn force_leave(&self, name: &str, prune: bool) -> Result<bool, Stopped> {
-        if !self.members.borrow().contains_key(name) {
+        if !self.handle.members.borrow().contains_key(name) {
             return Ok(false);
         }
         let input = Input::ForceLeave { name: name.to_owned(), prune };
@@ -244,7 +243,7 @@ impl Gossip {
 
     /// The events of other agents from now on.
     pub fn events(&self) -> broadcast::Receiver<UserEvent> {
-        self.events.subscribe()
+        self.handle.events.subscribe()
     }
 
     /// Replaces the tags of this agent.
@@ -259,9 +258,7 @@ impl Gossip {
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,
     ) -> Result<T, Stopped> {
-        let (answer, answered) = oneshot::channel();
-        self.requests.send(request(answer)).await.map_err(|_| Stopped)?;
-        answered.await.map_err(|_| Stopped)
+        self.handle.send(request).await.ok_or(Stopped)
     }
 }
 

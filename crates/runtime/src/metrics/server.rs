@@ -118,6 +118,7 @@ impl RequestMetrics {
             | Command::System(_)
             | Command::Backup(_)
             | Command::Acl(_)
+            | Command::Prepared(_)
             | Command::Coordinate(_) => return None,
         })
     }

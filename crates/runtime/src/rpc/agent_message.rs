@@ -4,6 +4,8 @@
 //! order. Each is a frame that begins with the version of its format. Enum variants are appended,
 //! never reordered.
 
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_replica::requests::{ClusterError, Consistency, Write};
@@ -24,6 +26,15 @@ pub(crate) struct Greeting {
     /// The name of its node.
     pub node: String,
     pub datacenter: String,
+}
+
+/// Follows a greeting that concerns two datacenters. That names the one that is to answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Hop {
+    /// A client agent wants its server to pass the connection on to this one.
+    To(SocketAddr),
+    /// A server of another datacenter has dialled, for itself or for one of its agents.
+    FromServer,
 }
 
 /// The server's answer to it.

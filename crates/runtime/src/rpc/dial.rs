@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{OpenConnection, PortAccess};
+use super::agent_message::{self, Greeting, Hop, Welcome};
+use super::{OpenConnection, PortAccess, Stream, frame};
 use crate::entropy::random_bytes;
 
 /// The time in which a server must accept a connection and introduce itself.
@@ -24,6 +25,19 @@ pub(super) async fn connect(
     purpose: u8,
 ) -> io::Result<OpenConnection> {
     timeout(HANDSHAKE_TIME_MAX, access.dial(address, purpose)).await?
+}
+
+/// Introduces a client agent. Returns the reason if the server refuses it.
+pub(crate) async fn greet(
+    stream: &mut Stream,
+    greeting: &Greeting,
+    hop: Option<Hop>,
+) -> io::Result<Option<String>> {
+    let mut first = agent_message::encode(greeting);
+    first.extend(hop.iter().flat_map(agent_message::encode));
+    frame::write_frame(stream, &first).await?;
+    let welcome = frame::read_frame(stream).await?;
+    Ok(agent_message::decode::<Welcome>(&welcome).map_err(io::Error::other)?.refusal)
 }
 
 /// The delays between attempts to reach an address.

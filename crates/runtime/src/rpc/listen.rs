@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::agent_message::{self, Greeting};
+use super::agent_message::{self, Greeting, Hop};
 use super::dial::HANDSHAKE_TIME_MAX;
 use super::frame::{self, read_content, read_length};
 use super::inbox::Channel;
@@ -47,7 +47,7 @@ pub(crate) struct ClientConnection {
 #[derive(Debug)]
 pub(crate) enum FirstMessage {
     /// The answer is a [`agent_message::Welcome`].
-    Greeting(Greeting),
+    Greeting(Greeting, Option<Hop>),
     /// The answer is a certificate in PEM form, or a reason. Then the connection ends.
     CertificateRequest(Box<CertificateRequest>),
 }
@@ -189,12 +189,14 @@ impl ServerPort {
             2 => Channel::Requests,
             SNAPSHOTS => return Ok(Work::Snapshots),
             CLIENT_AGENTS => {
-                return Ok(Work::Agent(FirstMessage::Greeting(read_first(stream).await?)));
+                let first = read_first(stream).await?;
+                let (greeting, rest) = agent_message::decode_begin(&first).map_err(invalid)?;
+                let hop = (!rest.is_empty()).then(|| agent_message::decode(rest)).transpose();
+                return Ok(Work::Agent(FirstMessage::Greeting(greeting, hop.map_err(invalid)?)));
             }
             CERTIFICATES => {
-                return Ok(Work::Agent(FirstMessage::CertificateRequest(
-                    read_first(stream).await?,
-                )));
+                let request = agent_message::decode(&read_first(stream).await?).map_err(invalid)?;
+                return Ok(Work::Agent(FirstMessage::CertificateRequest(request)));
             }
             other => return Err(invalid(format!("unknown purpose {other}"))),
         };
@@ -216,12 +218,11 @@ enum Work {
 }
 
 /// Reads the first message of a client agent.
-async fn read_first<T: serde::de::DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
+async fn read_first(stream: &mut Stream) -> io::Result<Vec<u8>> {
     let length = read_length(stream).await?.filter(|length| *length <= FIRST_MESSAGE_BYTES_MAX);
-    let content = read_content(stream, length.ok_or(ErrorKind::InvalidData)?).await?;
-    agent_message::decode(&content).map_err(|error| invalid(error.to_string()))
+    read_content(stream, length.ok_or(ErrorKind::InvalidData)?).await
 }
 
-fn invalid(text: String) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, text)
+fn invalid(why: impl ToString) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, why.to_string())
 }

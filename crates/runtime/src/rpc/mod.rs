@@ -37,6 +37,7 @@ pub(crate) use self::access::{
 };
 #[cfg(test)]
 pub(crate) use self::access::{PROTOCOL, tests::access_with_old};
+pub(crate) use self::dial::greet;
 use self::inbox::{Inbox, MESSAGE_FIXED_BYTES};
 use self::listen::ServerPort;
 pub(crate) use self::listen::{ClientConnection, FirstMessage};

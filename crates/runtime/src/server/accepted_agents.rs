@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::FutureExt as _;
@@ -14,10 +14,13 @@ use tribune_state::ids::is_same_datacenter;
 
 use super::calls::AgentRefusal;
 use super::client_agents::{AGENTS_MAX, AgentsMemory, serve_agent};
-use super::{Server, calls};
-use crate::rpc::agent_message::{self, Greeting, Welcome};
+use super::{Server, calls, tunnel};
+use crate::rpc::agent_message::{self, Greeting, Hop, Welcome};
 use crate::rpc::{ClientConnection, FirstMessage, ReportedAddresses, Session, frame};
 use crate::tls::{PeerRole, built_in};
+
+/// The most agents of other datacenters at one server. The rest of its places stay for its own.
+const REMOTE_AGENTS_MAX: usize = 4096;
 
 /// The connections of client agents that were accepted.
 #[derive(Debug)]
@@ -32,13 +35,7 @@ impl ClientConnections {
             while agents.try_join_next().is_some() {}
             let Ok(address) = connection.stream.socket().peer_addr() else { continue };
             let address = address.ip();
-            let limit = server.agents_per_address_max();
-            let place = CountedConnection::new(&open, address, limit).ok_or_else(|| {
-                format!(
-                    "{limit} agents with its address use this server. If many share one address, \
-                     raise limits.rpc_max_conns_per_client on the servers"
-                )
-            });
+            let place = CountedConnection::of(&open, &connection.first, address, &server);
             let place = place.and_then(|place| match agents.len() < AGENTS_MAX {
                 true => Ok(place),
                 false => {
@@ -74,8 +71,8 @@ struct Visit {
 impl Visit {
     async fn serve(self, mut connection: ClientConnection) -> io::Result<()> {
         connection.stream.move_here()?;
-        let greeting = match &connection.first {
-            FirstMessage::Greeting(greeting) => greeting,
+        let (greeting, hop) = match &connection.first {
+            FirstMessage::Greeting(greeting, hop) => (greeting.clone(), *hop),
             FirstMessage::CertificateRequest(request) => {
                 let certificate = match calls::sign(&self.server, request).await {
                     Ok(certificate) => certificate,
@@ -87,14 +84,22 @@ impl Visit {
                 return frame::write_frame(&mut connection.stream, &answer).await;
             }
         };
-        if let Some(why) = self.refusal(greeting, &connection.session) {
+        if let Some(why) = self.refusal(&greeting, hop, &connection.session) {
             return self.refuse(connection, why.into()).await;
         }
         let (process, ClientConnection { mut stream, session, .. }) =
             (greeting.process, connection);
-        frame::write_frame(&mut stream, &agent_message::encode(&Welcome { refusal: None })).await?;
+        let serve = async {
+            if let Some(Hop::To(address)) = hop {
+                let settings = &self.server.profile.calls;
+                return Box::pin(tunnel::pass_on(settings, stream, &greeting, address)).await;
+            }
+            let welcome = agent_message::encode(&Welcome { refusal: None });
+            frame::write_frame(&mut stream, &welcome).await?;
+            serve_agent(self.server, self.memory, stream, process).await
+        };
         tokio::select! {
-            ended = serve_agent(self.server, self.memory, stream, process) => ended,
+            ended = serve => ended,
             error = session.forbidden() => Err(error),
         }
     }
@@ -102,11 +107,13 @@ impl Visit {
     fn refusal(
         &self,
         Greeting { node, datacenter, .. }: &Greeting,
+        hop: Option<Hop>,
         session: &Session,
     ) -> Option<String> {
         let own_datacenter = &self.server.profile.datacenter;
+        let is_passed_on = matches!(hop, Some(Hop::To(_)));
         match &session.admitted {
-            _ if !is_same_datacenter(datacenter, own_datacenter) => Some(format!(
+            _ if !is_passed_on && !is_same_datacenter(datacenter, own_datacenter) => Some(format!(
                 "its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}"
             )),
             Some((_, PeerRole::Node(certificate))) if !built_in::is_of_node(certificate, node) => {
@@ -123,7 +130,7 @@ impl Visit {
     ) -> io::Result<()> {
         let why = refusal.to_string();
         let (node, answer) = match &connection.first {
-            FirstMessage::Greeting(greeting) => {
+            FirstMessage::Greeting(greeting, _) => {
                 (&greeting.node, agent_message::encode(&Welcome { refusal: Some(why.clone()) }))
             }
             FirstMessage::CertificateRequest(request) => {
@@ -149,6 +156,29 @@ struct CountedConnection {
 }
 
 impl CountedConnection {
+    /// All agents of another datacenter come from the addresses of its servers, so they have one
+    /// limit together.
+    fn of(
+        open: &ConnectionCounts,
+        first: &FirstMessage,
+        address: IpAddr,
+        server: &Server,
+    ) -> Result<CountedConnection, String> {
+        if matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer))) {
+            let (all, limit) = (Ipv4Addr::UNSPECIFIED.into(), REMOTE_AGENTS_MAX);
+            return CountedConnection::new(open, all, limit).ok_or_else(|| {
+                format!("{limit} agents of other datacenters use this server. Add servers")
+            });
+        }
+        let limit = server.agents_per_address_max();
+        CountedConnection::new(open, address, limit).ok_or_else(|| {
+            format!(
+                "{limit} agents with its address use this server. If many share one address, \
+                 raise limits.rpc_max_conns_per_client on the servers"
+            )
+        })
+    }
+
     /// None if the address has this number of connections.
     fn new(open: &ConnectionCounts, address: IpAddr, max: usize) -> Option<CountedConnection> {
         let mut counts = open.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,13 +2,11 @@
 //! transaction returns.
 
 use tribune_replica::requests::ServerAccess as _;
-use tribune_state::acl::{AclCommand, RowFilter};
+use tribune_state::acl::RowFilter;
 use tribune_state::push::HeldReport;
 use tribune_state::session::SessionQuery;
 use tribune_state::txn::TxnOutcome;
-use tribune_state::{
-    Caller, Command, Key, NodeName, Outcome, Refusal, Rights, Source, level, query,
-};
+use tribune_state::{Caller, Key, NodeName, Outcome, Rights, Source, level, query};
 
 use super::Server;
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Signal};
@@ -35,18 +33,6 @@ pub(super) async fn rights(
     let read = Read { consistency, source: Source::Agent, ..Read::of(&caller) };
     let rules = <dyn Cluster>::read(server, query::own_rules(), read).await?;
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
-}
-
-/// Operators of a secondary datacenter expect its tokens from the primary. They never bootstrap, so
-/// the first anonymous caller could.
-pub(super) fn refuse_bootstrap(server: &Server, command: &Command) -> Option<Refusal> {
-    let primary = server.profile.calls.other_primary.as_ref()?;
-    matches!(command, Command::Acl(AclCommand::Bootstrap { .. })).then(|| {
-        Refusal::Invalid(format!(
-            "cannot bootstrap while primary_datacenter is {primary:?}: this release does not copy \
-             its tokens. Remove that setting, or set acl.tokens.initial_management"
-        ))
-    })
 }
 
 /// False if the signal is for a session that does not exist.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::Either;
 use tokio::sync::{oneshot, watch};
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::DiskHealth;
@@ -20,6 +21,7 @@ use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
 
 use super::access;
 use super::jobs::{JobSender, ReplicaJob, Responder};
+use super::secondary::Secondary;
 use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{
@@ -28,6 +30,7 @@ use crate::cluster::{
 };
 use crate::entropy::random_u64;
 use crate::export::Export;
+use crate::federation::Federation;
 use crate::feed::Feeds;
 use crate::login::{Authenticator, Login, LoginOutcome};
 use crate::metrics::server::RequestMetrics;
@@ -146,6 +149,11 @@ impl Server {
         if read.source != Source::Agent {
             self.check_rate(false, &read.caller, read.client)?;
         }
+        if let Some(secondary) = &self.profile.calls.secondary
+            && let Some(primary) = Box::pin(secondary.prepare(self, &query, &read.caller)).await?
+        {
+            return primary.ask(query, read).await;
+        }
         let shared = &*self.shared;
         let priority = Priority::of_read(&query, &read);
         self.jobs.admit(priority)?;
@@ -192,9 +200,25 @@ impl Server {
         }
     }
 
-    /// Queues a write at once, so that the future is small: it does not hold the command. A client
-    /// agent may send a write again with the same origin.
+    /// A client agent may send a write again with the same origin.
     pub(super) fn write(
+        &self,
+        command: Command,
+        write: Write,
+        origin: Option<Origin>,
+    ) -> impl Future<Output = Result<Outcome, ClusterError>> {
+        let may_need_primary =
+            || matches!(command, Command::Acl(_)) || Secondary::lacks_token(self, &write.caller);
+        match &self.profile.calls.secondary {
+            Some(secondary) if may_need_primary() => {
+                Either::Left(Box::pin(secondary.write(self, command, write, origin)))
+            }
+            _ => Either::Right(self.write_here(command, write, origin)),
+        }
+    }
+
+    /// Queues a write at once, so that the future is small: it does not hold the command.
+    pub(super) fn write_here(
         &self,
         command: Command,
         write: Write,
@@ -207,10 +231,6 @@ impl Server {
         let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
             .and_then(|()| self.check_write_rate(&command, &write))
             .and_then(|()| {
-                if let Some(why) = access::refuse_bootstrap(self, &command) {
-                    let _ = responder.send(Ok(Outcome::Refused(why)));
-                    return Ok(());
-                }
                 self.jobs.request(ReplicaJob::Write(command, write, origin, responder), priority)
             });
         self.count(async move {
@@ -325,6 +345,11 @@ impl Server {
     /// Accepts logins from now on.
     pub fn set_authenticator(&self, authenticator: impl Authenticator) {
         let _ = self.shared.authenticator.set(Box::new(authenticator));
+    }
+
+    /// Lets prepared queries fail over to other datacenters.
+    pub fn set_federation(&self, federation: &Arc<Federation>) {
+        let _ = self.profile.calls.federation.set(Arc::downgrade(federation));
     }
 
     /// The number of waiting queries.

@@ -18,10 +18,12 @@ mod meter;
 mod new_log;
 pub mod recovery;
 mod replica_thread;
+pub mod secondary;
 mod shared;
 mod start;
 #[cfg(test)]
 pub(crate) mod tests;
+mod tunnel;
 
 pub use self::accepted_agents::ClientConnections;
 pub use self::calls::{BackupRequest, CallSettings, node_accessor};

@@ -155,12 +155,25 @@ impl PortTls {
         role.or_else(|fault| needs_none.then_some(PeerRole::Any).ok_or(fault))
     }
 
+    /// The name of the servers of another datacenter, or of this one.
+    pub(crate) fn name_in(&self, datacenter: Option<&str>) -> Option<ServerName<'static>> {
+        let Some(datacenter) = datacenter else { return Some(self.name.clone()) };
+        let domain = self.settings.server_name.splitn(3, '.').nth(2)?;
+        ServerName::try_from(super::server_name(datacenter, domain)).ok()
+    }
+
     /// True if this agent would dial a server with this chain; it is none without TLS.
-    pub(crate) fn trusts(&self, chain: Option<&[CertificateDer<'_>]>, now: UnixTime) -> bool {
+    pub(crate) fn trusts(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        datacenter: Option<&str>,
+        now: UnixTime,
+    ) -> bool {
         let Some((first, others)) = chain.and_then(<[_]>::split_first) else {
             return !self.settings.verifies_outgoing;
         };
-        self.verifier.verify_server_cert(first, others, &self.name, &[], now).is_ok()
+        let verify = |name| self.verifier.verify_server_cert(first, others, &name, &[], now);
+        self.name_in(datacenter).is_some_and(|name| verify(name).is_ok())
     }
 }
 

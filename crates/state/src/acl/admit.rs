@@ -24,17 +24,16 @@ use crate::push::PushCommand;
 use crate::session::SessionCommand;
 use crate::system::SystemCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
-use crate::{Command, Outcome, Refusal, View};
+use crate::{Command, Outcome, Refusal, View, prepared_query};
 
 /// Checks a write before it enters the log. Returns its outcome if it ends here.
 ///
 /// # Errors
 /// If a permission is missing.
 pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<Outcome>, Denial> {
-    if *rights == Rights::All {
-        return Ok(None);
-    }
     match command {
+        Command::Prepared(command) => return prepared_query::admit(view.tables(), rights, command),
+        _ if *rights == Rights::All => {}
         Command::Kv(command) => kv(rights, command)?,
         Command::Session(SessionCommand::Create(row)) => {
             rights.require(Session.write(&row.node))?
@@ -73,7 +72,9 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         | Command::Connect(_)
         | Command::Coordinate(_)
         | Command::Backup(BackupCommand::Schedule(_))
-        | Command::Acl(AclCommand::AllowBootstrap(_) | AclCommand::BuiltIn(_)) => {
+        | Command::Acl(
+            AclCommand::AllowBootstrap(_) | AclCommand::BuiltIn(_) | AclCommand::Copy(_),
+        ) => {
             return Err(Denial::ServersOnly);
         }
         Command::Acl(AclCommand::Bootstrap { .. }) => return Ok(refuse_bootstrap(view.acl())),

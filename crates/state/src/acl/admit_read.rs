@@ -77,6 +77,7 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         }
         // These are counted by their rows.
         Query::Txn(_)
+        | Query::Prepared(_)
         | Query::TxnBytes(_)
         | Query::Session(SessionQuery::Info(_) | SessionQuery::None) => &[],
         Query::ConnectRoots | Query::System | Query::Acl(AclQuery::OwnRules) => &[],

@@ -62,4 +62,6 @@ pub struct AgentTokens {
     pub dns: Caller,
     /// Manages this agent without a server. Nothing stands in for it.
     pub recovery: Caller,
+    /// Copies from the primary datacenter. Nothing stands in for it.
+    pub replication: Caller,
 }

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use super::Resource::{Key, Node, Service};
-use super::{Access, Resource, Rights};
+use super::{Access, Need, Resource, Rights};
 use crate::catalog::{CheckRow, ServiceRow};
 use crate::history::Target;
 use crate::txn::{TxnOutcome, TxnResult};
@@ -24,7 +24,12 @@ impl<'a> RowFilter<'a> {
     }
 
     pub fn shows(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
-        let is_shown = self.rights.allows(resource.read(name));
+        self.allows(resource.read(name))
+    }
+
+    /// Decides for a row that needs this permission.
+    pub fn allows(&self, need: Need<'_>) -> bool {
+        let is_shown = self.rights.allows(need);
         self.has_hidden.set(self.has_hidden.get() || !is_shown);
         is_shown
     }
@@ -41,9 +46,7 @@ impl<'a> RowFilter<'a> {
 
     /// True if no key of a target is hidden.
     pub fn shows_all_of(&self, target: &Target) -> bool {
-        let is_shown = self.rights.allows(target.need(Access::Read));
-        self.has_hidden.set(self.has_hidden.get() || !is_shown);
-        is_shown
+        self.allows(target.need(Access::Read))
     }
 
     pub fn shows_instance(&self, row: &ServiceRow) -> bool {

@@ -42,6 +42,11 @@ impl AclTables {
         self.get(AclKind::Token, ANONYMOUS_ID).is_some()
     }
 
+    /// Identifies the cluster that these rows come from. Copies and backups keep it.
+    pub(crate) fn origin(&self) -> Option<u64> {
+        self.get(AclKind::Token, ANONYMOUS_ID)?.token().map(|token| token.created_ms)
+    }
+
     /// True if the first leader wrote the row, and nobody has changed it.
     pub fn is_built_in(&self, row: &AclRow) -> bool {
         self.get(AclKind::Token, ANONYMOUS_ID)

@@ -33,6 +33,8 @@ pub enum AclCommand {
     /// Writes a row that a server has made, unless it exists.
     BuiltIn(Box<AclRow>),
     RemoveExpired,
+    /// Changes the copies of the primary datacenter's rows.
+    Copy(Vec<CopyChange>),
 }
 
 impl AclCommand {
@@ -59,6 +61,13 @@ impl AclCommand {
 
 fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
     tables.get(row.kind(), &row.id).or(tables.rival(row)).is_none()
+}
+
+/// One change of the copies. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyChange {
+    Put(Box<AclRow>),
+    Delete(AclKind, String),
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &AclCommand) -> Outcome {
@@ -102,7 +111,32 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, S
             expired.iter().for_each(|id| remove(writer, AclKind::Token, id));
             Outcome::Done
         }
+        AclCommand::Copy(changes) => {
+            // Nobody may bootstrap, also if this datacenter becomes the primary.
+            if tables.indexes.bootstrap.0 == 0 {
+                tables.indexes.bootstrap = writer.index;
+            }
+            writer.tables.settings.has_acl_copies = true;
+            changes.iter().for_each(|change| copy(writer, change));
+            Outcome::Done
+        }
     })
+}
+
+/// A copy takes the name or the secret from any row that has it.
+fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
+    let mut row = match change {
+        CopyChange::Put(row) => AclRow::clone(row),
+        CopyChange::Delete(kind, id) => return remove(writer, *kind, id),
+    };
+    let (tables, kind) = (&mut writer.tables.acl, row.kind());
+    if let Some(rival) = tables.rival(&row).cloned() {
+        tables.remove(kind, &rival.id);
+    }
+    row.create_index = tables.get(kind, &row.id).map_or(writer.index, |old| old.create_index);
+    row.modify_index = writer.index;
+    tables.put(Arc::new(row));
+    touch(writer, kind, true);
 }
 
 pub(super) fn refuse_bootstrap(tables: &AclTables) -> Option<Outcome> {

@@ -44,9 +44,10 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     if !staged.connect.roots.is_empty() {
         (tables.connect.roots, tables.connect.index) = (staged.connect.roots, index);
     }
-    tables.coordinates = staged.coordinates;
-    tables.autopilot = staged.autopilot.or(tables.autopilot.take());
-    tables.feature_gates = staged.feature_gates.or(tables.feature_gates.take());
+    (tables.coordinates, tables.prepared) = (staged.coordinates, staged.prepared);
+    tables.settings.autopilot = staged.settings.autopilot.or(tables.settings.autopilot.take());
+    tables.settings.feature_gates =
+        staged.settings.feature_gates.or(tables.settings.feature_gates.take());
     (tables.kv.index, tables.sessions.index, tables.coordinates.index) = (index, index, index);
     tables.catalog.indexes.all =
         TableIndexes { nodes: index, services: index, checks: index, ..TableIndexes::default() };
@@ -76,6 +77,8 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
         staged.indexes.bootstrap = writer.tables.acl.indexes.bootstrap;
     }
     staged.indexes.changed = AclKind::ALL.map(|kind| (kind, writer.index)).into();
+    // The rows of another origin are this datacenter's own.
+    writer.tables.settings.has_acl_copies &= staged.origin() == writer.tables.acl.origin();
     writer.tables.acl = staged;
 }
 

@@ -15,6 +15,7 @@ use crate::coordinate::CoordinateRow;
 use crate::history::HistoryRow;
 use crate::ids::Index;
 use crate::kv::{KvRow, KvTables};
+use crate::prepared_query::PreparedRow;
 use crate::session::SessionRow;
 use crate::store::Tables;
 use crate::system::{AutopilotRow, FeatureGates};
@@ -42,6 +43,7 @@ pub enum Row {
     AclBootstrap(Index),
     CaRoot(Arc<CaRoot>),
     History(Box<HistoryRow>),
+    Prepared(Arc<PreparedRow>),
 }
 
 impl Row {
@@ -56,6 +58,7 @@ impl Row {
             Row::Key(_) => "keys",
             Row::Autopilot(_) | Row::FeatureGates(_) | Row::AclBootstrap(_) => "settings",
             Row::CaRoot(_) => "CA roots",
+            Row::Prepared(_) => "prepared queries",
             Row::History(_) => "rows of the history of keys",
             Row::Acl(row) => match row.kind() {
                 AclKind::Policy => "ACL policies",
@@ -83,7 +86,7 @@ impl Row {
             Row::Node(_) => 0,
             Row::Service(_) => 1,
             Row::Check(_) | Row::Coordinate(_) | Row::Session(_) => 2,
-            Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) => 3,
+            Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) | Row::Prepared(_) => 3,
             Row::Acl(_) | Row::AclBootstrap(_) | Row::CaRoot(_) | Row::History(_) => 3,
         }
     }
@@ -112,6 +115,7 @@ impl Row {
             Row::FeatureGates(row) => row.index,
             Row::Acl(row) => row.create_index.max(row.modify_index),
             Row::CaRoot(row) => row.create_index.max(row.modify_index),
+            Row::Prepared(row) => row.create_index.max(row.modify_index),
             Row::AclBootstrap(index) => *index,
             Row::History(row) => row.index(),
             Row::Coordinate(_) => Index(0),
@@ -187,21 +191,22 @@ impl RowDecoder {
 
 /// Every row, by rank.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
-    let Tables { kv, sessions, catalog, coordinates, autopilot, feature_gates, .. } = tables;
+    let Tables { kv, sessions, catalog, coordinates, settings, .. } = tables;
     (catalog.all_nodes().cloned().map(Row::Node))
         .chain(catalog.all_services().cloned().map(Row::Service))
         .chain(catalog.checks.values().cloned().map(Row::Check))
         .chain(coordinates.iter().cloned().map(Row::Coordinate))
         .chain(sessions.iter().cloned().map(Row::Session))
         .chain(kv.rows.iter().map(|item| Row::Key(item.0.clone())))
-        .chain(autopilot.clone().map(Row::Autopilot))
-        .chain(feature_gates.clone().map(Row::FeatureGates))
+        .chain(settings.autopilot.clone().map(Row::Autopilot))
+        .chain(settings.feature_gates.clone().map(Row::FeatureGates))
         .chain(tables.acl.all().cloned().map(Row::Acl))
         .chain(
             Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0).map(Row::AclBootstrap),
         )
         .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
         .chain(tables.history.rows().map(Box::new).map(Row::History))
+        .chain(tables.prepared.iter().cloned().map(Row::Prepared))
 }
 
 /// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,

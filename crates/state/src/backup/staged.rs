@@ -10,6 +10,7 @@ use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
 use crate::catalog::{CatalogTables, ServiceRow};
 use crate::ids::{Index, ServiceName};
 use crate::kv::Lock;
+use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
 
@@ -144,10 +145,22 @@ impl StagedRestore {
                     return Err("the history of its keys is out of order".to_owned());
                 }
             }
+            Row::Prepared(row) => self.load_prepared(row)?,
             Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
             Row::CaRoot(root) => self.tables.connect.roots.push(root),
-            Row::Autopilot(row) => self.tables.autopilot = Some(row),
-            Row::FeatureGates(row) => self.tables.feature_gates = Some(row),
+            Row::Autopilot(row) => self.tables.settings.autopilot = Some(row),
+            Row::FeatureGates(row) => self.tables.settings.feature_gates = Some(row),
+        }
+        Ok(())
+    }
+
+    /// A query has ended with its session.
+    fn load_prepared(&mut self, row: Arc<PreparedRow>) -> Result<(), String> {
+        if self.tables.prepared.rival(&row).is_some() {
+            return Err(format!("two of its prepared queries have the name {:?}", row.name));
+        }
+        if row.session.is_empty() || self.tables.sessions.parse(&row.session).is_some() {
+            Arc::make_mut(&mut self.tables.prepared).put(row);
         }
         Ok(())
     }

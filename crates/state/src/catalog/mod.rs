@@ -15,6 +15,7 @@ mod status_changes;
 mod tests;
 mod touch;
 mod virtual_address;
+mod wan_addresses;
 mod watch_indexes;
 mod write;
 
@@ -32,6 +33,7 @@ pub use self::rows::{
 };
 pub use self::status_changes::StatusChanges;
 pub use self::virtual_address::VIRTUAL_TAG;
+pub use self::wan_addresses::{translate_body, translate_instance, wan_address};
 pub(crate) use self::watch_indexes::TableIndexes;
 pub use self::write::{CatalogCommand, Deregister, Register, refuse_strange_checks};
 pub(crate) use self::write::{

@@ -106,7 +106,7 @@ impl Instance {
     }
 
     /// The same with one status in place of its checks.
-    pub(super) fn status(&self) -> InstanceStatus {
+    pub fn status(&self) -> InstanceStatus {
         let status = CheckStatus::of_all(self.checks.iter());
         InstanceStatus { node: self.node.clone(), service: self.service.clone(), status }
     }

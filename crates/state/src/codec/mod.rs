@@ -24,6 +24,7 @@ use crate::coordinate::CoordinateRow;
 use crate::history::HistoryRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
 use crate::kv::{KvRow, Tombstone};
+use crate::prepared_query::PreparedRow;
 use crate::push::PushRecord;
 use crate::query::{Answer, Query};
 use crate::session::{SavedDelay, SessionRow};
@@ -191,6 +192,9 @@ pub(crate) enum Record {
     History(HistoryRow),
     Push(PushRecord),
     LockDelay(SavedDelay),
+    PreparedIndex(Index),
+    Prepared(Arc<PreparedRow>),
+    HasAclCopies,
 }
 
 /// Appends the bytes of a record.
@@ -229,7 +233,7 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
 
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables { kv, sessions, catalog, connect, coordinates, .. } = tables;
-    let Tables { servers, left_servers, autopilot, feature_gates, write_results, .. } = tables;
+    let Tables { servers, left_servers, settings, write_results, prepared, .. } = tables;
     let (indexes, WriteResults { processes, results, .. }) = (&catalog.indexes, write_results);
     // Earlier versions do not know these two records, so they are absent until they are needed.
     let backup_history = Some(&tables.backup.history).filter(|it| **it != BackupHistory::default());
@@ -252,9 +256,9 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(processes.iter().map(|(id, process)| Record::Process(*id, process.clone())))
         .chain(results.iter().map(|(id, result)| Record::WriteResult(*id, result.clone())))
         .chain(servers.values().map(|row| Record::Server(row.clone())))
-        .chain(autopilot.iter().map(|row| Record::Autopilot(row.clone())))
+        .chain(settings.autopilot.iter().map(|row| Record::Autopilot(row.clone())))
         .chain(left_servers.values().map(|left| Record::LeftServer(left.clone())))
-        .chain(feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
+        .chain(settings.feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
         .chain(backup_history.cloned().map(Record::Backup))
         .chain(staged)
         .chain(acl_indexes.cloned().map(Record::AclIndexes))
@@ -262,6 +266,9 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(tables.history.rows().map(Record::History))
         .chain(tables.pushes.records().map(Record::Push))
         .chain(sessions.lock_delays.0.iter().cloned().map(Record::LockDelay))
+        .chain((prepared.index.0 > 0).then_some(Record::PreparedIndex(prepared.index)))
+        .chain(prepared.iter().cloned().map(Record::Prepared))
+        .chain(settings.has_acl_copies.then_some(Record::HasAclCopies))
 }
 
 pub(crate) fn load(tables: &mut Tables, record: Record) {
@@ -296,16 +303,19 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Server(row) => {
             tables.servers.insert(row.raft_id, row);
         }
-        Record::Autopilot(row) => tables.autopilot = Some(row),
+        Record::Autopilot(row) => tables.settings.autopilot = Some(row),
         Record::LeftServer(left) => {
             tables.left_servers.insert(left.server.raft_id, left);
         }
-        Record::FeatureGates(row) => tables.feature_gates = Some(row),
+        Record::FeatureGates(row) => tables.settings.feature_gates = Some(row),
         Record::AclIndexes(indexes) => tables.acl.indexes = indexes,
         Record::Acl(row) => tables.acl.put(row),
         Record::History(row) => drop(tables.history.load(row)),
         Record::Push(record) => tables.pushes.load(record),
         Record::LockDelay(delay) => drop(tables.sessions.lock_delays.0.insert(delay)),
+        Record::PreparedIndex(index) => Arc::make_mut(&mut tables.prepared).index = index,
+        Record::Prepared(row) => Arc::make_mut(&mut tables.prepared).put(row),
+        Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),
         Record::StagedRow(row) => tables.backup.load_row(row),

@@ -41,6 +41,18 @@ impl Coordinate {
         if adjusted > 0.0 { adjusted } else { distance }
     }
 
+    /// True if this measured coordinate is worth a write in place of the stored one. One without
+    /// measurements never is, so that the coordinate from a client stays.
+    pub fn replaces(&self, stored: &Coordinate) -> bool {
+        /// Smaller moves are the noise of a local network.
+        const MOVE_S_MIN: f64 = 0.000_25;
+        let squares = self.vec.iter().zip(&stored.vec).map(|(new, old)| (new - old).powi(2));
+        let offset = (self.height + self.adjustment) - (stored.height + stored.adjustment);
+        let is_measured = |it: &Coordinate| *it != Coordinate::default();
+        is_measured(self)
+            && (!is_measured(stored) || squares.sum::<f64>().sqrt() + offset.abs() >= MOVE_S_MIN)
+    }
+
     /// True if every number is finite.
     pub fn is_finite(&self) -> bool {
         let others = [self.error, self.adjustment, self.height];

@@ -141,3 +141,11 @@ proptest! {
         prop_assert_eq!(decode_entry(&bytes).unwrap().1, command);
     }
 }
+
+#[test]
+fn only_a_first_measurement_or_a_move_replaces_a_coordinate() {
+    let origin = Coordinate::default();
+    let at = |adjustment| Coordinate { adjustment, ..Coordinate::default() };
+    assert!(at(0.0001).replaces(&origin) && at(0.001).replaces(&at(0.0001)));
+    assert!(!at(0.0002).replaces(&at(0.0001)) && !origin.replaces(&at(0.5)));
+}

@@ -78,6 +78,13 @@ impl Pattern {
         let bytes = u64::try_from(text.len()).unwrap_or(u64::MAX).saturating_add(1);
         budget.spend(self.elements.saturating_mul(bytes)) && self.regex.is_match(text)
     }
+
+    /// The first match and its groups; none without a match. It has no budget, so the caller
+    /// limits the length of the string.
+    pub fn groups<'a>(&self, text: &'a str) -> Vec<&'a str> {
+        let Some(found) = self.regex.captures(text) else { return Vec::new() };
+        found.iter().map(|group| group.map_or("", |it| it.as_str())).collect()
+    }
 }
 
 /// The most common mistakes have Go's texts. Source: recording random/catalog3.

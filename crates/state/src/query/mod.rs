@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::typed::*;
 use crate::ids::{Index, LogIndex};
+use crate::prepared_query::{PreparedError, PreparedRead, PreparedRow};
 use crate::summary::Summary;
 use crate::{
     acl, backup, catalog, connect, coordinate, feed, history, kv, listing, push, session, system,
@@ -55,6 +56,8 @@ pub enum Query {
     History(Box<history::HistoryQuery>),
     /// Staged rollouts, or the nodes that apply keys.
     Push(Box<push::PushQuery>),
+    /// The definitions of prepared queries.
+    Prepared(PreparedRead),
 }
 
 impl Query {
@@ -91,6 +94,7 @@ impl Query {
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
             Query::List(_) | Query::History(_) => true,
             Query::Push(query) => matches!(**query, push::PushQuery::Followers(_)),
+            Query::Prepared(read) => *read == PreparedRead::List,
             Query::Feed(query) => {
                 query.after.is_none() && query.topics.iter().any(|it| it.query().reads_many())
             }
@@ -176,6 +180,7 @@ pub enum Body {
     History(history::HistoryBody),
     /// Staged rollouts, or the nodes that apply keys.
     Push(push::PushBody),
+    Prepared(Result<Vec<PreparedRow>, PreparedError>),
 }
 
 #[cfg(test)]

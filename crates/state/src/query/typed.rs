@@ -23,6 +23,7 @@ use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use crate::listing::{ListQuery, ListSource, Listed};
 use crate::outcome::Refusal;
+use crate::prepared_query::{PreparedError, PreparedRead, PreparedRow};
 use crate::push::{Follower, NodeSteps, OriginProof, PushBody, PushQuery, Rollout};
 use crate::session::{SessionQuery, SessionRow};
 use crate::summary::Summary;
@@ -74,6 +75,8 @@ queries! { Query: body => body;
     summary() = Query::Summary => Body::Summary: Summary;
     list(which: ListQuery) = Query::List(which.into()) => Body::List: Listed;
     list_index(of: ListSource) = Query::ListIndex(of) => Body::ListIndex: Index;
+    prepared(which: PreparedRead) = Query::Prepared(which)
+        => Body::Prepared: Result<Vec<PreparedRow>, PreparedError>;
     sign_on_methods() = Query::SignOnMethods => Body::SignOnMethods: Vec<SignOnMethod>;
 }
 

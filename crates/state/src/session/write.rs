@@ -71,6 +71,7 @@ fn end(writer: &mut Writer<'_>, id: SessionId) {
     writer.tables.sessions.index = writer.index;
     let released = kv::release_all(writer, id, row.behavior == Behavior::Delete);
     writer.events.push(ended(&row, released));
+    crate::prepared_query::remove_of_session(writer, id);
 }
 
 pub(crate) fn begun(id: SessionId) -> Event {

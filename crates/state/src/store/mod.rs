@@ -27,7 +27,8 @@ use crate::system::Recovery;
 use crate::txn::Answers;
 use crate::view::View;
 use crate::{
-    acl, backup, catalog, connect, coordinate, format1, history, kv, push, session, system, txn,
+    acl, backup, catalog, connect, coordinate, format1, history, kv, prepared_query, push, session,
+    system, txn,
 };
 
 /// A recovered cluster continues so many entries later: more than the lost servers can have had in
@@ -296,6 +297,7 @@ fn run_command(
     match command {
         Command::History(command) => history::apply(writer, command),
         Command::Push(command) => push::apply(writer, command, by),
+        Command::Prepared(command) => prepared_query::apply(writer, command),
         Command::Kv(command) => kv::apply(writer, command),
         Command::Session(command) => session::apply(writer, command),
         Command::Catalog(command) => catalog::apply(writer, command),

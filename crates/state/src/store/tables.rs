@@ -1,11 +1,14 @@
 //! All tables of the state, and the writer through which an entry changes them.
 
+use std::sync::Arc;
+
 use crate::backup::BackupTables;
 use crate::connect::ConnectTables;
 use crate::event::Event;
 use crate::ids::Index;
 use crate::kv::KeyChanges;
 use crate::level::LEVEL_SAFETY;
+use crate::prepared_query::PreparedTables;
 use crate::system::{AutopilotRow, FeatureGates, LeftServers, Servers, System};
 use crate::write_results::WriteResults;
 use crate::{acl, catalog, coordinate, history, kv, push, session};
@@ -20,14 +23,24 @@ pub struct Tables {
     pub(crate) system: System,
     pub(crate) servers: Servers,
     pub(crate) left_servers: LeftServers,
-    pub(crate) autopilot: Option<AutopilotRow>,
-    pub(crate) feature_gates: Option<FeatureGates>,
+    pub(crate) settings: OperatorSettings,
     pub(crate) coordinates: coordinate::CoordinateTables,
     pub(crate) write_results: WriteResults,
     pub(crate) backup: BackupTables,
     pub(crate) acl: acl::AclTables,
     pub(crate) history: history::HistoryTables,
     pub(crate) pushes: push::PushTables,
+    /// It changes seldom, and each view clones these tables.
+    pub(crate) prepared: Arc<PreparedTables>,
+}
+
+/// What operators set for the whole cluster; none in a new one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OperatorSettings {
+    pub autopilot: Option<AutopilotRow>,
+    pub feature_gates: Option<FeatureGates>,
+    /// True once it has copied the tokens and policies of a primary datacenter.
+    pub has_acl_copies: bool,
 }
 
 impl Tables {

@@ -109,10 +109,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
             left::leave(servers, left_servers, *raft_id, *reason, now_ms)
         }
         SystemCommand::Autopilot(set) => {
-            autopilot::set(&mut writer.tables.autopilot, set, writer.index)
+            autopilot::set(&mut writer.tables.settings.autopilot, set, writer.index)
         }
         SystemCommand::FeatureGates(set) => {
-            match feature_gates::set(&mut writer.tables.feature_gates, set, writer.index) {
+            match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
                 Some(true) => true,
                 // The gates are as wanted, unless the condition does not hold.
                 unchanged => return Outcome::Flag(unchanged.is_some()),

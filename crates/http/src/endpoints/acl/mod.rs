@@ -16,8 +16,9 @@ use serde_json::{Value, json};
 use tribune_access::{TokenKind, new_id, tasks};
 use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
-use tribune_api::time::ZERO_TIME;
+use tribune_api::time::{GoTime, ZERO_TIME};
 use tribune_runtime::cluster::{ClusterError, Read, Write};
+use tribune_runtime::server_call::{CallOutcome, ReplicationStatus, ServerCall};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
@@ -53,13 +54,28 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&merged(json!({ "ID": id }), token), api.layout(&call.params)))
 }
 
-/// There is one datacenter.
 pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
+    let status = match api.cluster.call(ServerCall::Replication, Caller::Anonymous).await {
+        Ok(CallOutcome::Replication(status)) => status,
+        // A server of an earlier version copies nothing.
+        Ok(_) | Err(ClusterError::UnknownRequest) => ReplicationStatus::default(),
+        Err(error) => return Err(error.into()),
+    };
+    let is_enabled = !status.primary.is_empty();
+    let kind = if status.has_all_tokens { "tokens" } else { "policies" };
+    let time = |ms| if ms == 0 { json!(ZERO_TIME) } else { json!(GoTime::from_unix_ms(ms)) };
     let status = json!({
-        "Enabled": false, "Running": false, "SourceDatacenter": "", "ReplicationType": "",
-        "ReplicatedIndex": 0, "ReplicatedRoleIndex": 0, "ReplicatedTokenIndex": 0,
-        "LastSuccess": ZERO_TIME, "LastError": ZERO_TIME, "LastErrorMessage": "",
+        "Enabled": is_enabled,
+        "Running": status.is_running(),
+        "SourceDatacenter": status.primary,
+        "ReplicationType": if is_enabled { kind } else { "" },
+        "ReplicatedIndex": status.policy_index,
+        "ReplicatedRoleIndex": status.role_index,
+        "ReplicatedTokenIndex": status.token_index,
+        "LastSuccess": time(status.last_success_ms),
+        "LastError": time(status.last_error_ms),
+        "LastErrorMessage": status.error,
     });
     Ok(Reply::json(&status, api.layout(&call.params)))
 }

@@ -47,14 +47,17 @@ const INSTANCES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: t
 const OF_GATEWAY: ReadSpec = ReadSpec { filter: None, node_meta: true, near: false };
 const OF_NODE: ReadSpec = ReadSpec { filter: Some(&NODE_SERVICE), node_meta: false, near: false };
 
-/// Lists only this datacenter: there are no connections to others yet.
+/// This datacenter first, and then the nearest.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
     let cached = match api.config.http.use_cache && call.params.has("cached") {
         true => api.caches.reads.note(&"datacenters", revalidates),
         false => Cached::No,
     };
-    Ok(cached.put(Reply::json(&[&api.config.node.datacenter], api.layout(&call.params)), 0))
+    let (own, all) = (&api.config.node.datacenter, api.membership.datacenters().await);
+    let others = all.iter().filter(|it| !it.is_named(own)).map(|it| &it.name);
+    let names = Vec::from_iter([own].into_iter().chain(others));
+    Ok(cached.put(Reply::json(&names, api.layout(&call.params)), 0))
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -330,7 +333,8 @@ impl<'a, T: Default> Read<'a, T> {
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
         let topic = FeedTopic::of(&Query::Catalog(self.query.clone()));
         let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
-        if error.lacks_leader && accepts_copy && is_of_service && !api.config.role.server {
+        let has_copies = !api.config.role.server && !api.membership.is_remote;
+        if error.lacks_leader && accepts_copy && is_of_service && has_copies {
             // It is explained here.
             error.lacks_leader = false;
             let causes =

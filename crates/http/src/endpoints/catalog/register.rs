@@ -30,7 +30,7 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let body: CatalogRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("node", &body.node);
     body.service.iter().for_each(|service| call.notes.name("service", &service.service));
-    own_datacenter(&body.datacenter, &api)?;
+    let api = in_datacenter(api, &body.datacenter).await?;
     let sent_service = body.service.as_ref();
     let meta = sent_service
         .map_or(Ok(()), |sent_service| rules::check_service_meta(&body.node, sent_service));
@@ -95,7 +95,7 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     let layout = api.layout(&call.params);
     let request: CatalogDeregistration = json_body(call.body, BODY_BYTES_MAX).await?;
-    own_datacenter(&request.datacenter, &api)?;
+    let api = in_datacenter(api, &request.datacenter).await?;
     call.notes.name("node", &request.node);
     call.notes.name("service", &request.service_id);
     call.notes.name("check", &request.check_id);
@@ -120,18 +120,18 @@ async fn propose(
     layout: Layout,
 ) -> Result<Reply, HttpError> {
     let write = Write { caller, client: Some(client), ..Source::Http.into() };
-    match api.cluster.propose(Command::Catalog(command), write).await? {
+    let outcome = api.cluster.propose(Command::Catalog(command), write).await;
+    match api.explain(outcome.map_err(HttpError::from)).await? {
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
         _ => Ok(Reply::json(&true, layout)),
     }
 }
 
-/// Refuses another datacenter in the body. The parameter is ignored, as in Consul.
-fn own_datacenter(datacenter: &str, api: &Api) -> Result<(), HttpError> {
-    match options::other_datacenter(datacenter, &api.config) {
-        None => Ok(()),
-        Some(_) => Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER)),
-    }
+/// The body names the datacenter. The parameter is ignored, as in Consul.
+async fn in_datacenter(api: Arc<Api>, datacenter: &str) -> Result<Arc<Api>, HttpError> {
+    let Some(name) = options::other_datacenter(datacenter, &api.config) else { return Ok(api) };
+    let found = api.in_datacenter(&name).await?.map(Arc::new);
+    found.ok_or_else(|| HttpError::internal(messages::NO_PATH_TO_DATACENTER))
 }
 
 #[cfg(test)]

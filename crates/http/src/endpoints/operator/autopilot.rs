@@ -191,7 +191,7 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// The release of a server; one that the pool does not know has that of this one.
 fn version(api: &Api, member: &MemberStatus) -> String {
-    let members = api.membership.lan.members();
+    let members = api.membership.agents();
     let found = members.iter().find(|agent| *agent.name == *member.server.name.as_str());
     let build = found.and_then(|agent| agent.tags.get("build"));
     build.and_then(|build| build.split(':').next()).unwrap_or(CONSUL_VERSION).to_owned()
@@ -215,7 +215,7 @@ struct Reasons {
 impl Reasons {
     fn new(api: &Api, members: &[MemberStatus]) -> Reasons {
         let id = |member: &Member| member.tags.get("id").unwrap_or_default().to_owned();
-        let pool = api.membership.lan.members();
+        let pool = api.membership.agents();
         let disks = pool.iter().map(|member| (id(member), DiskHealth::of(member))).collect();
         let last = members.iter().map(|member| member.last).max().unwrap_or(0);
         Reasons { disks, last }

@@ -1,18 +1,21 @@
-//! `/v1/operator/keyring`: lists and changes the keys of gossip. A server asks the pools.
+//! `/v1/operator/keyring`: lists and changes the keys of gossip. A server of each datacenter asks
+//! its pools.
 //!
 //! Source: recordings status/basic, status/paths, and those of Consul 1.8.7.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use hyper::Method;
 use tribune_api::flags::parse_bool;
 use tribune_api::json::decode_base64;
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
+use tribune_runtime::cluster::ClusterError;
 use tribune_runtime::gossip::keys::{KeyringRequest, PoolReport};
 use tribune_runtime::gossip::{KeyAction, RELAY_FACTOR_MAX};
 use tribune_runtime::server_call::{CallOutcome, ServerCall};
-use tribune_state::Secret;
+use tribune_state::{Caller, Secret};
 
 use crate::wire::body::BODY_BYTES_FREE;
 use crate::wire::params::Params;
@@ -37,20 +40,61 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     })?;
     let request =
         KeyringRequest { action, key: Secret::new(key.into()), relay_factor, is_local_only };
-    let reports = match api.cluster.call(ServerCall::Keyring(request), call.caller).await? {
-        CallOutcome::Keyring(reports) if !reports.is_empty() => reports,
+    let home = ServerCall::Keyring(request.clone());
+    let mut reports = match api.cluster.call(home, call.caller.clone()).await? {
+        CallOutcome::Keyring(reports) if !reports.is_empty() => {
+            Vec::from_iter(reports.into_iter().map(|report| (datacenter.clone(), Ok(report))))
+        }
         _ => return Err(HttpError::internal("gossip is disabled: ports.serf_lan is -1")),
     };
-    let errors: Vec<String> =
-        reports.iter().flat_map(|report| errors(report, datacenter)).collect();
-    if !errors.is_empty() {
-        return Err(failure(&errors));
+    if !is_local_only {
+        let all = api.membership.datacenters().await;
+        let others = all.iter().filter(|it| !it.is_named(datacenter));
+        let asked = others.map(|it| ask_remote(&api, &it.name, &request, &call.caller));
+        reports.extend(join_all(asked).await.into_iter().flatten());
     }
-    let pools: Vec<_> = reports.iter().map(|report| listed(report, datacenter)).collect();
+    let (mut pools, mut failures) = (Vec::new(), Vec::new());
+    for (datacenter, report) in &reports {
+        match report {
+            Ok(report) => {
+                failures.extend(errors(report, datacenter));
+                pools.push(listed(report, datacenter));
+            }
+            Err(why) => failures.push(format!("{} error: {}", name(false, datacenter), why.text)),
+        }
+    }
+    if !failures.is_empty() {
+        return Err(failure(&failures));
+    }
     Ok(match action {
         KeyAction::List => Reply::json(&pools, api.layout(&call.params)),
         _ => Reply::done(),
     })
+}
+
+/// The report of the agents of another datacenter. None if the token does not count there: then
+/// the operator repeats the call in that datacenter.
+async fn ask_remote(
+    api: &Api,
+    datacenter: &str,
+    request: &KeyringRequest,
+    caller: &Caller,
+) -> Option<(String, Result<PoolReport, HttpError>)> {
+    let api = match api.in_datacenter(datacenter).await {
+        Ok(api) => api?,
+        Err(error) => return Some((datacenter.to_owned(), Err(error))),
+    };
+    let call = ServerCall::Keyring(KeyringRequest { is_local_only: true, ..request.clone() });
+    let report = match api.cluster.call(call, caller.clone()).await {
+        Ok(CallOutcome::Keyring(mut reports)) => Ok(reports.pop()?),
+        Ok(_) => return None,
+        Err(ClusterError::Denied(why)) => {
+            tracing::warn!(datacenter, %why, "repeat the keyring call in this datacenter");
+            return None;
+        }
+        Err(error) => api.explain(Err(error.into())).await,
+    };
+    Some((datacenter.to_owned(), report))
 }
 
 fn relay_factor(params: &Params) -> Result<u8, HttpError> {

@@ -16,6 +16,7 @@ use tribune_backup::restore::CheckedArchive;
 use tribune_backup::{archive, resync};
 use tribune_runtime::clock::wall_ms;
 use tribune_runtime::cluster::{Read, Write};
+use tribune_runtime::server_call::ServerCall;
 use tribune_state::backup::RestoreScope;
 use tribune_state::history::Trial;
 use tribune_state::{Index, Key, Refusal, query};
@@ -124,7 +125,11 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     }
     let report =
         report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
-    if shown_prefix.is_none() {
+    if shown_prefix.is_none() && api.membership.is_remote {
+        let announce = ServerCall::SendEvent { name: resync::EVENT.into(), payload: Vec::new() };
+        // Without the event, the agents there register their services at their next full sync.
+        let _ = api.cluster.call(announce, call.caller.clone()).await;
+    } else if shown_prefix.is_none() {
         resync::announce(&api.membership.lan, api.local.clone()).await;
     }
     let client = call.transfer.client;

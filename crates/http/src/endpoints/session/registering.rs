@@ -60,6 +60,7 @@ fn is_registering(api: &Api, node: &NodeName, why: &Refusal) -> bool {
             })
     };
     match why {
+        _ if api.membership.is_remote => false,
         Refusal::MissingNode => is_alive(),
         Refusal::MissingCheck(check) | Refusal::CheckNotPassing(check, _)
             if check == SERF_HEALTH =>

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tribune_replica::clusters::OwnCluster;
 use tribune_state::codec::{decode_answer, encode_query};
 use tribune_state::{Caller, query};
@@ -14,16 +15,21 @@ use uuid::Uuid;
 
 use super::lock;
 use crate::clock::whole_ms;
-use crate::cluster::Consistency;
+use crate::cluster::{Cluster, Consistency};
 use crate::rpc::agent_message::{
-    self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, Greeting, Welcome,
+    self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, Greeting, Hop,
 };
-use crate::rpc::{CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, frame};
+use crate::rpc::{CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, frame, greet};
 use crate::tls::built_in::CertificateRequest;
 
 /// The time in which a server must accept a connection and answer the introduction. Usually, the
 /// core gives up earlier.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The time for a server of this datacenter that is to pass a connection on, and between tries.
+const HOME_TIME_MAX: Duration = Duration::from_secs(1);
+const HOME_RETRY_TIME: Duration = Duration::from_millis(100);
+const NO_WAY_OUT: &str = "no server of this agent's own datacenter answers, and only they reach it";
 
 /// Why this agent got no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -53,19 +59,31 @@ pub struct Dialer {
     pub refusal: Mutex<Option<String>>,
     /// The last server that had the data of another cluster.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
+    /// None for the agent's own datacenter.
+    pub remote: Option<Remote>,
+}
+
+/// How an agent uses another datacenter.
+pub struct Remote {
+    /// On a client agent: its own datacenter, whose current server passes the connection on.
+    pub through: Option<Arc<dyn Cluster>>,
+    /// Ends all waiting queries.
+    pub ending: CancellationToken,
 }
 
 impl Dialer {
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
+        if let Some(remote) = &self.remote {
+            return Box::pin(self.open_remote(remote, address)).await.inspect_err(|why| {
+                *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
+            });
+        }
         let mut open = self.access.dial(address, CLIENT_AGENTS).await.inspect_err(|why| {
             if why.kind() == ErrorKind::PermissionDenied {
                 *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
             }
         })?;
-        frame::write_frame(&mut open.stream, &agent_message::encode(&self.greeting)).await?;
-        let welcome = frame::read_frame(&mut open.stream).await?;
-        let welcome: Welcome = agent_message::decode(&welcome).map_err(io::Error::other)?;
-        if let Some(why) = welcome.refusal {
+        if let Some(why) = greet(&mut open.stream, &self.greeting, None).await? {
             tracing::error!(%address, "the server refuses this agent: {why}");
             *lock(&self.refusal) = Some(format!("the server {address} refuses this agent: {why}"));
             return Err(io::Error::other(why));
@@ -83,6 +101,36 @@ impl Dialer {
             return Err(io::Error::other(why));
         }
         Ok(open)
+    }
+
+    async fn open_remote(
+        &self,
+        remote: &Remote,
+        address: SocketAddr,
+    ) -> io::Result<OpenConnection> {
+        let datacenter = Some(self.greeting.datacenter.as_str());
+        let (mut open, hop) = match &remote.through {
+            Some(home) => (self.dial_current_server(&**home).await, Hop::To(address)),
+            None => {
+                (self.access.dial_in(datacenter, address, CLIENT_AGENTS).await?, Hop::FromServer)
+            }
+        };
+        let refusal = greet(&mut open.stream, &self.greeting, Some(hop)).await?;
+        refusal.map_or(Ok(open), |why| Err(io::Error::other(why)))
+    }
+
+    /// Tries until the caller gives up: the agent may be moving to another one of its servers.
+    async fn dial_current_server(&self, home: &dyn Cluster) -> OpenConnection {
+        loop {
+            if let Some(server) = home.current_server()
+                && let Ok(Ok(open)) =
+                    timeout(HOME_TIME_MAX, self.access.dial(server, CLIENT_AGENTS)).await
+            {
+                return open;
+            }
+            *lock(&self.refusal) = Some(NO_WAY_OUT.to_owned());
+            sleep(HOME_RETRY_TIME).await;
+        }
     }
 
     pub async fn request_certificate(

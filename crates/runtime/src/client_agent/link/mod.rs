@@ -32,7 +32,7 @@ use tribune_state::{Caller, Query, Source, query};
 
 pub use self::answer::{ReadResult, ReceivedAnswer, ReceivedRows};
 use self::dialer::CONNECT_TIME_MAX;
-pub use self::dialer::{Dialer, NoCertificate};
+pub use self::dialer::{Dialer, NoCertificate, Remote};
 use self::traffic::{Connection, LastContact, Receipt, Recipient, Traffic};
 use crate::clock::{Clock, wall_ms, whole_ms};
 use crate::cluster::{ClusterError, Consistency, Contact, Status};
@@ -59,12 +59,14 @@ pub struct ServerLink {
 
 impl ServerLink {
     pub fn new(dialer: Dialer, server_wait: Duration, metrics: &Registry) -> ServerLink {
+        let requests = ServerRequests::new(server_wait, random_bytes());
+        let requests = if dialer.remote.is_some() { requests.to_remote() } else { requests };
         ServerLink {
             clock: Clock::start(),
             dialer,
             runtime: Handle::current(),
             state: Mutex::new(Traffic {
-                requests: ServerRequests::new(server_wait, random_bytes()),
+                requests,
                 connections: BTreeMap::new(),
                 wakes_at: None,
                 contact: LastContact::default(),
@@ -292,6 +294,19 @@ impl ServerLink {
         Ok(Rows::of(answer, typed.rows)?.clone())
     }
 
+    /// Returns once the status is current. A server answers that question before later ones.
+    pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
+        let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
+        if !self.state().requests.is_connected() {
+            read().await?;
+        }
+        self.step(|it, now| {
+            it.requests.refresh_status(now);
+            it.requests.tick(now);
+        });
+        read().await.map(drop)
+    }
+
     /// A read for the agent itself, which ends at once without a server and is not remembered.
     pub async fn request_own(
         self: &Arc<Self>,
@@ -369,9 +384,15 @@ impl ServerLink {
         Ok(())
     }
 
+    /// The datacenter of the servers, if it is another one.
+    fn remote_name(&self) -> Option<&str> {
+        self.dialer.remote.as_ref().map(|_| self.dialer.greeting.datacenter.as_str())
+    }
+
     /// A connection is open.
     fn connected(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, has_tls: bool) {
-        tracing::info!(%address, tls = has_tls.then_some(true), "connected to a server");
+        let (datacenter, tls) = (self.remote_name(), has_tls.then_some(true));
+        tracing::info!(%address, datacenter, tls, "connected to a server");
         *lock(&self.dialer.refusal) = None;
         let was_lost = std::mem::take(&mut self.state().is_loss_reported);
         self.state().send_work(id, u64::MAX, &AgentWork::KnowsTokens);
@@ -395,7 +416,7 @@ impl ServerLink {
         };
         if is_unreachable {
             tracing::warn!(
-                %address, %error,
+                %address, datacenter = self.remote_name(), %error,
                 "no server is reachable: the agent tries all of them until one answers"
             );
         } else {

@@ -154,6 +154,16 @@ impl PortAccess {
         address: impl ToSocketAddrs,
         purpose: u8,
     ) -> io::Result<OpenConnection> {
+        self.dial_in(None, address, purpose).await
+    }
+
+    /// The same for a server of another datacenter, whose certificate has another name.
+    pub(crate) async fn dial_in(
+        &self,
+        datacenter: Option<&str>,
+        address: impl ToSocketAddrs,
+        purpose: u8,
+    ) -> io::Result<OpenConnection> {
         let mut changes = self.tls.clone();
         let tls = changes.borrow_and_update().clone();
         let settings = &tls.settings;
@@ -165,13 +175,14 @@ impl PortAccess {
         let (address, needs_tls) = (socket.peer_addr()?, settings.verifies_outgoing);
         let open = async |mut stream| {
             let is_proven = self.prove(&tls, &mut stream, purpose).await?;
-            let session = Session::new(&stream, changes.clone(), None);
+            let mut session = Session::new(&stream, changes.clone(), None);
+            session.datacenter = datacenter.map(str::to_owned);
             Ok(OpenConnection { stream, purpose, is_proven, session })
         };
         if settings.roots.is_empty() && !needs_tls {
             return open(Stream::Plain(socket)).await;
         }
-        match async { open(self.begin_tls(&tls, socket).await?).await }.await {
+        match async { open(self.begin_tls(&tls, datacenter, socket).await?).await }.await {
             Err(error) if !needs_tls => {
                 tracing::debug!(%address, %error, "connecting to a server without TLS");
                 open(Stream::Plain(connect(address).await?)).await
@@ -180,11 +191,17 @@ impl PortAccess {
         }
     }
 
-    async fn begin_tls(&self, tls: &PortTls, mut socket: TcpStream) -> io::Result<Stream> {
-        let address = socket.peer_addr()?.ip();
+    async fn begin_tls(
+        &self,
+        tls: &PortTls,
+        datacenter: Option<&str>,
+        mut socket: TcpStream,
+    ) -> io::Result<Stream> {
+        let (address, name) = (socket.peer_addr()?.ip(), tls.name_in(datacenter));
+        let name = name.ok_or_else(|| io::Error::other("its datacenter has no valid DNS name"))?;
         frame::write(&mut socket, &[TLS]).await?;
         let connector = TlsConnector::from(tls.connector.clone());
-        let error = match connector.connect(tls.name.clone(), socket).await {
+        let error = match connector.connect(name.clone(), socket).await {
             Ok(stream) => return Ok(Stream::Tls(Box::new(stream.into()))),
             Err(error) => error,
         };
@@ -192,7 +209,7 @@ impl PortAccess {
             let text = format!("no TLS, as with a server of an earlier version: {error}");
             return Err(io::Error::other(text));
         };
-        let why = fault.explain("the server", &tls.settings.server_name);
+        let why = fault.explain("the server", &name.to_str());
         Err(self.report(address, "cannot use TLS with a server", &why))
     }
 

@@ -15,6 +15,8 @@ use crate::tls::{PeerRole, PortTls, Purpose};
 pub(crate) struct Session {
     /// What the peer may do; none if this agent has dialled.
     pub admitted: Option<(Purpose, PeerRole)>,
+    /// That of the dialled server, if it is another one.
+    pub(super) datacenter: Option<String>,
     chain: Option<Vec<CertificateDer<'static>>>,
     /// A certificate that has expired since does not end the connection.
     began_at: UnixTime,
@@ -29,7 +31,7 @@ impl Session {
         admitted: Option<(Purpose, PeerRole)>,
     ) -> Session {
         let chain = stream.certificates().map(<[_]>::to_vec);
-        Session { admitted, chain, began_at: UnixTime::now(), settings }
+        Session { admitted, datacenter: None, chain, began_at: UnixTime::now(), settings }
     }
 
     /// Returns once the settings do not allow the connection any more.
@@ -37,7 +39,7 @@ impl Session {
         while self.settings.changed().await.is_ok() {
             let (tls, chain) = (self.settings.borrow_and_update().clone(), self.chain.as_deref());
             let is_allowed = match &self.admitted {
-                None => tls.trusts(chain, self.began_at),
+                None => tls.trusts(chain, self.datacenter.as_deref(), self.began_at),
                 Some((_, PeerRole::Node(_))) => true,
                 Some((purpose, _)) => tls.admit(chain, *purpose, self.began_at, &[]).is_ok(),
             };

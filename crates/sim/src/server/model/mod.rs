@@ -101,6 +101,7 @@ impl Model {
             | Command::Connect(_)
             | Command::History(_)
             | Command::Push(_)
+            | Command::Prepared(_)
             | Command::Coordinate(_) => Expected::Any,
         }
     }

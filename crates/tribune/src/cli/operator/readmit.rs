@@ -29,14 +29,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [node] = flags.words.as_slice() else {
         return Err(Failure::with_usage("Specify the name of one node"));
     };
-    let (client, accessor) = (console.client(flags)?, node_accessor(node));
+    let client = console.client(flags)?;
     let list = |console: &mut Console, route| {
         console
             .wait(raw::get(&client, route, "", &[]), FAILURE)
             .map(|all| all.as_array().cloned().unwrap_or_default())
     };
-    let has_token = list(console, "/v1/acl/tokens")?.iter().any(|it| it["AccessorID"] == accessor);
+    let tokens = list(console, "/v1/acl/tokens")?;
     let members = list(console, "/v1/agent/members")?;
+    let datacenter = members.first().and_then(|it| it["Tags"]["dc"].as_str());
+    // A secondary datacenter also has the token of the primary's node with this name.
+    let is_here = |token: &Value| {
+        let place = token["NodeIdentities"][0]["Datacenter"].as_str();
+        place.zip(datacenter).is_none_or(|(place, here)| place.eq_ignore_ascii_case(here))
+    };
+    let accessors = [node_accessor(node, datacenter), node_accessor(node, None)];
+    let exists = |id: &&String| tokens.iter().any(|it| it["AccessorID"] == **id && is_here(it));
+    let accessor = accessors.iter().find(exists);
     let is_node = |name: &Value| name.as_str().is_some_and(|it| it.eq_ignore_ascii_case(node));
     let member = members.iter().find(|it| is_node(&it["Name"]) && it["Status"] == ALIVE);
     // Only an agent with a valid token writes metadata.
@@ -50,7 +59,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_bare = |row: &Value| is_node(&row["Node"]) && row["Meta"].is_null();
     let is_blocked =
         |it: &Value| rows.iter().any(|row| is_bare(row) && row["ID"] != it["Tags"]["id"]);
-    if !has_token && !member.is_some_and(is_blocked) {
+    if accessor.is_none() && !member.is_some_and(is_blocked) {
         return Err(Failure::text(format!(
             "{FAILURE}: no client agent from setup has a token for {node:?}"
         )));
@@ -75,8 +84,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let row = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
         send("PUT", "/v1/catalog/register", "", row)?;
     }
-    if has_token {
-        send("DELETE", "/v1/acl/token/", &accessor, Value::Null)?;
+    if let Some(accessor) = accessor {
+        send("DELETE", "/v1/acl/token/", accessor, Value::Null)?;
     }
     console.line(&format!("The next agent named {node} gets a new token"));
     Ok(())

@@ -67,6 +67,8 @@ fn name(row: &Row) -> Option<(&'static str, Vec<u8>)> {
         Row::FeatureGates(row) if !row.gates.is_empty() => ("setting", "feature gates".into()),
         Row::Acl(row) if row.name.is_empty() => (row.kind().noun(), row.id.as_str().into()),
         Row::Acl(row) => (row.kind().noun(), row.name.as_str().into()),
+        Row::Prepared(row) if row.name.is_empty() => ("query", row.id.as_str().into()),
+        Row::Prepared(row) => ("query", row.name.as_str().into()),
         Row::CaRoot(_) => ("setting", "CA root".into()),
         Row::AclBootstrap(_) | Row::FeatureGates(_) | Row::Coordinate(_) | Row::History(_) => {
             return None;

@@ -41,7 +41,7 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/config/" => "service-defaults/web",
         _ if has("/node") => "node1",
         _ if has("/session/") => session,
-        _ if has("/acl/") => UNKNOWN_ID,
+        _ if has("/acl/") || has("/query/") => UNKNOWN_ID,
         _ => "web",
     };
     let body = match pattern {
@@ -57,7 +57,7 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/agent/check/register" => json!({ "Name": "c", "TTL": "1h", "ServiceID": "web" }),
         "/v1/internal/acl/authorize" | "/v1/kv-push/" | "/v1/dry-run/kv-push/" => json!([]),
         "/v1/agent/sync" => json!({ "Name": "folder", "Prefix": "web" }),
-        "/v1/agent/service/register" => json!({ "Name": "web" }),
+        "/v1/agent/service/register" | "/v1/query" | "/v1/query/" => json!({ "Name": "web" }),
         _ => json!({}),
     };
     if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot", "/rotate"].into_iter().any(has) {
@@ -129,6 +129,8 @@ fn is_allowed(kind: &str, (method, pattern, permission): (&str, &str, Permission
         }
         Permission::Rows(_) => true,
         _ if method == "GET" && is_empty_list => true,
+        // No query has the id of the example.
+        _ if (method, pattern) == ("DELETE", "/v1/query/") => true,
         Permission::Needs(resource, access) | Permission::OfPath(resource, access) => {
             has(kind, &format!("{resource}:{access}"))
         }

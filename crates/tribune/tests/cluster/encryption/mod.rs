@@ -2,6 +2,7 @@
 
 mod audit;
 mod chains;
+mod datacenters;
 mod keyring;
 mod refusals;
 mod rollout;

@@ -37,6 +37,8 @@ pages! {
     configuration_history "configuration/history": "needs curl"
     configuration_nodes "configuration/nodes"
     configuration_push "configuration/push"
+    datacenters "datacenters/README": "needs curl and dig"
+    datacenters_prepared_queries "datacenters/prepared-queries": "needs curl and dig"
     durable_server "durable-server"
     finding_services "finding-services": "needs curl and dig"
     getting_started "getting-started": "needs curl and dig"

@@ -4,6 +4,9 @@
 //! chooses a secret, and the first request makes that the token of its node. The accessor follows
 //! from the name of the node, so that a name is given only once.
 
+mod execute;
+
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ring::digest;
@@ -15,12 +18,16 @@ use tribune_state::acl::{
 use tribune_state::backup::tokens::{NEW_NODE_POLICY, is_new_node_policy};
 use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
+use tribune_state::{Caller, Command, NodeName, Outcome, Rights, Source, query};
 
+use super::secondary::Secondary;
 use super::{Server, access};
 use crate::clock::wall_ms;
 use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
+use crate::federation::Federation;
 use crate::gossip::keys::{self, PoolKeys};
+use crate::gossip::{EVENT_BYTES_MAX, PoolHandle};
+use crate::rpc::PortAccess;
 use crate::server_call::{CallOutcome, ServerCall};
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
 use crate::tls::signatures::{self, Note, ServerKeys};
@@ -48,9 +55,14 @@ const BACKUP_WAIT: Duration = Duration::from_millis(400);
 pub struct CallSettings {
     pub lan_keys: Option<PoolKeys>,
     pub wan_keys: Option<PoolKeys>,
+    pub lan: Option<PoolHandle>,
+    /// The pool of all servers, and the way to their ports.
+    pub wan: Option<(PoolHandle, Arc<PortAccess>)>,
+    /// The way to other datacenters. It is made after the server, and holds it.
+    pub federation: OnceLock<Weak<Federation>>,
     pub lifetimes: Lifetimes,
-    /// The primary datacenter, if it is another one.
-    pub other_primary: Option<String>,
+    /// None in the primary datacenter.
+    pub secondary: Option<Arc<Secondary>>,
     /// None if the server stores nothing.
     pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
@@ -64,12 +76,39 @@ pub(super) async fn call(
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
     let settings = &server.profile.calls;
-    let rights = access::rights(server, caller, Consistency::Stale).await?;
+    let rights = access::rights(server, caller.clone(), Consistency::Stale);
     match call {
+        ServerCall::Execute(request, consistency) => {
+            let read = Read { consistency, source: Source::Http, ..Read::of(&caller) };
+            let home = execute::Home {
+                cluster: server,
+                datacenter: &server.profile.datacenter,
+                view: server.view(),
+                federation: settings.federation.get().and_then(Weak::upgrade),
+            };
+            execute::execute(&home, &request, read).await.map(CallOutcome::Executed)
+        }
+        ServerCall::Replication => Ok(CallOutcome::Replication(
+            settings.secondary.as_ref().map(|it| it.status().clone()).unwrap_or_default(),
+        )),
+        ServerCall::Datacenters => Ok(CallOutcome::Datacenters(match &settings.wan {
+            Some((pool, _)) => pool.datacenters().await,
+            None => Vec::new(),
+        })),
+        ServerCall::SendEvent { name, payload } => {
+            rights.await?.require(Resource::Event.write(&name))?;
+            let (have, limit) = (name.len() + payload.len(), EVENT_BYTES_MAX);
+            if have > limit {
+                return Err(ClusterError::TooLarge { have, limit });
+            }
+            let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
+            pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
+            Ok(CallOutcome::Done)
+        }
         ServerCall::Keyring(request) => {
             let is_list = request.action == KeyAction::List;
             let access = if is_list { Access::Read } else { Access::Write };
-            rights.require(Resource::Keyring.need(access, ""))?;
+            rights.await?.require(Resource::Keyring.need(access, ""))?;
             let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
             let pools = wan
                 .map(|keys| (true, keys))
@@ -77,7 +116,7 @@ pub(super) async fn call(
             Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), &request).await))
         }
         ServerCall::SaveBackup(id) => {
-            rights.require(Resource::Acl.write(""))?;
+            rights.await?.require(Resource::Acl.write(""))?;
             let Some(backups) = &settings.backups else { return Ok(CallOutcome::Done) };
             let (reply, outcome) = oneshot::channel();
             // While the task is busy, the request is dropped and the caller repeats it.
@@ -86,10 +125,11 @@ pub(super) async fn call(
             Ok(outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending))
         }
         ServerCall::RotateRoot => {
-            rights.require(Resource::Operator.write(""))?;
+            rights.await?.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
         ServerCall::KeeperNote(certificate) => {
+            let rights = rights.await?;
             rights.require(Resource::Service.read("").and_below())?;
             rights.require(Resource::Node.read("").and_below())?;
             keeper_note(server, certificate, rights != Rights::All).ok_or(ClusterError::NoLeader)
@@ -191,9 +231,17 @@ async fn add_node(
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
     };
-    let accessor = node_accessor(node);
+    let own_grant = Grant::Node { name: node.clone(), datacenter: datacenter.clone() };
+    let mut accessor = node_accessor(node, None);
+    // An earlier version has used the accessor of the primary datacenter in all of them.
+    let earlier = server.view().acl().get(AclKind::Token, &accessor).cloned();
+    if server.profile.calls.secondary.is_some()
+        && !earlier.is_some_and(|row| row.grants().contains(&own_grant))
+    {
+        accessor = node_accessor(node, Some(&datacenter));
+    }
     let grants = vec![
-        Grant::Node { name: node.clone(), datacenter },
+        own_grant,
         Grant::Template { template: "builtin/dns".to_owned(), name: None, datacenters: Vec::new() },
     ];
     let details =
@@ -219,9 +267,11 @@ async fn add_node(
     .into())
 }
 
-/// The accessor of the token that a node gets when it is added.
-pub fn node_accessor(node: &str) -> String {
-    let name = format!("tribune node {}", node.to_lowercase());
+/// The accessor of the token that a node gets when it is added. A secondary datacenter adds its
+/// name, since it has copies of the primary's tokens.
+pub fn node_accessor(node: &str, secondary: Option<&str>) -> String {
+    let place = secondary.map(|name| format!("{name} ")).unwrap_or_default();
+    let name = format!("tribune {place}node {node}").to_lowercase();
     let hash = digest::digest(&digest::SHA256, name.as_bytes());
     let bytes = hash.as_ref().first_chunk().copied().unwrap_or_default();
     uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string()

@@ -1,0 +1,130 @@
+//! The JSON types of prepared queries.
+//! Invariant: fields stand in the order Consul prints them.
+//!
+//! Source: transcripts/query/basic.txt.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::acl::Credential;
+use crate::health::CheckServiceNode;
+
+/// A stored query for the healthy instances of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PreparedQuery {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// For a template, the prefix of the names that it answers.
+    pub name: String,
+    /// The query is deleted when this session ends.
+    pub session: String,
+    /// Used in place of the caller's token. Only a management token can read it.
+    pub token: Credential,
+    pub template: QueryTemplate,
+    pub service: ServiceQuery,
+    #[serde(rename = "DNS")]
+    pub dns: QueryDns,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+/// Makes a query answer many names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct QueryTemplate {
+    /// `name_prefix_match`, or empty for a plain query.
+    #[serde(rename = "Type")]
+    pub kind: String,
+    /// Its groups are the values of `${match(N)}`.
+    pub regexp: String,
+    pub remove_empty_tags: bool,
+}
+
+/// The instances that a query returns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceQuery {
+    pub service: String,
+    pub sameness_group: String,
+    pub failover: QueryFailover,
+    pub only_passing: bool,
+    #[serde(rename = "IgnoreCheckIDs")]
+    pub ignore_check_ids: Option<Vec<String>>,
+    /// The name of a node, `_agent` or `_ip`.
+    pub near: String,
+    /// An instance needs all of them, and none of those that start with `!`.
+    pub tags: Option<Vec<String>>,
+    pub node_meta: Option<BTreeMap<String, String>>,
+    pub service_meta: Option<BTreeMap<String, String>>,
+    pub connect: bool,
+    pub peer: String,
+}
+
+/// Where a query looks if its own datacenter has no instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct QueryFailover {
+    pub nearest_n: i64,
+    pub datacenters: Option<Vec<String>>,
+    pub targets: Option<Vec<FailoverTarget>>,
+}
+
+/// One place to fail over to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FailoverTarget {
+    pub peer: String,
+    pub datacenter: String,
+}
+
+/// The settings of a query's DNS answers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueryDns {
+    #[serde(rename = "TTL")]
+    pub ttl: String,
+}
+
+/// The answer to `GET /v1/query/NAME/execute`.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct QueryResult {
+    pub service: String,
+    pub nodes: Vec<CheckServiceNode>,
+    #[serde(rename = "DNS")]
+    pub dns: QueryDns,
+    /// The datacenter of the instances.
+    pub datacenter: String,
+    pub peer_name: String,
+    /// The number of other datacenters that were asked.
+    pub failovers: usize,
+    #[serde(flatten)]
+    pub meta: QueryMeta,
+}
+
+/// The answer to `GET /v1/query/NAME/explain`.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct QueryExplanation {
+    /// A template has its variables filled in.
+    pub query: PreparedQuery,
+    #[serde(flatten)]
+    pub meta: QueryMeta,
+}
+
+/// The headers of a read, which both answers repeat in their body.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct QueryMeta {
+    pub index: u64,
+    /// In nanoseconds.
+    pub last_contact: u64,
+    pub known_leader: bool,
+    pub consistency_level: &'static str,
+    pub not_modified: bool,
+    pub backend: u8,
+    #[serde(rename = "ResultsFilteredByACLs")]
+    pub results_filtered_by_acls: bool,
+}

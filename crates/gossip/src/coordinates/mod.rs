@@ -1,0 +1,170 @@
+//! Network coordinates. Each probe measures a round trip, and moves this node in a space where the
+//! distance between any two nodes predicts theirs.
+//!
+//! Source: Dabek and others, "Vivaldi: A Decentralized Network Coordinate System" (2004); Ledlie
+//! and others, "Network Coordinates in the Wild" (2007), for the filter and for gravity.
+//! Invariant: all numbers are finite, whatever other nodes send.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore, SeedableRng};
+
+use crate::member::NodeName;
+use crate::wire::coordinate::{Coordinate, DIMENSIONS, ERROR_MAX, HEIGHT_MIN};
+
+/// The coordinate of this node, and the last known ones of the others.
+#[derive(Debug, Default)]
+pub(crate) struct Coordinates {
+    pub own: Coordinate,
+    /// What the space has missed in the last round trips, in seconds.
+    residuals: [f64; RESIDUALS],
+    peers: BTreeMap<NodeName, Peer>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    coordinate: Coordinate,
+    /// In seconds, the newest first.
+    round_trips: [f64; 3],
+}
+
+impl Coordinates {
+    pub fn of(&self, node: &str) -> Option<&Coordinate> {
+        self.peers.get(node).map(|peer| &peer.coordinate)
+    }
+
+    pub fn retain(&mut self, is_known: impl Fn(&str) -> bool) {
+        self.peers.retain(|name, _| is_known(name));
+    }
+
+    /// Learns from a round trip to a node that has this coordinate.
+    pub fn measure(&mut self, node: NodeName, other: Coordinate, round_trip: Duration) {
+        if round_trip > ROUND_TRIP_MAX || !is_plausible(&other) {
+            return;
+        }
+        let newest = round_trip.as_secs_f64().max(DISTANCE_MIN);
+        let peer = self.peers.entry(node);
+        let peer = peer.or_insert(Peer { coordinate: other, round_trips: [newest; 3] });
+        let [second, third, _] = peer.round_trips;
+        *peer = Peer { coordinate: other, round_trips: [newest, second, third] };
+        // The median ignores a single late answer.
+        let mut sorted = peer.round_trips;
+        sorted.sort_by(f64::total_cmp);
+        let [_, measured, _] = sorted;
+
+        let own = &mut self.own;
+        let miss = measured - predicted(own, &other);
+        let weight = own.error / (own.error + other.error).max(DISTANCE_MIN);
+        let error = own.error + PACE * weight * (miss.abs() / measured - own.error);
+        own.error = error.min(ERROR_MAX);
+        push(own, &other, PACE * weight * miss, newest.to_bits());
+
+        self.residuals.rotate_right(1);
+        self.residuals[0] = measured - distance(own, &other);
+        // The other node adds the other half.
+        own.adjustment = self.residuals.iter().sum::<f64>() / (2 * RESIDUALS) as f64;
+
+        // Without gravity, the whole pool would drift away from the origin.
+        let origin = Coordinate::default();
+        push(own, &origin, -(predicted(own, &origin) / GRAVITY_SCALE).powi(2), 0);
+        if !is_plausible(own) {
+            (self.own, self.residuals) = Default::default();
+        }
+    }
+}
+
+/// Moves a coordinate away from another one. The seed chooses the way if both are in one place.
+fn push(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) {
+    let mut direction = difference(own, other);
+    let apart = length(&direction);
+    if apart > DISTANCE_MIN {
+        own.height = (own.height + (own.height + other.height) * force / apart).max(HEIGHT_MIN);
+    } else {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        direction = direction.map(|_| f64::from(rng.next_u32().cast_signed()));
+    }
+    let scale = force / length(&direction);
+    own.vec.iter_mut().zip(direction).for_each(|(place, part)| *place += part * scale);
+}
+
+fn predicted(one: &Coordinate, other: &Coordinate) -> f64 {
+    let plain = distance(one, other);
+    Some(plain + one.adjustment + other.adjustment).filter(|sum| *sum > 0.0).unwrap_or(plain)
+}
+
+fn distance(one: &Coordinate, other: &Coordinate) -> f64 {
+    length(&difference(one, other)) + one.height + other.height
+}
+
+fn difference(one: &Coordinate, other: &Coordinate) -> [f64; DIMENSIONS] {
+    let mut parts = one.vec;
+    parts.iter_mut().zip(other.vec).for_each(|(part, other)| *part -= other);
+    parts
+}
+
+fn length(parts: &[f64; DIMENSIONS]) -> f64 {
+    parts.iter().map(|part| part * part).sum::<f64>().sqrt()
+}
+
+/// False also for numbers that are not finite.
+fn is_plausible(coordinate: &Coordinate) -> bool {
+    let Coordinate { vec, error, adjustment, height } = coordinate;
+    let is_near = |seconds: &f64| seconds.abs() <= GRAVITY_SCALE;
+    vec.iter().chain([adjustment, height]).all(is_near) && (0.0..=ERROR_MAX).contains(error)
+}
+
+/// The part of a miss that one measurement corrects, at most.
+const PACE: f64 = 0.25;
+/// The number of round trips that the adjustment averages.
+const RESIDUALS: usize = 20;
+/// In seconds. Shorter distances are noise.
+const DISTANCE_MIN: f64 = 1e-6;
+/// At this distance from the origin, in seconds, gravity pulls by one second.
+const GRAVITY_SCALE: f64 = 150.0;
+/// A longer round trip is not that of a network.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn distances_predict_round_trips() {
+        let places_ms = [0_u64, 2, 40, 41, 120];
+        let mut nodes = places_ms.map(|_| Coordinates::default());
+        let pairs = || (0..5).flat_map(|one| (0..5).map(move |other| (one, other)));
+        let pairs = || pairs().filter(|(one, other)| one != other);
+        let round_trip = |one: usize, other: usize| {
+            Duration::from_millis(1 + places_ms[one].abs_diff(places_ms[other]))
+        };
+        for (one, other) in (0..60).flat_map(|_| pairs()) {
+            let theirs = nodes[other].own;
+            nodes[one].measure(other.to_string().as_str().into(), theirs, round_trip(one, other));
+        }
+        for (one, other) in pairs() {
+            let real = round_trip(one, other).as_secs_f64();
+            let found = predicted(&nodes[one].own, &nodes[other].own);
+            assert!((found - real).abs() < 0.002 + real / 10.0, "{found} for {real}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_peer_makes_a_coordinate_implausible(
+            numbers in prop::array::uniform4(prop_oneof![prop::num::f64::ANY, -200.0..200.0]),
+            micros in 0..11_000_000_u64,
+        ) {
+            let [place, error, adjustment, height] = numbers;
+            let other = Coordinate { vec: [place; DIMENSIONS], error, adjustment, height };
+            let mut coordinates = Coordinates::default();
+            for _ in 0..5 {
+                coordinates.measure("n".into(), other, Duration::from_micros(micros));
+                prop_assert!(is_plausible(&coordinates.own));
+            }
+        }
+    }
+}

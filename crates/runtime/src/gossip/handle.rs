@@ -1,0 +1,50 @@
+//! What the parts of an agent that do not own a pool can do with it.
+
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tribune_gossip::{Input, Members, NodeName, UserEvent};
+use tribune_replica::datacenters::{Datacenter, stored_coordinate};
+use tribune_state::coordinate::Coordinate;
+
+use super::driver::Request;
+
+/// A pool, as long as this agent is in it.
+#[derive(Clone, Debug)]
+pub struct PoolHandle {
+    /// The name of this agent in the pool.
+    pub(super) name: NodeName,
+    pub(super) requests: mpsc::Sender<Request>,
+    pub(super) members: watch::Receiver<Members>,
+    pub(super) events: broadcast::Sender<UserEvent>,
+}
+
+impl PoolHandle {
+    /// The measured coordinate of this agent.
+    pub async fn coordinate(&self) -> Option<Coordinate> {
+        let coordinates = self.send(|answer| Request::Coordinates(false, answer)).await?;
+        coordinates.get(&self.name).map(stored_coordinate)
+    }
+
+    /// For the pool of all servers: its datacenters, this agent's first and then the nearest.
+    pub(crate) async fn datacenters(&self) -> Vec<Datacenter> {
+        let coordinates = self.send(|answer| Request::Coordinates(true, answer)).await;
+        Datacenter::all(&self.members.borrow(), &coordinates.unwrap_or_default(), &self.name)
+    }
+
+    /// Sends an event to all agents, this one too.
+    pub(crate) async fn send_event(&self, name: String, payload: Vec<u8>) -> Option<()> {
+        let input = Input::SendEvent { name: name.clone(), payload: payload.clone() };
+        let time = self.send(|answer| Request::SendEvent(input, answer)).await?;
+        // Nobody may be interested.
+        let _ = self.events.send(UserEvent { time, name, payload });
+        Some(())
+    }
+
+    pub(super) async fn send<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.requests.send(request(answer)).await.ok()?;
+        answered.await.ok()
+    }
+}

@@ -1,0 +1,150 @@
+//! Keeps the copies of a secondary datacenter current. Every server follows the primary, so that
+//! each knows the status and a new leader goes on at once. Only the leader writes.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tribune_replica::requests::ServerAccess as _;
+use tribune_state::acl::copies::{self, CopyRules};
+use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow};
+use tribune_state::{Command, Index, Outcome, View, query};
+
+use super::Secondary;
+use crate::cluster::{ClusterError, Read, Wait, Write};
+use crate::server::Server;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Without a change in the primary, the copies are compared this often.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
+/// A follower reports an error if the leader has stored nothing within this time.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How soon the leader notices copies that a restore or a late lookup has changed.
+const DRIFT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs until it is dropped; in the primary datacenter it returns at once.
+pub async fn run(server: Server) {
+    let Some(secondary) = server.profile.calls.secondary.clone() else { return };
+    while server.shared.acl().settings.is_enabled {
+        let Err(why) = follow(&server, &secondary).await;
+        let is_new = {
+            let mut status = secondary.status();
+            let was_well = status.is_running();
+            status.last_error_ms = server.shared.wall_ms();
+            std::mem::replace(&mut status.error, why.clone()) != why || was_well
+        };
+        if is_new {
+            let primary = &secondary.primary;
+            tracing::warn!(primary, why, "cannot copy tokens and policies: the server will retry");
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, String> {
+    let failed = |why: ClusterError| format!("reading from the primary datacenter: {why}");
+    let (mut index, mut rows) = (Index(0), Vec::new());
+    loop {
+        let token = secondary.tokens.borrow().replication.clone();
+        if token.is_anonymous() {
+            return Err("acl.tokens.replication is not set".to_owned());
+        }
+        let primary = secondary.cluster(server).await.map_err(failed)?;
+        let wait = (index.0 > 0).then_some(Wait { index, max: QUIET_TIME_MAX });
+        // Its index moves with every row of access control.
+        let change = primary.read(query::own_rules(), Read { wait, ..Read::of(&token) });
+        tokio::select! {
+            change = change => index = change.map_err(failed)?.shared().answer().index,
+            () = drift(server, secondary, &rows), if wait.is_some() => {}
+        }
+        let (began, before, mut indexes) = (Instant::now(), server.view(), [0; 3]);
+        rows.clear();
+        // In this order, no row links to one that is newer than its list.
+        let kinds = [AclKind::Token, AclKind::Role, AclKind::Policy];
+        for (kind, index) in kinds.into_iter().zip(&mut indexes) {
+            let list = primary.read(query::acl(AclQuery::List(kind)), Read::of(&token));
+            let list = list.await.map_err(failed)?;
+            *index = list.shared().answer().index.0;
+            rows.extend(list.iter().cloned());
+        }
+        let commands = plan(server, secondary, &before, &rows)?;
+        let took = began.elapsed();
+        if server.shared.role().is_leader {
+            store(server, commands).await?;
+        } else if !commands.is_empty() {
+            await_leader(server, secondary, &rows, commands).await?;
+        }
+        succeeded(server, secondary, indexes);
+        // A primary that changes all the time takes half of this task's time at most.
+        sleep(took).await;
+    }
+}
+
+async fn store(server: &Server, commands: Vec<AclCommand>) -> Result<(), String> {
+    for command in commands {
+        let written = server.write_here(Command::Acl(command), Write::of_server(), None).await;
+        if let Outcome::Refused(why) = written.map_err(|why| why.to_string())? {
+            return Err(format!("all servers of this datacenter need this version: {why}"));
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the leader has made progress with these commands.
+async fn await_leader(
+    server: &Server,
+    secondary: &Secondary,
+    rows: &[AclRow],
+    commands: Vec<AclCommand>,
+) -> Result<(), String> {
+    let until = Instant::now() + LEADER_WAIT_MAX;
+    while plan(server, secondary, &server.view(), rows).as_ref() == Ok(&commands) {
+        if Instant::now() >= until {
+            return Err(
+                "this datacenter's leader does not store the copies: see its log".to_owned()
+            );
+        }
+        sleep(DRIFT_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn succeeded(server: &Server, secondary: &Secondary, [tokens, roles, policies]: [u64; 3]) {
+    let mut status = secondary.status();
+    if !status.is_running() {
+        tracing::info!(primary = secondary.primary, "copying tokens and policies");
+    }
+    status.token_index = if secondary.has_all_tokens { tokens } else { 0 };
+    (status.role_index, status.policy_index) = (roles, policies);
+    status.last_success_ms = server.shared.wall_ms();
+}
+
+/// Returns once this server leads, and its copies differ from the last rows of the primary.
+async fn drift(server: &Server, secondary: &Secondary, rows: &[AclRow]) {
+    let mut compared = None;
+    loop {
+        sleep(DRIFT_INTERVAL).await;
+        let view = server.view();
+        let index = view.acl().index();
+        if server.shared.role().is_leader
+            && compared.replace(index) != Some(index)
+            && plan(server, secondary, &view, rows) != Ok(Vec::new())
+        {
+            return;
+        }
+    }
+}
+
+fn plan(
+    server: &Server,
+    secondary: &Secondary,
+    view: &View,
+    rows: &[AclRow],
+) -> Result<Vec<AclCommand>, String> {
+    let rules = CopyRules {
+        has_all_tokens: secondary.has_all_tokens,
+        initial_management: &server.shared.acl().settings.initial_management,
+        wall_ms: server.shared.wall_ms(),
+    };
+    copies::plan(view, rows, rules)
+}

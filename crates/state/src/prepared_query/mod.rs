@@ -1,0 +1,20 @@
+//! Prepared queries: stored queries for the healthy instances of a service, with failover to other
+//! datacenters. This module stores them and decides what they return; a server runs them.
+//!
+//! Source: Consul 2.1 documentation, "Prepared Query HTTP API"; recordings query/, random/query*.
+
+mod admit;
+pub mod execute;
+mod read;
+mod rows;
+mod template;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub(crate) use self::admit::admit;
+pub(crate) use self::read::answer;
+pub use self::read::{PreparedError, PreparedRead};
+pub use self::rows::{PreparedRow, PreparedTables};
+pub use self::write::PreparedCommand;
+pub(crate) use self::write::{apply, remove_of_session};

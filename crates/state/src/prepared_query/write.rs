@@ -1,0 +1,107 @@
+//! Writes of prepared queries. Invariant: names are unique, and a query's session exists.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::rows::{PreparedRow, PreparedTables};
+use crate::acl::is_uuid;
+use crate::event::Event;
+use crate::ids::SessionId;
+use crate::outcome::{Outcome, Refusal};
+use crate::store::{Tables, Writer};
+
+/// The most prepared queries of a datacenter: far more than one for each service.
+const PREPARED_QUERIES_MAX: usize = 65_536;
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PreparedCommand {
+    /// The row has a new, random id.
+    Create(Box<PreparedRow>),
+    Update(Box<PreparedRow>),
+    Delete(String),
+}
+
+pub(crate) fn apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Outcome {
+    match try_apply(writer, command) {
+        Ok(()) => {
+            touch(writer);
+            Outcome::Done
+        }
+        Err(why) => Outcome::Refused(Refusal::Invalid(why)),
+    }
+}
+
+fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), String> {
+    let old = replaced(&writer.tables.prepared, command)?;
+    let (create_index, modify_index) =
+        (old.map_or(writer.index, |old| old.create_index), writer.index);
+    match command {
+        PreparedCommand::Create(row) | PreparedCommand::Update(row) => {
+            check_fits(writer.tables, row)?;
+            let mut row = PreparedRow::clone(row);
+            (row.create_index, row.modify_index) = (create_index, modify_index);
+            Arc::make_mut(&mut writer.tables.prepared).put(Arc::new(row));
+        }
+        PreparedCommand::Delete(id) => Arc::make_mut(&mut writer.tables.prepared).remove(id),
+    }
+    Ok(())
+}
+
+/// The query that a command changes; none if it creates one.
+pub(super) fn replaced<'a>(
+    tables: &'a PreparedTables,
+    command: &PreparedCommand,
+) -> Result<Option<&'a Arc<PreparedRow>>, String> {
+    let id = match command {
+        PreparedCommand::Create(row) if tables.get(&row.id).is_some() => {
+            return Err(format!("prepared query {:?} already exists", row.id));
+        }
+        PreparedCommand::Create(_) if tables.count() >= PREPARED_QUERIES_MAX => {
+            return Err(format!("there are {PREPARED_QUERIES_MAX} prepared queries: delete some"));
+        }
+        PreparedCommand::Create(_) => return Ok(None),
+        PreparedCommand::Update(row) => &row.id,
+        PreparedCommand::Delete(id) => id,
+    };
+    match tables.get(id) {
+        Some(row) => Ok(Some(row)),
+        None if is_uuid(id) => Err(format!("Cannot modify non-existent prepared query: '{id}'")),
+        None => Err(format!("Prepared Query lookup failed: {NOT_AN_ID}")),
+    }
+}
+
+pub(super) const NOT_AN_ID: &str =
+    "failed prepared query lookup: index error: UUID must be 36 characters";
+
+/// Checks a row against the other rows.
+pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), String> {
+    let PreparedRow { name, session, .. } = row;
+    let is_live = |id: SessionId| id.to_string().eq_ignore_ascii_case(session);
+    let why = match tables.prepared.rival(row) {
+        Some(_) if name.is_empty() => "there is already a template with an empty name".to_owned(),
+        Some(_) => format!("name '{name}' aliases an existing query name"),
+        None if tables.prepared.get(name).is_some() => {
+            format!("name '{name}' aliases an existing query ID")
+        }
+        None if session.is_empty() || tables.sessions.parse(session).is_some_and(is_live) => {
+            return Ok(());
+        }
+        None => format!("invalid session {session:?}"),
+    };
+    Err(format!("raft apply failed: {why}"))
+}
+
+/// Deletes the queries of a session that has ended.
+pub(crate) fn remove_of_session(writer: &mut Writer<'_>, session: SessionId) {
+    for id in writer.tables.prepared.of_session(session.to_string()) {
+        Arc::make_mut(&mut writer.tables.prepared).remove(&id);
+        touch(writer);
+    }
+}
+
+fn touch(writer: &mut Writer<'_>) {
+    Arc::make_mut(&mut writer.tables.prepared).index = writer.index;
+    writer.events.push(Event::PreparedQueries);
+}

@@ -1,0 +1,204 @@
+//! Two datacenters with TLS, a gossip key and access control, used through a client agent.
+
+use std::time::Instant;
+
+use rustix::process::Signal;
+use tribune_testkit::recording::dig;
+
+use super::*;
+
+struct Sites {
+    folder: tempfile::TempDir,
+    home: Agent,
+    client: Agent,
+    dns: SocketAddr,
+    far: Agent,
+    far_command: AgentCommand,
+}
+
+impl Sites {
+    /// The server of dc2 shows the certificate of this datacenter.
+    fn start(certified: &str, far_config: &str) -> Sites {
+        let folder = temp_dir();
+        let path = folder.path();
+        make_ca(path);
+        run(path, "tls cert create -server -dc=dc2");
+        let common = format!("{}{STRICT}\n{CLOSED}\nencrypt = {OLD_KEY:?}", trust(path));
+        let certificate = show(path, "server-consul-0");
+        let server = |name| AgentCommand::server(program_path(), &path.join(name)).config(&common);
+        let home = server("home").config(&certificate);
+        let far_command = server("far")
+            .arg("-datacenter=dc2")
+            .config(far_config)
+            .arg(format!("-retry-join-wan=127.0.0.1:{}", home.ports["serf_wan"]))
+            .config(&certificate.replace("dc1-", &format!("{certified}-")));
+        let data = path.join("client");
+        let client =
+            AgentCommand::client(program_path(), "client", &data, std::slice::from_ref(&home))
+                .config(&common)
+                .config(&show(path, "client-consul-0"))
+                .config(r#"translate_wan_addrs = true acl { tokens { dns = "root" } }"#);
+        let dns = client.dns();
+        let start = |command: &AgentCommand| command.start().expect("an agent");
+        let [home, far, client] = [&home, &far_command, &client].map(start);
+        await_text(client.http, "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
+        Sites { folder, home, client, dns, far, far_command }
+    }
+
+    fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+        send(self.client.http, "root", method, path, body).expect("an answer")
+    }
+}
+
+#[test]
+fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
+    let sites = Sites::start("dc2", "");
+    let (client, far) = (sites.client.http, sites.far.http);
+    for (agent, key) in [(client, "a"), (sites.home.http, "b")] {
+        eventually(agent, "root", "PUT", &format!("/v1/kv/{key}?dc=dc2"), "there");
+        assert_eq!(
+            send(far, "root", "GET", &format!("/v1/kv/{key}?raw"), "").unwrap().text(),
+            "there"
+        );
+        assert_eq!(sites.ask("GET", &format!("/v1/kv/{key}"), "").status, 404);
+    }
+    let leader = sites.ask("GET", "/v1/status/leader?dc=dc2", "").text();
+    assert_eq!(leader, format!("\"{}\"", sites.far_command.rpc()));
+
+    // A token of dc1 means nothing in dc2, whatever the agent knows of it.
+    let all = r#"{"Policies":[{"Name":"global-management"}]}"#;
+    let token = eventually(client, "root", "PUT", "/v1/acl/token", all);
+    for token in [token["SecretID"].as_str().unwrap(), ""] {
+        for (method, path) in [("GET", "kv/a"), ("PUT", "kv/a"), ("PUT", "event/fire/e")] {
+            let answer = send(client, token, method, &format!("/v1/{path}?dc=dc2"), "").unwrap();
+            assert!(answer.text().contains("ACL not found") || answer.status == 403, "{path}");
+        }
+    }
+
+    let index = sites.ask("GET", "/v1/kv/a?dc=dc2", "").index();
+    let path = format!("/v1/kv/a?dc=dc2&raw&token=root&index={index}");
+    let waiting = sites.client.connect().unwrap().begin_get(&path).unwrap();
+    eventually(far, "root", "PUT", "/v1/kv/a", "changed");
+    assert_eq!(waiting().unwrap().text(), "changed");
+
+    sites.ask("PUT", "/v1/event/fire/deploy?dc=dc2", "").good().unwrap();
+    await_text(far, "root", "/v1/event/list", "deploy");
+    for (method, key) in [("POST", NEW_KEY), ("PUT", NEW_KEY), ("DELETE", OLD_KEY)] {
+        let body = json!({ "Key": key }).to_string();
+        eventually(client, "root", method, "/v1/operator/keyring", &body);
+    }
+    let keys = eventually(far, "root", "GET", "/v1/operator/keyring?local-only=true", "");
+    assert_eq!(keys[0]["Keys"], json!({ NEW_KEY: 1 }));
+
+    let at = format!("-http-addr={client} -token=root -datacenter=dc2 saved");
+    run(sites.folder.path(), &format!("snapshot save {at}"));
+    eventually(client, "root", "DELETE", "/v1/kv/a?dc=dc2", "");
+    run(sites.folder.path(), &format!("snapshot restore {at}"));
+    assert_eq!(send(far, "root", "GET", "/v1/kv/a?raw", "").unwrap().text(), "changed");
+    assert_eq!(sites.ask("GET", "/v1/kv/a", "").status, 404);
+}
+
+#[test]
+fn a_silent_datacenter_fails_at_once_and_returns_by_itself() {
+    let sites = Sites::start("dc2", "");
+    let node = json!({
+        "Datacenter": "dc2", "Node": "n", "Address": "192.0.2.1",
+        "TaggedAddresses": { "wan": "198.51.100.1" }, "Service": { "Service": "db", "Port": 80 },
+    });
+    eventually(sites.client.http, "root", "PUT", "/v1/catalog/register", &node.to_string());
+    let lookup = |name: &str| dig(sites.dns, &format!("{name}.consul SRV")).unwrap().join("\n");
+    let found = lookup("db.service.dc2");
+    assert!(
+        found.contains("c6336401.addr.dc2.consul") && found.contains("198.51.100.1"),
+        "{found}"
+    );
+    assert!(lookup("db.service.dc3").contains("NXDOMAIN"));
+
+    sites.far.process.pause().unwrap();
+    let path = "/v1/health/service/db?dc=dc2";
+    assert_eq!(sites.ask("GET", path, "").status, 500);
+    // A request that waited for the servers would take this long.
+    let (began, refused) = (Instant::now(), sites.ask("GET", path, ""));
+    assert!(began.elapsed().as_secs() < 7 && refused.text().contains(r#"in datacenter "dc2""#));
+    assert!(lookup("db.service.dc2").contains("SERVFAIL"));
+    eventually(sites.client.http, "root", "PUT", "/v1/kv/home", "1");
+
+    sites.far.process.signal(Signal::CONT).unwrap();
+    await_text(sites.client.http, "root", path, r#""Address":"198.51.100.1""#);
+}
+
+#[test]
+fn a_server_needs_the_certificate_of_its_own_datacenter() {
+    let sites = Sites::start("dc1", "");
+    for agent in [&sites.home, &sites.client] {
+        await_text(agent.http, "root", "/v1/kv/a?dc=dc2", "server.dc2.consul");
+    }
+}
+
+#[test]
+fn a_secondary_copies_tokens_and_goes_on_without_the_primary() {
+    let copies = r#"enable_token_replication = true tokens { replication = "root" }"#;
+    let sites = Sites::start("dc2", &format!(r#"primary_datacenter = "dc1" acl {{ {copies} }}"#));
+    let (home, far) = (sites.home.http, sites.far.http);
+    await_text(sites.client.http, "", "/v1/acl/replication?dc=dc2", r#""Running":true"#);
+    let policy = json!({ "Name": "kv", "Rules": r#"key_prefix "" { policy = "write" }"# });
+    eventually(far, "root", "PUT", "/v1/acl/policy", &policy.to_string());
+    sites.ask("GET", "/v1/acl/policy/name/kv", "").good().unwrap();
+    let [global, deleted, local] = [(home, false), (far, false), (far, true)].map(|(at, local)| {
+        let token = json!({ "Policies": [{ "Name": "kv" }], "Local": local });
+        eventually(at, "root", "PUT", "/v1/acl/token", &token.to_string())
+    });
+    let write = |at, token: &Value| {
+        send(at, token["SecretID"].as_str().unwrap(), "PUT", "/v1/kv/a", "").unwrap().status
+    };
+    assert_eq!([write(far, &deleted), write(home, &deleted), write(home, &local)], [200, 200, 403]);
+    let path = format!("/v1/acl/token/{}", deleted["AccessorID"].as_str().unwrap());
+    eventually(home, "root", "DELETE", &path, "");
+    await_text(far, "root", &path, "ACL not found");
+
+    sites.home.process.pause().unwrap();
+    assert_eq!([&global, &local, &deleted].map(|token| write(far, token)), [200, 200, 403]);
+    eventually(far, "root", "PUT", "/v1/acl/token", r#"{"Local":true}"#);
+    let refused = send(far, "root", "PUT", "/v1/acl/policy", r#"{"Name":"late"}"#).unwrap();
+    assert!(refused.text().contains(r#"primary datacenter "dc1""#), "{}", refused.text());
+}
+
+#[test]
+fn a_prepared_query_fails_over_with_its_hidden_token_and_survives_a_restore() {
+    let sites = Sites::start("dc2", "");
+    let client = sites.client.http;
+    let node = json!({
+        "Datacenter": "dc2", "Node": "n", "Address": "192.0.2.1",
+        "TaggedAddresses": { "wan": "198.51.100.1" }, "Service": { "Service": "db" },
+    });
+    eventually(client, "root", "PUT", "/v1/catalog/register", &node.to_string());
+    let service = json!({ "Service": "db", "Failover": { "NearestN": 1 } });
+    let [id, _] = [("open", "root"), ("closed", "")].map(|(name, token)| {
+        let query = json!({ "Name": name, "Token": token, "Service": service });
+        eventually(client, "root", "POST", "/v1/query", &query.to_string())["ID"].clone()
+    });
+    let path = format!("/v1/query/{}", id.as_str().unwrap());
+    let reader = r#"{"Policies":[{"Name":"builtin/global-read-only"}]}"#;
+    let reader = eventually(client, "root", "PUT", "/v1/acl/token", reader);
+    let reader = reader["SecretID"].as_str().unwrap();
+    assert_eq!(eventually(client, reader, "GET", &path, "")[0]["Token"], "<hidden>");
+    let renamed = json!({ "Template": { "Type": "name_prefix_match" }, "Service": service });
+    for (token, method) in [("", "GET"), (reader, "PUT"), (reader, "DELETE")] {
+        let answer = send(client, token, method, &path, &renamed.to_string()).unwrap();
+        assert_eq!(answer.status, 403, "{method}");
+    }
+
+    let at = format!("-http-addr={client} -token=root saved");
+    run(sites.folder.path(), &format!("snapshot save {at}"));
+    sites.ask("DELETE", &path, "").good().unwrap();
+    run(sites.folder.path(), &format!("snapshot restore {at}"));
+    await_text(client, "", "/v1/query/open/execute", r#""Address":"198.51.100.1""#);
+    let closed = eventually(client, "", "GET", "/v1/query/closed/execute", "");
+    assert_eq!((&closed["Nodes"], &closed["Failovers"]), (&json!([]), &json!(1)));
+    let found = dig(sites.dns, "closed.query.consul SRV").unwrap().join("\n");
+    assert!(found.contains("c6336401.addr.dc2.consul"), "{found}");
+
+    sites.far.process.pause().unwrap();
+    let silent = eventually(client, "", "GET", "/v1/query/open/execute", "");
+    assert_eq!((&silent["Nodes"], &silent["Datacenter"]), (&json!([]), &json!("dc1")));
+}
