@@ -56,8 +56,8 @@ pub async fn report(
 
 fn retry_pause(why: &ClusterError, failing_for: Duration) -> Duration {
     let is_old_server = *why == ClusterError::UnknownRequest;
-    let patience = if is_old_server { RETRY_INTERVAL } else { RECOVERY_TIME };
-    if failing_for > patience { RETRY_INTERVAL } else { CHECK_INTERVAL }
+    let grace = if is_old_server { RETRY_INTERVAL } else { RECOVERY_TIME };
+    if failing_for > grace { RETRY_INTERVAL } else { CHECK_INTERVAL }
 }
 
 async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local) -> Vec<u64> {

@@ -167,7 +167,7 @@ impl Drop for Link {
 /// It is for DNS and failover, whose token may be a local one that the client has not chosen.
 ///
 /// # Errors
-/// Those of the request.
+/// If the request fails.
 pub async fn or_anonymous<T, F: Future<Output = Result<T, ClusterError>>>(
     caller: &Caller,
     request: impl Fn(Caller) -> F,

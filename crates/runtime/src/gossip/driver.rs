@@ -27,7 +27,7 @@ pub(super) enum Request {
     SendEvent(Input, oneshot::Sender<u64>),
     /// With the relay factor. The answers come until their receiver is dropped.
     AskKeys(KeyRequest, u8, KeyAnswers),
-    /// The coordinate of this agent, and if true those of the others too.
+    /// Asks for this agent's coordinate. With `true`, it asks for the coordinates of all members.
     Coordinates(bool, oneshot::Sender<PoolCoordinates>),
     /// Any other input. It is answered after the step.
     Step(Input, oneshot::Sender<()>),

@@ -25,6 +25,23 @@ pub struct CopyRules<'a> {
     pub wall_ms: u64,
 }
 
+/// Why the copies are left as they are.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CopyError {
+    #[error(
+        "the primary datacenter has lost its data, or is another cluster. This datacenter keeps \
+         its copies: restore the primary from a backup"
+    )]
+    OtherOrigin,
+    #[error(
+        "copying would delete what only this datacenter has ({count} in all): {names}. Create them \
+         in the primary datacenter if you need them, and delete them here"
+    )]
+    OwnRows { count: usize, names: String },
+    #[error("acl.tokens.replication needs acl:write to copy tokens")]
+    HiddenSecrets,
+}
+
 /// The commands that make the copies equal to the primary's rows. `view` is older than these rows.
 ///
 /// # Errors
@@ -33,7 +50,7 @@ pub fn plan(
     view: &View,
     primary: &[AclRow],
     rules: CopyRules<'_>,
-) -> Result<Vec<AclCommand>, String> {
+) -> Result<Vec<AclCommand>, CopyError> {
     let (tables, wanted) = (view.acl(), primary.iter().filter(|row| is_global(row)));
     let key = |row: &AclRow| (row.kind(), row.id.to_lowercase());
     let keys = BTreeSet::from_iter(wanted.clone().map(key));
@@ -44,8 +61,11 @@ pub fn plan(
     let gone = Vec::from_iter(gone.filter(|row| !is_initial(row)).map(|row| &**row));
     let anonymous = primary.iter().filter(|row| row.id == ANONYMOUS_ID).find_map(AclRow::token);
     let is_same_origin = tables.origin() == anonymous.map(|token| token.created_ms);
-    if !(gone.is_empty() || view.has_acl_copies() && is_same_origin) {
-        return Err(refusal(view.has_acl_copies(), &gone));
+    if !gone.is_empty() && !view.has_acl_copies() {
+        return Err(own_rows(&gone));
+    }
+    if !gone.is_empty() && !is_same_origin {
+        return Err(CopyError::OtherOrigin);
     }
     let mut changed = Vec::new();
     for row in wanted.filter(|row| !row.has_expired(rules.wall_ms)) {
@@ -57,7 +77,7 @@ pub fn plan(
                 Some(held) if held.is_local => continue,
                 _ if token.secret.expose() != "<hidden>" => {}
                 Some(held) if !rules.has_all_tokens => token.secret = held.secret.clone(),
-                _ => return Err("acl.tokens.replication needs acl:write to copy tokens".to_owned()),
+                _ => return Err(CopyError::HiddenSecrets),
             }
         }
         if !holds(tables, &row) {
@@ -75,21 +95,12 @@ pub fn plan(
     Ok(commands)
 }
 
-fn refusal(has_copies: bool, gone: &[&AclRow]) -> String {
-    if has_copies {
-        return "the primary datacenter has lost its data, or is another cluster. This datacenter \
-                keeps its copies: restore the primary from a backup"
-            .to_owned();
-    }
+fn own_rows(gone: &[&AclRow]) -> CopyError {
     let name = |row: &&AclRow| {
         format!("{} {}", row.kind().noun(), if row.name.is_empty() { &row.id } else { &row.name })
     };
     let names = Vec::from_iter(gone.iter().take(NAMED_ROWS).map(name)).join(", ");
-    format!(
-        "copying would delete what only this datacenter has ({} in all): {names}. Create them in \
-         the primary datacenter if you need them, and delete them here",
-        gone.len()
-    )
+    CopyError::OwnRows { count: gone.len(), names }
 }
 
 fn batches(changes: impl Iterator<Item = CopyChange>) -> Vec<AclCommand> {
@@ -203,7 +214,8 @@ mod tests {
     }
 
     fn copy(primary: &Store, secondary: &mut Store, rules: CopyRules<'_>) -> Result<(), String> {
-        let commands = plan(&secondary.view(), &rows(primary), rules)?;
+        let commands =
+            plan(&secondary.view(), &rows(primary), rules).map_err(|why| why.to_string())?;
         commands.into_iter().for_each(|command| write(secondary, 0, command));
         Ok(())
     }

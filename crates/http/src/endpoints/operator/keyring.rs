@@ -89,7 +89,10 @@ async fn ask_remote(
         Ok(CallOutcome::Keyring(mut reports)) => Ok(reports.pop()?),
         Ok(_) => return None,
         Err(ClusterError::Denied(why)) => {
-            tracing::warn!(datacenter, %why, "repeat the keyring call in this datacenter");
+            tracing::warn!(
+                datacenter, %why,
+                "keyring request skipped a datacenter that rejects the token: repeat it there"
+            );
             return None;
         }
         Err(error) => api.explain(Err(error.into())).await,

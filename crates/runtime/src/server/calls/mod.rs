@@ -67,6 +67,13 @@ pub struct CallSettings {
     pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
 
+impl CallSettings {
+    /// None until the agent has started, and once it stops.
+    pub(super) fn federation(&self) -> Option<Arc<Federation>> {
+        self.federation.get()?.upgrade()
+    }
+}
+
 /// [`ServerCall::SaveBackup`], for the task that writes the file.
 pub type BackupRequest = (u64, Server, oneshot::Sender<CallOutcome>);
 
@@ -84,7 +91,7 @@ pub(super) async fn call(
                 cluster: server,
                 datacenter: &server.profile.datacenter,
                 view: server.view(),
-                federation: settings.federation.get().and_then(Weak::upgrade),
+                federation: settings.federation(),
             };
             execute::execute(&home, &request, read).await.map(CallOutcome::Executed)
         }

@@ -5,7 +5,7 @@
 
 pub mod replication;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
@@ -168,7 +168,7 @@ impl Secondary {
     }
 
     async fn cluster(&self, server: &Server) -> Result<Arc<dyn Cluster>, ClusterError> {
-        let federation = server.profile.calls.federation.get().and_then(Weak::upgrade);
+        let federation = server.profile.calls.federation();
         federation.ok_or(ClusterError::NoPathToDatacenter)?.cluster(&self.primary).await
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tribune_replica::requests::ServerAccess as _;
-use tribune_state::acl::copies::{self, CopyRules};
+use tribune_state::acl::copies::{self, CopyError, CopyRules};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow};
-use tribune_state::{Command, Index, Outcome, View, query};
+use tribune_state::{Command, Index, Outcome, Refusal, View, query};
 
 use super::Secondary;
 use crate::cluster::{ClusterError, Read, Wait, Write};
@@ -22,39 +22,60 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How soon the leader notices copies that a restore or a late lookup has changed.
 const DRIFT_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Why a round of copying has failed.
+#[derive(Debug, thiserror::Error)]
+enum ReplicationError {
+    #[error("acl.tokens.replication is not set")]
+    NoToken,
+    #[error("reading from the primary datacenter: {0}")]
+    Read(#[from] ClusterError),
+    #[error(transparent)]
+    Copy(#[from] CopyError),
+    #[error(transparent)]
+    Write(ClusterError),
+    #[error("all servers of this datacenter need this version: {0}")]
+    Refused(Refusal),
+    #[error("this datacenter's leader does not store the copies: see its log")]
+    LeaderIdle,
+}
+
 /// Runs until it is dropped; in the primary datacenter it returns at once.
 pub async fn run(server: Server) {
     let Some(secondary) = server.profile.calls.secondary.clone() else { return };
     while server.shared.acl().settings.is_enabled {
-        let Err(why) = follow(&server, &secondary).await;
+        let Err(error) = follow(&server, &secondary).await;
+        let why = error.to_string();
         let is_new = {
             let mut status = secondary.status();
-            let was_well = status.is_running();
+            let was_running = status.is_running();
             status.last_error_ms = server.shared.wall_ms();
-            std::mem::replace(&mut status.error, why.clone()) != why || was_well
+            std::mem::replace(&mut status.error, why.clone()) != why || was_running
         };
         if is_new {
             let primary = &secondary.primary;
-            tracing::warn!(primary, why, "cannot copy tokens and policies: the server will retry");
+            tracing::warn!(
+                primary,
+                why,
+                "cannot copy tokens and policies from the primary datacenter: the server will retry"
+            );
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, String> {
-    let failed = |why: ClusterError| format!("reading from the primary datacenter: {why}");
+async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, ReplicationError> {
     let (mut index, mut rows) = (Index(0), Vec::new());
     loop {
         let token = secondary.tokens.borrow().replication.clone();
         if token.is_anonymous() {
-            return Err("acl.tokens.replication is not set".to_owned());
+            return Err(ReplicationError::NoToken);
         }
-        let primary = secondary.cluster(server).await.map_err(failed)?;
+        let primary = secondary.cluster(server).await?;
         let wait = (index.0 > 0).then_some(Wait { index, max: QUIET_TIME_MAX });
         // Its index moves with every row of access control.
         let change = primary.read(query::own_rules(), Read { wait, ..Read::of(&token) });
         tokio::select! {
-            change = change => index = change.map_err(failed)?.shared().answer().index,
+            change = change => index = change?.shared().answer().index,
             () = drift(server, secondary, &rows), if wait.is_some() => {}
         }
         let (began, before, mut indexes) = (Instant::now(), server.view(), [0; 3]);
@@ -63,7 +84,7 @@ async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, St
         let kinds = [AclKind::Token, AclKind::Role, AclKind::Policy];
         for (kind, index) in kinds.into_iter().zip(&mut indexes) {
             let list = primary.read(query::acl(AclQuery::List(kind)), Read::of(&token));
-            let list = list.await.map_err(failed)?;
+            let list = list.await?;
             *index = list.shared().answer().index.0;
             rows.extend(list.iter().cloned());
         }
@@ -80,11 +101,11 @@ async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, St
     }
 }
 
-async fn store(server: &Server, commands: Vec<AclCommand>) -> Result<(), String> {
+async fn store(server: &Server, commands: Vec<AclCommand>) -> Result<(), ReplicationError> {
     for command in commands {
         let written = server.write_here(Command::Acl(command), Write::of_server(), None).await;
-        if let Outcome::Refused(why) = written.map_err(|why| why.to_string())? {
-            return Err(format!("all servers of this datacenter need this version: {why}"));
+        if let Outcome::Refused(why) = written.map_err(ReplicationError::Write)? {
+            return Err(ReplicationError::Refused(why));
         }
     }
     Ok(())
@@ -96,13 +117,11 @@ async fn await_leader(
     secondary: &Secondary,
     rows: &[AclRow],
     commands: Vec<AclCommand>,
-) -> Result<(), String> {
+) -> Result<(), ReplicationError> {
     let until = Instant::now() + LEADER_WAIT_MAX;
     while plan(server, secondary, &server.view(), rows).as_ref() == Ok(&commands) {
         if Instant::now() >= until {
-            return Err(
-                "this datacenter's leader does not store the copies: see its log".to_owned()
-            );
+            return Err(ReplicationError::LeaderIdle);
         }
         sleep(DRIFT_INTERVAL).await;
     }
@@ -112,7 +131,10 @@ async fn await_leader(
 fn succeeded(server: &Server, secondary: &Secondary, [tokens, roles, policies]: [u64; 3]) {
     let mut status = secondary.status();
     if !status.is_running() {
-        tracing::info!(primary = secondary.primary, "copying tokens and policies");
+        tracing::info!(
+            primary = secondary.primary,
+            "this server now follows the primary datacenter's tokens and policies"
+        );
     }
     status.token_index = if secondary.has_all_tokens { tokens } else { 0 };
     (status.role_index, status.policy_index) = (roles, policies);
@@ -140,7 +162,7 @@ fn plan(
     secondary: &Secondary,
     view: &View,
     rows: &[AclRow],
-) -> Result<Vec<AclCommand>, String> {
+) -> Result<Vec<AclCommand>, CopyError> {
     let rules = CopyRules {
         has_all_tokens: secondary.has_all_tokens,
         initial_management: &server.shared.acl().settings.initial_management,
