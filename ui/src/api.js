@@ -1,10 +1,16 @@
 // Requests to the agent's public API. The token travels only in a header.
 import { signal } from './lib.js';
-import { settings } from './route.js';
+import { isAway, settings, shownDatacenter } from './route.js';
 import { t } from './text.js';
 
 /** Longer than the agent waits for a leader or for another agent. */
 const ANSWER_MS_MAX = 20_000;
+
+/** The routes that are the same whichever datacenter is shown: logins, and all datacenters. */
+const AT_HOME =
+  /^(acl\/(oidc\/|logout|token\/self)|(catalog|operator)\/datacenter|status\/connection|internal\/acl\/)/;
+/** The routes that ignore `dc`. They would read or change the agent's own datacenter. */
+const ONLY_AT_HOME = /^(agent\/(?!why\/)|node\/|operator\/certificates|list\/known-services)/;
 
 export const token = signal(sessionStorage.getItem('token') ?? '');
 
@@ -33,15 +39,22 @@ export const parseJson = (text, field = 'Flags') =>
 export const toJson = (value, indent = '') =>
   JSON.stringify(value, null, indent).replace(/("[Ff]lags": ?)"(\d+)"/g, '$1$2');
 
+/** The path for the shown datacenter. @param {string} path */
+export const inDatacenter = (path) =>
+  isAway && !AT_HOME.test(path)
+    ? `${path}${path.includes('?') ? '&' : '?'}dc=${shownDatacenter}`
+    : path;
+
 /** The data is null for an absent key.
  * @param {string} method @param {string} path
  * @param {{body?: unknown, signal?: AbortSignal, secret?: string}} options
  * @returns {Promise<{data: any, headers: Headers}>} */
 export async function send(method, path, { body, signal: ends, secret = token.value } = {}) {
-  const request = `${method} /v1/${path}`;
+  const request = `${method} /v1/${inDatacenter(path)}`;
+  if (isAway && ONLY_AT_HOME.test(path)) throw new ApiError(request, 400, onlyAtHome());
   let answer, text;
   try {
-    answer = await fetch(settings.api + path, {
+    answer = await fetch(settings.api + inDatacenter(path), {
       method,
       body: body instanceof Blob ? body : toBody(body),
       headers: secret ? { 'X-Consul-Token': secret } : {},
@@ -62,6 +75,12 @@ export async function send(method, path, { body, signal: ends, secret = token.va
   throw new ApiError(request, status, text, headers.get('x-tribune-acl-reason') ?? '');
 }
 
+export const onlyAtHome = () =>
+  t(
+    'For load balancers, maintenance, drain and deregistration, open the UI of an agent in {name}.',
+    { name: shownDatacenter },
+  );
+
 /** @param {unknown} body */
 const toBody = (body) => (body === undefined ? body : toJson(body));
 
@@ -77,6 +96,18 @@ export const isPartial = (headers) =>
   headers.has('x-consul-results-filtered-by-acls') ||
   (!token.value && headers.get('x-consul-default-acl-policy') === 'deny');
 
+/** A token may have other rights in another datacenter, which takes one question at a time.
+ * @param {{Resource: string, Access: string}[]} body */
+async function authorize(body) {
+  // Without a token, that question would need acl:read.
+  if (!isAway || !token.value) return send('POST', 'internal/acl/authorize', { body });
+  const answers = body.map(async (it) => {
+    const { Allow } = await get(`acl/explain?resource=${it.Resource}&access=${it.Access}`);
+    return { ...it, Allow };
+  });
+  return { data: await Promise.all(answers) };
+}
+
 /** Pages then need not send requests that would be refused. Without an answer, they try all. */
 export async function loadRights(secret = token.value) {
   const body = ['operator:read', 'agent:read', 'acl:read', 'acl:write'].map((right) => {
@@ -86,9 +117,7 @@ export async function loadRights(secret = token.value) {
   missing.value = null;
   while (secret === token.value) {
     /** @type {{data?: {Resource: string, Access: string, Allow: boolean}[], status?: number}} */
-    const { data = [], status } = await send('POST', 'internal/acl/authorize', { body }).catch(
-      (error) => error,
-    );
+    const { data = [], status } = await authorize(body).catch((error) => error);
     const refused = data.filter((it) => !it.Allow).map((it) => `${it.Resource}:${it.Access}`);
     if (secret === token.value) missing.value = new Set(refused);
     if (status === undefined || status === 403) return;

@@ -1,19 +1,22 @@
 // The frame of every page: navigation, search, and how current the data is.
-import { loadRights, token } from './api.js';
+import { loadRights, onlyAtHome, token } from './api.js';
 import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
 import { AccessPage } from './pages/access.js';
 import { BalancersPage } from './pages/balancers.js';
 import { ClusterPage } from './pages/cluster.js';
+import { DatacentersPage } from './pages/datacenters.js';
 import { NodesPage, ServicesPage } from './pages/lists.js';
 import { Account, LoginPage, finishSignOn } from './pages/login.js';
 import { NodePage } from './pages/node.js';
 import { NowPage } from './pages/now.js';
+import { QueriesPage } from './pages/queries.js';
 import { ServicePage } from './pages/service.js';
 import { Head, failure } from './parts/basics.js';
+import { Away, Switcher, datacenters } from './parts/datacenter.js';
 import { Dialogs } from './parts/dialog.js';
-import { link, param, route, settings } from './route.js';
+import { isAway, link, param, route, settings, shownDatacenter } from './route.js';
 import { Search } from './search.js';
 import { clock, isChinese, relative, switchLanguage, t } from './text.js';
 
@@ -27,13 +30,8 @@ function page() {
   const { datacenter, section, rest } = route.value;
   const name = param('name') || rest[0];
   const key = [token.value, section, section !== 'kv' && name].join();
-  if (datacenter && datacenter !== settings.datacenter) {
-    return missing(
-      t('This agent is in the datacenter {name}, and shows only that one.', {
-        name: settings.datacenter,
-      }),
-    );
-  }
+  if (datacenter && datacenter.toLowerCase() !== shownDatacenter) return missing('');
+  if (isAway && section === 'balancers') return missing(onlyAtHome(), t('Load balancers'));
   const component = new Map(
     /** @type {[string, unknown][]} */ ([
       ['', NowPage],
@@ -41,22 +39,29 @@ function page() {
       ['services', name ? ServicePage : ServicesPage],
       ['nodes', name ? NodePage : NodesPage],
       ['kv', KeysPage],
+      ['queries', QueriesPage],
       ['balancers', BalancersPage],
       ['cluster', ClusterPage],
+      ['datacenters', DatacentersPage],
       ['acls', AccessPage],
       ['login', LoginPage],
     ]),
   ).get(section);
-  return component
+  if (!component) return missing('');
+  const content = html`
+    <${component} key=${key} name=${name} />
+  `;
+  // The agent's own datacenter answers these two pages.
+  return isAway && !['datacenters', 'login'].includes(section)
     ? html`
-        <${component} key=${key} name=${name} />
+        <${Away}>${content}<//>
       `
-    : missing('');
+    : content;
 }
 
 /** @param {string} why */
-const missing = (why) => html`
-  <${Head} title=${t('No such page')} />
+const missing = (why, title = t('No such page')) => html`
+  <${Head} title=${title} />
   <p>
     ${why}${' '}
     <a href=${link('')}>${t('Now')}</a>
@@ -98,7 +103,7 @@ function Notices() {
   /** @type {Loaded<Connection>[]} */
   const [{ data, error }] = useLive(['status/connection'], false);
   useEffect(() => {
-    hasLeader.value = !data || !!data.Leader;
+    hasLeader.value = isAway || !data || !!data.Leader;
   }, [data]);
   const last = useRef({ server: '', before: '', at: 0 });
   if (data?.Server && data.Server !== last.current.server) {
@@ -117,6 +122,7 @@ function Notices() {
       ${
         data &&
         !data.Leader &&
+        !isAway &&
         html`
           <p class="notice warning">
             ${t('This agent knows no leader. The data may be old, and changes fail.')}
@@ -157,17 +163,19 @@ function App() {
     ['services', t('Services')],
     ['nodes', t('Nodes')],
     ['kv', t('Keys')],
-    ['balancers', t('Load balancers')],
+    ['queries', t('Queries')],
+    ...(isAway ? [] : [['balancers', t('Load balancers')]]),
     ['cluster', t('Cluster')],
+    ...(datacenters.value.length > 1 ? [['datacenters', t('Datacenters')]] : []),
     ['acls', t('Access')],
   ];
   return html`
     <header>
       <button class="skip" onClick=${() => main.current?.focus()}>${t('Skip to content')}</button>
-      <a class="brand" href=${link('')}>
-        Tribune${' '}
-        <span class="quiet">${settings.datacenter}</span>
-      </a>
+      <div class="place">
+        <a class="brand" href=${link('')}>Tribune</a>
+        <${Switcher} />
+      </div>
       <nav class="sections" aria-label=${t('Sections')}>
         ${sections.map(
           ([path, title]) => html`

@@ -1,5 +1,5 @@
 // Tells a page when its data changes. `EventSource` cannot send a header, so this uses `fetch`.
-import { token } from './api.js';
+import { inDatacenter, token } from './api.js';
 import { settings } from './route.js';
 
 /** The agent sends a bookmark every five seconds. */
@@ -12,7 +12,7 @@ const SILENCE_MS_MAX = 6000;
 export function openFeed(topic, index, ends) {
   const query = new URLSearchParams({ topic, from: index, values: 'hash', stale: '' });
   const headers = token.peek() ? { 'X-Consul-Token': token.peek() } : undefined;
-  const reader = fetch(`${settings.api}feed?${query}`, {
+  const reader = fetch(settings.api + inDatacenter(`feed?${query}`), {
     headers,
     cache: 'no-store',
     signal: ends,

@@ -54,7 +54,7 @@ document.addEventListener('visibilitychange', () => {
 });
 
 /** Repeats one request until `ends`.
- * @param {string | (() => Promise<unknown>)} source @param {boolean} isFirst
+ * @param {string | ((ends: AbortSignal) => Promise<unknown>)} source @param {boolean} isFirst
  * @param {AbortSignal} ends @param {(change: Loaded<unknown>) => void} update
  * @param {string} topic That of the feed whose events repeat it, if there is one. */
 async function follow(source, isFirst, ends, update, topic) {
@@ -69,7 +69,7 @@ async function follow(source, isFirst, ends, update, topic) {
           ? await send('GET', `${source}${source.includes('?') ? '&' : '?'}stale${more}`, {
               signal: ends,
             })
-          : { data: await source(), headers: new Headers() };
+          : { data: await source(ends), headers: new Headers() };
       if (ends.aborted) return;
       const index = isFirst && !isCrowded.peek() && headers.get('x-consul-index');
       if (index && topic && !isPaused.peek()) changed ??= openFeed(topic, index, ends);
@@ -95,7 +95,7 @@ async function follow(source, isFirst, ends, update, topic) {
 }
 
 /** The data of some paths of the API, in their order. While a path changes, its old data stays.
- * @param {(string | false | (() => Promise<unknown>))[]} sources
+ * @param {(string | false | ((ends: AbortSignal) => Promise<unknown>))[]} sources
  * @param {boolean} mayWait False for a part of the page other than the main one.
  * @param {string} topic That of the first path, for a page about one key or service.
  * @returns {Loaded<any>[]} */

@@ -30,6 +30,19 @@ if (arrival.datacenter === 'oidc') {
   history.replaceState(null, '', location.pathname + query(params));
 }
 
+/** The agent's datacenter. */
+export const home = settings.datacenter;
+
+/** Empty if the address has something else in that place. @param {string} address */
+function datacenterOf(address) {
+  const [first] = new URL(address, location.href).pathname.slice(settings.base.length).split('/');
+  return /^[\w-]*$/.test(first) ? first.toLowerCase() || home : '';
+}
+
+/** Only a page load changes it, so the data of two datacenters cannot mix. */
+export const shownDatacenter = datacenterOf(location.href) || home;
+export const isAway = shownDatacenter !== home;
+
 export const route = signal(read());
 
 /** @param {string} name */
@@ -55,9 +68,13 @@ export const named = (path, name, /** @type {Params} */ params = {}) =>
     ? `${path}/${encodeURIComponent(name)}${query(params)}`
     : `${path}/${query({ name, ...params })}`;
 
+/** @param {string} datacenter */
+export const linkIn = (datacenter, path = '') =>
+  `${settings.base}${encodeURIComponent(datacenter)}/${path}`;
+
 /** @param {string} path */
 export const link = (path, /** @type {Params} */ params = {}) =>
-  `${settings.base}${settings.datacenter}/${path}${query(params)}`;
+  linkIn(shownDatacenter, path) + query(params);
 
 /** @param {string} name */
 export const serviceLink = (name, /** @type {Params} */ params = {}) =>
@@ -89,6 +106,8 @@ export const here = (changes) =>
 
 /** @param {string} address */
 export function go(address, replaces = false) {
+  if (datacenterOf(address) !== shownDatacenter)
+    return location[replaces ? 'replace' : 'assign'](address);
   history[replaces ? 'replaceState' : 'pushState'](null, '', address);
   route.value = read();
 }

@@ -67,6 +67,19 @@ export function relative(fromNow) {
   );
 }
 
+/** "0.4 ms", "12 sec" or "3 hr". @param {number} ms */
+export function duration(ms) {
+  /** @type {[string, number][]} */
+  const units = [
+    ['hour', 3_600_000],
+    ['minute', 60_000],
+    ['second', 1000],
+  ];
+  const [unit, size] = units.find((it) => ms >= it[1]) ?? ['millisecond', 1];
+  const maximumFractionDigits = ms < 10 * size ? 1 : 0;
+  return (ms / size).toLocaleString(locale, { style: 'unit', unit, maximumFractionDigits });
+}
+
 /** A time of day, with the date unless it is today. @param {string | number} time */
 export function clock(time) {
   const date = new Date(time);

@@ -10,6 +10,7 @@ type Page<Row> = { Total: number; Counts: Counts; Rows: Row[] };
 type Settings = {
   base: string;
   api: string;
+  /** The agent's own. */
   datacenter: string;
   node: string;
   domain: string;
@@ -158,6 +159,47 @@ type Backup = {
 };
 type Certificate = { Usage: string; Subject: string; NotAfter: string; Status: string };
 type Certificates = { Certificates: Certificate[]; ExpiringNodes: Record<string, string> };
+
+type Replication = { Prefix: string; Source: string; LagMs: number; Error: string };
+/** Without a `Report`, `Error` says why. */
+type Datacenter = {
+  Name: string;
+  Servers: number;
+  AliveServers: number;
+  RoundTripMs: number | null;
+  Error: string;
+  Report: {
+    HasLeader: boolean;
+    Primary: string;
+    Replication: Replication[];
+    Incomplete: boolean;
+  } | null;
+};
+type LinkTest = { From: string; To: string; Link: string; State: string; Detail: string };
+
+type PreparedQuery = {
+  ID: string;
+  Name: string;
+  ModifyIndex: number;
+  Template: { Type: string; Regexp: string };
+  Service: {
+    Service: string;
+    Near: string;
+    Tags: string[] | null;
+    Failover: {
+      NearestN: number;
+      Datacenters: string[] | null;
+      Targets: { Peer: string; Datacenter: string; Service?: string }[] | null;
+    };
+  };
+};
+type QueryResult = {
+  Service: string;
+  Datacenter: string;
+  Failovers: number;
+  Nodes: { Node: { Node: string; Address: string }; Service: { Address: string; Port: number } }[];
+  ResultsFilteredByACLs: boolean;
+};
 
 type ListedKey = { Key: string; Keys: number; Bytes: number; Locked: boolean; Excerpt: string };
 /** `Value` is base64. `Flags` is a text: a number would lose digits. */

@@ -213,3 +213,21 @@ export async function startCluster(clients, hcl = '') {
   );
   return { servers, clients: agents };
 }
+
+/** One server for each name, with access control. The first datacenter is the primary. */
+export async function startDatacenters(names, hclOf = () => '') {
+  const addresses = names.map(newAddress);
+  const start = (name, n) =>
+    Agent.start(`${name}-1`, {
+      flags: `-dev -datacenter=${name}`,
+      address: addresses[n],
+      hcl: `primary_datacenter = "${names[0]}" ${hclOf(name)}
+        retry_join_wan = ${JSON.stringify(addresses.slice(0, n))}
+        ${ACL.replace('tokens {', `enable_token_replication = true tokens { replication = "${ROOT_TOKEN}"`)}`,
+    }).then((agent) => agent.ready());
+  const primary = await start(names[0], 0);
+  const others = await Promise.all(names.slice(1).map((name, n) => start(name, n + 1)));
+  const isJoined = async () => (await primary.get('catalog/datacenters')).length === names.length;
+  await until('all have joined', isJoined);
+  return [primary, ...others];
+}

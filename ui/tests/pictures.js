@@ -48,6 +48,7 @@ await agent.put(
   'host: postgres.service.consul\nport: 5432\npool:\n  - size: 20\n',
 );
 await agent.put('kv/locks/migration', '');
+await agent.call('POST', 'query', { Name: 'database', Service: { Service: 'postgres' } });
 
 const PAGES = {
   now: '',
@@ -60,6 +61,8 @@ const PAGES = {
   edit: 'kv/app/web/timeouts/edit?mode=edit',
   history: 'kv/app/?mode=history',
   applied: 'kv/app/?mode=applied',
+  queries: 'queries',
+  datacenters: 'datacenters',
   balancers: 'balancers',
   cluster: 'cluster',
   access: 'acls/tokens',

@@ -4,6 +4,7 @@ import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
 import { Table } from '../parts/table.js';
+import { isAway } from '../route.js';
 import { clock, relative, rich, seconds, t, user } from '../text.js';
 
 /** @param {Autopilot} servers */
@@ -131,10 +132,10 @@ export function ClusterPage() {
     'autopilot/state',
     'raft/election',
     'backup',
-    'certificates',
+    !isAway && 'certificates',
   ];
   const [members, servers, election, backup, certificates] = useLive(
-    paths.map((path) => may('operator:read') && `operator/${path}`),
+    paths.map((path) => path && may('operator:read') && `operator/${path}`),
   );
   // Only the leader knows the health of the servers. What an earlier one said would mislead.
   const known = servers.error?.status ? undefined : servers.data;

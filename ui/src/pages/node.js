@@ -14,7 +14,7 @@ import {
   stateOf,
 } from '../parts/basics.js';
 import { PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
-import { fitsPath, instanceLink, query } from '../route.js';
+import { fitsPath, instanceLink, isAway, query } from '../route.js';
 import { t, user } from '../text.js';
 import { maintain } from './actions.js';
 import { healthColumn, problemColumn, tagsColumn } from './lists.js';
@@ -25,7 +25,7 @@ export function NodePage({ name }) {
     `list/instances${query({ node: name, offset: offset() || null })}`,
     `list/nodes${query({ node: name })}`,
     `list/checks${query({ node: name, limit: 2 * PAGE_ROWS })}`,
-    /^[\w.-]+$/.test(name) && `agent/members${query({ filter: `Name == "${name}"` })}`,
+    !isAway && /^[\w.-]+$/.test(name) && `agent/members${query({ filter: `Name == "${name}"` })}`,
     fitsPath(name) ? `session/node/${encodeURIComponent(name)}` : 'session/list',
   ]);
   /** @type {CatalogNode | undefined} */
@@ -98,6 +98,7 @@ export function NodePage({ name }) {
       ${dashboard('node', name)}
       ${
         node &&
+        !isAway &&
         html`
           <${Write} onClick=${() => maintain({ node: node.Name }, !isOut)}>
             ${isOut ? t('End maintenance') : t('Maintenance')}

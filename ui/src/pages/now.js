@@ -6,7 +6,7 @@ import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '../parts/basics.js';
 import { sum, useKeptFocus } from '../parts/table.js';
-import { checkLink, link, nodeLink, serviceLink, settings } from '../route.js';
+import { checkLink, isAway, link, nodeLink, serviceLink, settings } from '../route.js';
 import { clock, number, rich, t, user, visible } from '../text.js';
 import { KnownServices } from './lists.js';
 import { lastBackup, tolerance } from './cluster.js';
@@ -187,7 +187,7 @@ export function NowPage() {
     `list/nodes?status=failing&limit=${SHOWN_MAX}`,
     `list/checks?status=flapping&limit=${SHOWN_MAX}`,
     isOperator && 'operator/autopilot/state',
-    isOperator && 'operator/certificates',
+    isOperator && !isAway && 'operator/certificates',
     isOperator && 'operator/backup',
     'kv/?applied&failed',
   ]);

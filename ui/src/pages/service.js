@@ -1,5 +1,5 @@
 // One service: for each instance, who gets it, and if not, why not.
-import { get, lacks } from '../api.js';
+import { get, inDatacenter, lacks, onlyAtHome } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import {
@@ -11,13 +11,25 @@ import {
   failure,
   loginHint,
   nodeAnchor,
+  note,
   refusal,
   since,
   state,
   tagList,
 } from '../parts/basics.js';
 import { Field, PAGE_ROWS, offset, pager, share, sum, useKeptFocus } from '../parts/table.js';
-import { go, here, named, param, query, route, serviceLink, settings } from '../route.js';
+import {
+  go,
+  here,
+  isAway,
+  named,
+  param,
+  query,
+  route,
+  serviceLink,
+  settings,
+  shownDatacenter,
+} from '../route.js';
 import { clock, relative, rich, seconds, t, user } from '../text.js';
 import { deregister, drain, maintain } from './actions.js';
 import { whyOut } from './balancers.js';
@@ -122,8 +134,11 @@ function commands(name) {
     /^[\w.][\w.-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
   const tag = param('tag');
   const host = location.hostname.replace(/[[\]]/g, '');
-  const dnsName = quoted([tag, name, 'service', settings.domain].filter(Boolean).join('.'));
-  const url = `${location.origin}${settings.api}health/service/${encodeURIComponent(name)}${query({ passing: 'true', tag })}`;
+  const dnsName = quoted(
+    [tag, name, 'service', isAway && shownDatacenter, settings.domain].filter(Boolean).join('.'),
+  );
+  const path = `health/service/${encodeURIComponent(name)}${query({ passing: 'true', tag })}`;
+  const url = location.origin + settings.api + inDatacenter(path);
   const header = settings.hasAcl ? ' -H "X-Consul-Token: $CONSUL_HTTP_TOKEN"' : '';
   return html`
     ${
@@ -206,7 +221,7 @@ function InstanceCard({ service, instance, why, at, failing }) {
               )
             : html`
                 <span class="quiet">
-                  ${lacks('agent:read') ? t('load balancers need agent:read') : t('no load balancer here')}
+                  ${!isAway && (lacks('agent:read') ? t('load balancers need agent:read') : t('no load balancer here'))}
                 </span>
               `
         }
@@ -246,6 +261,7 @@ function Details({ service, instance: { Node, ID, Checks }, at }) {
   const target = { node: Node, service, id: ID };
   // Only the agent that runs a check knows its runs. To ask it costs an event to all agents.
   const isRemote =
+    !isAway &&
     Node !== settings.node &&
     Checks.some((it) => it.CheckID === 'serfHealth' && it.Status === 'passing');
   const [remote, setRemote] = useState(/** @type {Loaded<Record<string, Runs>>} */ ({}));
@@ -283,9 +299,10 @@ function Details({ service, instance: { Node, ID, Checks }, at }) {
           <p class="quiet">${t('It has no checks, so it always passes.')}</p>
         `
       }
-      ${failure(remote.error)}
+      ${failure(remote.error)}${note(isAway && !isOwn && !settings.isReadOnly && onlyAtHome())}
       ${
         !isOwn &&
+        !isAway &&
         html`
           <div class="actions">
             ${

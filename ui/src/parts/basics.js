@@ -1,7 +1,7 @@
 // The small parts that all pages share.
 import { ApiError, token } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
-import { link, nodeLink, settings } from '../route.js';
+import { isAway, link, nodeLink, settings, shownDatacenter } from '../route.js';
 import { clock, rich, t, user, visible } from '../text.js';
 
 /** A state is a shape and a word, never a colour alone. @param {string} status */
@@ -19,7 +19,7 @@ export function state(status, word = '') {
 /** @param {{title: string, note?: View, isCode?: boolean, children?: View}} props */
 export function Head({ title, note, isCode, children }) {
   useEffect(() => {
-    document.title = `${visible(title, 80)} · Tribune`;
+    document.title = `${visible(title, 80)} · ${isAway ? `${shownDatacenter} · ` : ''}Tribune`;
   }, [title]);
   return html`
     <div class="head">
@@ -103,6 +103,13 @@ export const bold = (name) => html`
   <b>${user(name)}</b>
 `;
 
+/** A line of details, unless there is no text. @param {string | false | undefined} text */
+export const note = (text) =>
+  text &&
+  html`
+    <span class="note quiet">${user(text, 600)}</span>
+  `;
+
 /** Each tag leads to the services that have it. @param {string[]} tags */
 export const tagList = (tags) =>
   tags.slice(0, 16).map((tag) => {
@@ -178,7 +185,7 @@ export function Copy({ text }) {
 export function dashboard(kind, name) {
   const fill = (/** @type {string} */ _, /** @type {string} */ field) =>
     encodeURIComponent(
-      field === 'Datacenter' ? settings.datacenter : field.endsWith('.Name') ? name : '',
+      field === 'Datacenter' ? shownDatacenter : field.endsWith('.Name') ? name : '',
     );
   const address = settings.dashboards[kind]?.replace(/{{\s*([\w.]+)\s*}}/g, fill);
   return (

@@ -52,7 +52,7 @@ export function Table({ rows, columns, id, empty }) {
             <tr key=${id(row)}>
               ${columns.map(
                 (it) => html`
-                  <td class=${it.class}>${it.cell(row)}</td>
+                  <td class=${it.class} data-title=${it.title}>${it.cell(row)}</td>
                 `,
               )}
             </tr>
@@ -90,8 +90,8 @@ export function pager(total, shown) {
 }
 
 /** A field for a parameter of the address. It applies while typing, or else on Enter.
- * @param {{name: string, label: string, hint?: string, onEnter?: boolean}} props */
-export function Field({ name, label, hint, onEnter }) {
+ * @param {{name: string, label: string, hint?: string, onEnter?: boolean, keepsPage?: boolean}} props */
+export function Field({ name, label, hint, onEnter, keepsPage }) {
   const input = useRef(/** @type {HTMLInputElement | null} */ (null));
   const timer = useRef(0);
   const value = param(name);
@@ -99,7 +99,8 @@ export function Field({ name, label, hint, onEnter }) {
     if (input.current) input.current.value = value;
   }, [value]);
   useEffect(() => () => clearTimeout(timer.current), []);
-  const apply = () => go(here({ [name]: input.current?.value, offset: null }), true);
+  const apply = () =>
+    go(here({ [name]: input.current?.value, offset: keepsPage && param('offset') }), true);
   function onInput() {
     clearTimeout(timer.current);
     if (!onEnter || !input.current?.value) timer.current = window.setTimeout(apply, TYPING_MS);

@@ -28,6 +28,20 @@ pub const PROXY_PREFIX: &str = "x-forwarded-prefix";
 const INDEX: &str = "index.html";
 /// The folders of the files. A path in them is never a page.
 const FOLDERS: [&str; 2] = ["src", "vendor"];
+/// What follows the datacenter in the path of a page, as in `ui/src/app.js`.
+const SECTIONS: [&str; 11] = [
+    "",
+    "acls",
+    "balancers",
+    "cluster",
+    "datacenters",
+    "kv",
+    "login",
+    "nodes",
+    "overview",
+    "queries",
+    "services",
+];
 /// The page must open without a server too. So it waits only this long for its plain content.
 const PLAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -59,7 +73,16 @@ pub fn below_root<'a>(config: &RuntimeConfig, path: &'a [u8]) -> Option<&'a [u8]
     let rest = path.strip_prefix(b"/").filter(|_| config.ui.content_path == "/")?;
     let first = rest.split(|byte| *byte == b'/').next()?;
     let mut own = [&*config.node.datacenter, "oidc"].into_iter().chain(FOLDERS);
-    own.any(|name| name.as_bytes() == first).then_some(rest)
+    (own.any(|name| name.as_bytes() == first) || is_page_of_datacenter(rest)).then_some(rest)
+}
+
+/// Other datacenters come and go, so any plain name counts if a section of the UI follows it.
+fn is_page_of_datacenter(path: &[u8]) -> bool {
+    let mut parts = path.split(|byte| *byte == b'/');
+    let (Some(name), Some(section)) = (parts.next(), parts.next()) else { return false };
+    !matches!(name, b"" | b"v1" | b"ui")
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+        && SECTIONS.iter().any(|known| known.as_bytes() == section)
 }
 
 /// Browsers ask again each time, so that they never mix the files of two versions.
@@ -152,4 +175,19 @@ fn settings(config: &RuntimeConfig, base: &str, prefix: &str) -> String {
         "dashboards": config.ui.dashboards,
     });
     settings.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_another_datacenter_has_a_plain_name_and_a_section() {
+        for path in ["west/", "eu-1/services/web", "west/kv/app/"] {
+            assert!(is_page_of_datacenter(path.as_bytes()), "{path}");
+        }
+        for path in ["west", "west/nosuch", "v1/kv", "ui/", "a.b/nodes", "/nodes"] {
+            assert!(!is_page_of_datacenter(path.as_bytes()), "{path}");
+        }
+    }
 }
