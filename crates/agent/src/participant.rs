@@ -317,6 +317,7 @@ async fn server_config(
             lan: pool.handle().cloned(),
             wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, pool, tls))),
             federation: Default::default(),
+            datacenters: Default::default(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
         },
         joins: own_cluster::joins_others(config),

@@ -76,7 +76,11 @@ pub struct QueryFailover {
 #[serde(default, rename_all = "PascalCase")]
 pub struct FailoverTarget {
     pub peer: String,
+    /// Empty for the query's own.
     pub datacenter: String,
+    /// Empty for the query's own. Consul has no such field.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub service: String,
 }
 
 /// The settings of a query's DNS answers.

@@ -22,6 +22,8 @@ pub struct LoadBalancer {
     pub listen: String,
     /// The name of the service. `*` for the one that the host of a request names.
     pub service: String,
+    /// The datacenter of all its services; empty for the agent's own.
+    pub datacenter: String,
     /// Other services, by host and path.
     pub routes: Vec<Route>,
     /// Only instances with all these tags. This and `filter` do not apply to `routes`.
@@ -117,6 +119,7 @@ impl Default for LoadBalancer {
         LoadBalancer {
             listen: String::new(),
             service: String::new(),
+            datacenter: String::new(),
             routes: Vec::new(),
             tags: Vec::new(),
             filter: String::new(),
@@ -233,6 +236,7 @@ impl LoadBalancer {
         keys.insert("service".to_owned(), service.into());
         keys.insert("tag".to_owned(), tags.to_vec().into());
         keys.insert("filter".to_owned(), filter.into());
+        keys.insert("datacenter".to_owned(), self.datacenter.as_str().into());
         keys
     }
 

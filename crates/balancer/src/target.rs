@@ -64,7 +64,7 @@ impl Instance {
         })
     }
 
-    fn of_any(row: &CheckServiceNode) -> Instance {
+    pub(crate) fn of_any(row: &CheckServiceNode) -> Instance {
         let (node, service) = (&row.node, &row.service);
         let has_warning = row.checks.iter().any(|check| check.status != STATUS_PASSING);
         let weights = service.weights.unwrap_or(Weights::ONE);

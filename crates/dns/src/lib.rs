@@ -6,6 +6,7 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
 
+mod all_datacenters;
 mod forward;
 mod lookup;
 mod metadata;
@@ -13,10 +14,12 @@ pub mod names;
 mod question;
 mod record_sets;
 mod request;
+mod responder;
 mod serve;
 mod source;
 mod udp;
 mod wire;
+mod zones;
 
 use tribune_config::RuntimeConfig;
 use tribune_state::Query;
@@ -93,6 +96,8 @@ fn respond(
     // Some resolvers ask each time with other capitals.
     let is_usual =
         request.class == CLASS_IN && !request.name.as_bytes().iter().any(u8::is_ascii_uppercase);
+    // The records of a name are those for the agent's own zone.
+    let is_usual = is_usual && zones::remote_caller(&request, source).is_none();
     let mut sets = sets.filter(|_| is_usual && limits.compresses && !source.is_too_old);
     if let Some(bytes) =
         sets.as_mut().and_then(|sets| sets.answer(&request, limits, source, shuffler))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tribune_state::catalog::{
     Catalog, CheckStatus, Consumer, Instance, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
-    wan_address,
+    is_in_maintenance, panic_threshold, wan_address,
 };
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
@@ -22,7 +22,7 @@ use super::wire::{
     CLASS_ANY, CLASS_IN, Code, Data, Name, Record, Reply, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_AXFR,
     TYPE_CNAME, TYPE_IXFR, TYPE_NS, TYPE_SOA, TYPE_SRV, TYPE_TXT,
 };
-use super::{Scope, Shuffler, Source, limit, metadata};
+use super::{Scope, Shuffler, Source, all_datacenters, limit, metadata, zones};
 use crate::source::seconds;
 
 /// The number of name servers in an answer.
@@ -99,6 +99,12 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
         let was_asked = source.asked.iter().any(|(asked, _)| *asked == query);
         return if was_asked { Found::Reply(failure()) } else { Found::Missing(query) };
     }
+    if !source.unanswered.is_empty() {
+        // A missing datacenter may have the name that is not found.
+        let mut reply = if reply.answers.is_empty() { failure() } else { reply };
+        reply.additional.push(all_datacenters::unanswered(&request.name, source));
+        return Found::Reply(reply);
+    }
     let instances = finder.instances;
     let is_whole = instances.iter().max().is_some_and(|last| last + 1 == reply.answers.len());
     if let Some((query, index)) = finder.service_read
@@ -160,8 +166,11 @@ impl Finder<'_> {
         let ttl_s = self.source.node_ttl_s();
         match lookup {
             Lookup::Service { service, tag, connect } => {
-                let live = self.live(service, tag.as_deref(), *connect);
-                self.instances_reply(request, &live, self.source.service_ttl_s(service.as_str()))
+                let mut live = self.live(service, tag.as_deref(), *connect);
+                zones::keep_nearest(&mut live, request, self.source);
+                let ttl_s = self.source.service_ttl_s(service.as_str());
+                let is_for_subnet = self.source.config.dns.prefers_zone;
+                Reply { is_for_subnet, ..self.instances_reply(request, &live, ttl_s) }
             }
             Lookup::Prepared(_) => {
                 let found = self.source.executed.clone().and_then(Result::ok).unwrap_or_default();
@@ -286,13 +295,22 @@ impl Finder<'_> {
     ) -> Vec<InstanceStatus> {
         let tags = tag.into_iter().map(str::to_owned).collect();
         let read = ServiceRead { service: service.clone(), tags, passing: false, connect };
-        let typed = query::statuses(read);
+        let typed = query::statuses(read.clone());
         let query = typed.query.clone().into();
         // The index comes first: the rows may be newer than it, but not older.
         self.service_read = self.source.memory.index(&query).map(|at| (query, at));
         let mut live = self.ask(typed);
         let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
-        live.retain(|instance| !consumer.excludes(&instance.status));
+        let is_failing = |instance: &InstanceStatus| consumer.excludes(&instance.status);
+        let may_panic = live.iter().any(is_failing)
+            && live.iter().any(|instance| panic_threshold(&instance.service).is_some());
+        // Only the checks tell maintenance from a failure.
+        let all = if may_panic { self.ask(query::instances(read)) } else { Vec::new() };
+        if consumer.mass_failure(all.iter()).is_some() {
+            live = all.iter().filter(|it| !is_in_maintenance(it)).map(Instance::status).collect();
+        } else {
+            live.retain(|instance| !is_failing(instance));
+        }
         self.shuffler.shuffle(&mut live);
         live
     }

@@ -1,5 +1,7 @@
 //! What a lookup draws on: the rows that it may read, and a random order.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,10 @@ pub struct Source {
     /// The result of the prepared query that the request names, once a server was asked. An unknown
     /// query has no instances.
     pub executed: Option<Result<Arc<Execution>, ClusterError>>,
+    /// The datacenters whose rows are missing from those answers.
+    pub unanswered: BTreeSet<String>,
+    /// The address that the request comes from.
+    pub client: Option<IpAddr>,
     /// True if there is no leader: the state may be old, and the agent answers all the same.
     pub is_stale: bool,
     /// True if the state is older than the configuration allows.
@@ -37,7 +43,7 @@ pub enum Scope {
     Home,
     /// The agent's own; for a name in another one, the lookup starts again there.
     All,
-    /// Only another one.
+    /// Only another one, or all of them together.
     Remote,
 }
 

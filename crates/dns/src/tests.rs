@@ -20,7 +20,8 @@ use tribune_state::catalog::{
 };
 use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Rights, Stamp, Store, View};
 
-use super::serve::{Responder, bind};
+use super::responder::Responder;
+use super::serve::bind;
 use super::*;
 
 const BASIC: &str = include_str!("../../tribune/tests/compat/transcripts/dns/basic.txt");
@@ -248,6 +249,8 @@ fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
         caller: Default::default(),
         asked,
         executed: Some(Ok(Arc::default())),
+        unanswered: Default::default(),
+        client: None,
         is_stale: false,
         is_too_old: false,
         config,
@@ -683,7 +686,7 @@ async fn serve_with(
     };
     let address = listeners.1.local_addr().unwrap();
     let shutdown = CancellationToken::new();
-    let task = tokio::spawn(responder.serve(listeners, 1, shutdown.clone()));
+    let task = tokio::spawn(super::serve::serve(responder, listeners, 1, shutdown.clone()));
     (address, shutdown, task)
 }
 

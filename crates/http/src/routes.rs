@@ -191,6 +191,11 @@ routes! {
         GET: Needs(Operator, Read) => operator::feature::read,
         PUT: Needs(Operator, Write) => operator::feature::set
     ],
+    "/v1/operator/datacenters" Quick [GET: Open => operator::datacenter::list],
+    "/v1/operator/datacenter/" Quick [
+        GET: Needs(Operator, Read) => operator::datacenter::test,
+        DELETE: Needs(Operator, Write) => operator::datacenter::remove
+    ],
     "/v1/operator/usage" Long [GET: Needs(Operator, Read) => operator::usage::usage],
     "/v1/operator/utilization" Quick [GET: Needs(Operator, Read) => unsupported::utilization],
     "/v1/operator/backup" Quick [GET: Needs(Operator, Read) => operator::snapshot::schedule],

@@ -324,7 +324,7 @@ impl LanPool {
 
     /// Why this agent knows no other; none if it knows some, or has tried none.
     pub fn why_alone(&self) -> Option<String> {
-        let (agent, why) = self.gossip.as_ref()?.join_failure()?;
+        let (agent, why) = self.handle()?.join_failure()?;
         let is_alone = self.members.borrow().len() < 2;
         // The other agent sends only this text, which names the tag that differs.
         let advice = match why.contains(" dc=") {

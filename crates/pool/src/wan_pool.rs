@@ -16,7 +16,7 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
-use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
+use tribune_runtime::gossip::agents::{PRIMARY, ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::keys::PoolKeys;
 use tribune_runtime::gossip::known_agents::{self, WAN};
 use tribune_runtime::gossip::{
@@ -71,6 +71,9 @@ impl WanPool {
         };
         let mut tags = self_registration::tags(config, identity);
         tags.remove("wan_join_port");
+        if config.security.acl_enabled {
+            tags.insert(PRIMARY.to_owned(), config.node.primary_datacenter.clone());
+        }
         let (keyring, key_file) = keyring(config, "wan")?;
         let settings = PoolConfig {
             name: format!("{}.{}", config.node.name, config.node.datacenter),
@@ -138,7 +141,8 @@ impl WanPool {
                 pause = interval.max(FIRST_PAUSE).min(pause * 2);
             }
         };
-        tokio::join!(joins, follow, rejoin, self.record_servers(gossip, datacenter));
+        let record = self.record_servers(gossip, datacenter);
+        tokio::join!(joins, follow, rejoin, record, warn_of_primaries(gossip));
     }
 
     /// Keeps the servers of other datacenters on disk, for the next start.
@@ -185,6 +189,25 @@ impl WanPool {
             let _ = gossip.leave().await;
             use_disk(self.data_dir.clone(), |dir| known_agents::write(dir, WAN, &[])).await;
         }
+    }
+}
+
+/// Warns whenever the living servers name other primary datacenters than before, and several.
+async fn warn_of_primaries(gossip: &Gossip) {
+    let (mut members, mut known) = (gossip.watch(), BTreeSet::new());
+    while members.changed().await.is_ok() {
+        let members = members.borrow_and_update();
+        let living = members.values().filter(|member| member.status == MemberStatus::Alive);
+        let named =
+            BTreeSet::from_iter(living.filter_map(|it| it.tags.get(PRIMARY).map(String::from)));
+        if named.len() > 1 && named != known {
+            tracing::warn!(
+                primaries = Vec::from_iter(named.clone()).join(", "),
+                "there are several primary datacenters, and the tokens of one do not work in the \
+                 others: set the same primary_datacenter on all servers"
+            );
+        }
+        known = named;
     }
 }
 

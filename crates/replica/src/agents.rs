@@ -36,8 +36,11 @@ pub const CERTIFICATE_END: &str = "cert_end";
 /// The tag of a keeper, with its port.
 pub const KEEPER: &str = "keeper";
 
+/// In the pool of all servers: the primary datacenter of a server with access control.
+pub const PRIMARY: &str = "primary";
+
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 5] = [CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION];
+pub const OWN_TAGS: [&str; 6] = [CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION, PRIMARY];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };

@@ -71,6 +71,12 @@ impl Datacenter {
         usable.map(|server| server.address).collect()
     }
 
+    /// The median round trip from a server of another datacenter; none until it is measured.
+    pub fn round_trip_ms(&self, from: &Datacenter) -> Option<f64> {
+        let here = from.servers.iter().find_map(|server| server.coordinate.as_ref())?;
+        Some(self.distance_s(here) * 1000.0).filter(|time| time.is_finite())
+    }
+
     /// The median round trip to its servers, in seconds; infinite while none is measured.
     fn distance_s(&self, from: &Coordinate) -> f64 {
         let measured = self.servers.iter().filter_map(|server| server.coordinate.as_ref());

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -81,12 +82,36 @@ impl Federation {
         self.current_list().await.0
     }
 
-    /// The servers of another datacenter.
+    /// The names of all datacenters, in the same order.
+    pub async fn names(&self) -> Vec<String> {
+        let all = self.datacenters().await;
+        let others = all.iter().filter(|it| !it.is_named(self.home())).map(|it| it.name.clone());
+        [self.home().to_owned()].into_iter().chain(others).collect()
+    }
+
+    /// Sends a request to all datacenters at once. Returns their names and results.
+    pub async fn ask_all<T, F: Future<Output = Result<T, ClusterError>>>(
+        self: &Arc<Self>,
+        request: impl Fn(Arc<dyn Cluster>, &str) -> F,
+    ) -> Vec<(String, Result<T, ClusterError>)> {
+        let request = &request;
+        let ask = |name: String| async move {
+            let work = async { request(self.cluster(&name).await?, &name).await };
+            let result = timeout(ALL_WAIT_MAX, work).await;
+            (name, result.unwrap_or(Err(ClusterError::NoLeader)))
+        };
+        join_all(self.names().await.into_iter().map(ask)).await
+    }
+
+    /// The servers of a datacenter.
     ///
     /// # Errors
     /// If there is no such datacenter, or no server can say whether there is.
     pub async fn cluster(self: &Arc<Self>, name: &str) -> Result<Arc<dyn Cluster>, ClusterError> {
         let name = name.to_lowercase();
+        if name == self.home() {
+            return Ok(self.config.home.clone());
+        }
         if let Some(link) = self.links().get_mut(&name)
             && !link.servers.borrow().servers.is_empty()
         {
@@ -197,6 +222,9 @@ async fn follow(federation: Weak<Federation>, name: String) {
     }
 }
 
+/// A response from all datacenters waits this long for the slowest. A new connection between two
+/// continents needs most of it.
+pub const ALL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A client agent asks its server for the datacenters at most this often, however many unknown
 /// names its callers try.
 const LIST_AGE_MAX: Duration = Duration::from_millis(250);

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
 use tribune_gossip::KeyAction;
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::requests::Consistency;
 use tribune_state::Secret;
 use tribune_state::prepared_query::PreparedError;
-use tribune_state::prepared_query::execute::{Execute, Execution};
+use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
 
 use crate::tls::signatures::{Note, ServerKeys};
 
@@ -35,6 +36,15 @@ pub enum ServerCall {
     Execute(Box<Execute>, Consistency),
     /// Asks how the copying from the primary datacenter goes. It needs no token.
     Replication,
+    /// Asks for the state of the server's datacenter.
+    Report,
+    /// Tests the links of all servers with this datacenter, in both directions.
+    WhyDatacenter(String),
+    /// Tests the links of this server to that datacenter. It needs no token.
+    TestLinks(String),
+    RemoveDatacenter(String),
+    /// As `Execute`, with the instances in a fixed order, and with what they depend on.
+    ExecuteForWatch(Box<Execute>, Consistency),
 }
 
 /// Variants are appended, never reordered.
@@ -51,6 +61,9 @@ pub enum CallOutcome {
     Datacenters(Vec<Datacenter>),
     Executed(Result<Execution, PreparedError>),
     Replication(ReplicationStatus),
+    Report(DatacenterReport),
+    Links(Vec<LinkTest>),
+    ExecutedForWatch(Result<(Execution, Dependencies), PreparedError>),
 }
 
 /// How a datacenter copies tokens and policies. Times are milliseconds since 1970, or 0.

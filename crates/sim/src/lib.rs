@@ -3,12 +3,13 @@
 //!
 //! It runs production code: of a server the replica, the log with its recovery, snapshots, the
 //! state and the blocking queries; of an agent its core. Where `runtime` uses threads and tasks, it
-//! uses events. [`server`], [`pool`], [`feed`], [`push`] and [`agent`] contain the kinds of world,
-//! the other modules serve all. See docs/simulation.md.
+//! uses events. [`server`], [`pool`], [`feed`], [`push`], [`federation`] and [`agent`] contain
+//! the kinds of world, the other modules serve all. See docs/simulation.md.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 
 pub mod agent;
+pub mod federation;
 pub mod feed;
 pub mod gossip_node;
 pub mod pool;

@@ -45,7 +45,7 @@ pub fn summary(world: WorldName, stats: &Stats, violations: u64) -> String {
         WorldName::Server | WorldName::Datacenter | WorldName::Restore | WorldName::Pool => {
             "during a snapshot"
         }
-        WorldName::Agent | WorldName::Feed => "during a write",
+        WorldName::Agent | WorldName::Feed | WorldName::Federation => "during a write",
         WorldName::Push => "during a rollout",
     };
     line(format_args!("faults with an effect                     in all  {middle}"));

@@ -21,10 +21,12 @@ pub enum WorldName {
     Feed,
     /// The history of keys, and pushes with the nodes that apply them.
     Push,
+    /// Three datacenters that pass writes on, and copy tokens and keys.
+    Federation,
 }
 
 /// Every kind of world.
-pub const WORLDS: [WorldName; 7] = [
+pub const WORLDS: [WorldName; 8] = [
     WorldName::Server,
     WorldName::Datacenter,
     WorldName::Restore,
@@ -32,6 +34,7 @@ pub const WORLDS: [WorldName; 7] = [
     WorldName::Agent,
     WorldName::Feed,
     WorldName::Push,
+    WorldName::Federation,
 ];
 
 /// The size of one world.
@@ -67,6 +70,7 @@ impl WorldName {
             WorldName::Agent => "agent",
             WorldName::Feed => "feed",
             WorldName::Push => "push",
+            WorldName::Federation => "federation",
         }
     }
 
@@ -85,6 +89,7 @@ impl WorldName {
             WorldName::Agent => (90, 30, 1_000_000),
             WorldName::Feed => (40, 5, 400_000),
             WorldName::Push => (12, 1, 60_000),
+            WorldName::Federation => (24, 2, 100_000),
         };
         let duration = Duration::from_secs(hours * 3600);
         Workload { worlds, duration, operations, scenario: Scenario::default() }

@@ -5,6 +5,7 @@ mod agent;
 pub mod http;
 mod process;
 pub mod recording;
+pub mod relay;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};

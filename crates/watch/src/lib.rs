@@ -56,6 +56,8 @@ enum Kind {
     ConnectRoots,
     /// The certificate of a service in the mesh.
     ConnectLeaf,
+    /// The instances that a prepared query returns, as for a service.
+    Query,
 }
 
 impl Plan {
@@ -72,8 +74,9 @@ impl Plan {
 }
 
 /// The path of the request for a node of the catalog, whose answer is `null` if there is none.
-pub fn node_target(name: &str) -> String {
-    Call::new("GET", "/v1/catalog/node/", name).path
+pub fn node_target(name: &str, datacenter: &str) -> String {
+    let call = Call::new("GET", "/v1/catalog/node/", name);
+    if datacenter.is_empty() { call } else { call.with("dc", datacenter) }.path_and_query()
 }
 
 /// What to call after a change.
@@ -183,6 +186,10 @@ impl Keys {
             "connect_roots" => (Kind::ConnectRoots, get("/v1/agent/connect/ca/roots", "")),
             "connect_leaf" => {
                 (Kind::ConnectLeaf, get("/v1/agent/connect/ca/leaf/", &self.needed("service")?))
+            }
+            "query" => {
+                let path = format!("{}/execute", self.needed("name")?);
+                (Kind::Query, get("/v1/query/", &path).with_bare("watch"))
             }
             other => return Err(PlanError(format!("Unsupported watch type: {other}"))),
         };

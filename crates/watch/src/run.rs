@@ -170,8 +170,8 @@ impl Runner {
                 index = hash.unwrap_or_default().to_owned();
                 self.hash.clone_from(&index);
             }
-            // The index of events is made from ids and has no order.
-            Kind::Event => self.index = fetched.index.max(1),
+            // These indexes are hashes, and have no order.
+            Kind::Event | Kind::Query => self.index = fetched.index.max(1),
             _ => self.index = next_index(self.index, fetched.index),
         }
         // An empty list of events means that there are no new ones.

@@ -32,6 +32,10 @@ pub(super) fn value(plan: &Plan, status: u16, body: &[u8], seen: u64) -> Result<
         Kind::Key | Kind::KeyPrefix => |row| shown(&KV_PAIR, row),
         Kind::Nodes => |row| shown(&NODE, row),
         Kind::Service => instance,
+        Kind::Query => {
+            answer = answer.get_mut("Nodes").map(Value::take).ok_or_else(unexpected)?;
+            instance
+        }
         Kind::Checks => |row| shown(&CHECK, row),
         Kind::Event => |row| shown(&EVENT, row),
         Kind::AgentService => return Ok(service(&answer)),

@@ -327,10 +327,11 @@ async fn follow_all<F>(
             Ok(plan) => {
                 let runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
                 let (tokens, fetch) = (tokens.clone(), fetch.clone());
+                let datacenter = settings.datacenter.clone();
                 followers.spawn(async move {
                     tokio::select! {
                         () = instances.unused() => {}
-                        () = follow(runner, tokens, fetch, &instances) => {}
+                        () = follow(runner, tokens, fetch, &instances, &datacenter) => {}
                     }
                 });
             }
@@ -351,6 +352,7 @@ async fn follow<F>(
     mut tokens: watch::Receiver<AgentTokens>,
     fetch: impl Fn(String) -> F + Sync,
     instances: &Instances,
+    datacenter: &str,
 ) where
     F: Future<Output = Result<Fetched, Error>>,
 {
@@ -377,7 +379,9 @@ async fn follow<F>(
                 // A node that the token may not read has not left.
                 let left = match answer.is_filtered {
                     true => BTreeSet::new(),
-                    false => left_nodes(instances.missing_nodes(&answer.body), &fetch).await,
+                    false => {
+                        left_nodes(instances.missing_nodes(&answer.body), datacenter, &fetch).await
+                    }
                 };
                 match instances.take_over(&answer.body, &left) {
                     Some(pause) => tokio::time::sleep(pause).await,
@@ -405,13 +409,17 @@ async fn follow<F>(
 
 /// Those of the nodes that have left the cluster. If the agent does not answer, it may be about to
 /// stop, and its own node among them.
-async fn left_nodes<F>(nodes: BTreeSet<String>, fetch: &impl Fn(String) -> F) -> BTreeSet<String>
+async fn left_nodes<F>(
+    nodes: BTreeSet<String>,
+    datacenter: &str,
+    fetch: &impl Fn(String) -> F,
+) -> BTreeSet<String>
 where
     F: Future<Output = Result<Fetched, Error>>,
 {
     let mut left = BTreeSet::new();
     for node in nodes {
-        let answer = fetch(tribune_watch::node_target(&node)).await;
+        let answer = fetch(tribune_watch::node_target(&node, datacenter)).await;
         let is_there =
             answer.is_ok_and(|found| found.status == 200 && found.body.trim_ascii() != b"null");
         if !is_there {

@@ -3,6 +3,7 @@
 //! Invariant: fields stand in the order in which Consul prints them.
 
 pub mod ai;
+pub mod panic_threshold;
 pub mod proxy;
 
 use std::collections::BTreeMap;

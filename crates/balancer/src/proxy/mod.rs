@@ -124,6 +124,9 @@ impl Observer {
         let mut services = rules.services.status(self.address);
         for service in &mut services {
             service.filter = rules.settings.selected(&service.service).1.to_owned();
+            if !rules.settings.datacenter.is_empty() {
+                service.service = format!("{}.{}", service.service, rules.settings.datacenter);
+            }
         }
         services
     }

@@ -60,8 +60,10 @@ impl Rules {
     /// Begins with the instances of the rules before, until the catalog was read. That may take
     /// long without a server.
     pub(super) fn inherit(&self, earlier: &Rules) {
-        let selects_same =
-            |name: &str| self.settings.selected(name) == earlier.settings.selected(name);
+        let selects_same = |name: &str| {
+            let (new, old) = (&self.settings, &earlier.settings);
+            new.selected(name) == old.selected(name) && new.datacenter == old.datacenter
+        };
         self.services.inherit(&earlier.services, selects_same);
     }
 

@@ -18,7 +18,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tribune_api::balancing::BalancedInstance;
-use tribune_api::health::CheckServiceNode;
+use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
+use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
 
 use self::group::Group;
 pub use self::hash::hash_of;
@@ -82,8 +83,12 @@ impl Selection {
         left: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
-        let healthy: Vec<Instance> = rows.iter().filter_map(Instance::of).collect();
-        let out: Vec<_> = rows.iter().filter_map(Instance::critical).collect();
+        let ignores_checks = mass_failure(rows).is_some();
+        let (kept, checked): (Vec<_>, Vec<_>) =
+            rows.iter().partition(|row| ignores_checks && !is_in_maintenance(row));
+        let healthy = checked.iter().copied().filter_map(Instance::of);
+        let healthy = Vec::from_iter(healthy.chain(kept.into_iter().map(Instance::of_any)));
+        let out = Vec::from_iter(checked.into_iter().filter_map(Instance::critical));
         let until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !healthy.is_empty() || now >= until {
             return self.update_all(healthy, out, now);
@@ -261,6 +266,17 @@ impl Selection {
             _ => group.from(request.random, is_last_resort),
         })
     }
+}
+
+fn mass_failure(rows: &[CheckServiceNode]) -> Option<MassFailure> {
+    MassFailure::of(rows.iter().filter(|row| !is_in_maintenance(row)).map(|row| {
+        let threshold = row.service.meta.as_ref().and_then(|meta| meta.get(PANIC_THRESHOLD));
+        (row.checks.iter().all(|it| it.status != STATUS_CRITICAL), threshold.map(String::as_str))
+    }))
+}
+
+fn is_in_maintenance(row: &CheckServiceNode) -> bool {
+    row.checks.iter().any(|check| is_maintenance(&check.check_id))
 }
 
 /// How long an instance gets requests while its agent is away: a machine may restart meanwhile.

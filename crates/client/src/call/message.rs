@@ -148,4 +148,6 @@ pub struct Meta {
     pub last_contact_ms: u64,
     /// The answer lacks rows that the token may not read.
     pub filtered_by_acl: bool,
+    /// For the datacenter `*`: those that are missing from the answer.
+    pub unanswered_datacenters: Vec<String>,
 }

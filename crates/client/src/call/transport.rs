@@ -10,6 +10,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AG
 use hyper::{Request, Response};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
+use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 
 use super::message::{Call, Meta, Reply};
 use crate::config::{Config, Endpoint, Timeouts, Token, TokenFile};
@@ -201,5 +202,8 @@ fn meta(headers: &HeaderMap) -> Meta {
         known_leader: text("X-Consul-KnownLeader") == Some("true"),
         last_contact_ms: number("X-Consul-LastContact"),
         filtered_by_acl: text("X-Consul-Results-Filtered-By-ACLs") == Some("true"),
+        unanswered_datacenters: text(UNANSWERED_HEADER)
+            .map(|names| names.split(',').map(str::to_owned).collect())
+            .unwrap_or_default(),
     }
 }

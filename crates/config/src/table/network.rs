@@ -11,6 +11,8 @@ settings! { NodeConfig "The identity of the node."
     datacenter "datacenter" Text "dc1" flag("datacenter") : "datacenter the node is in";
     primary_datacenter "primary_datacenter" Text ""
         : "datacenter that holds ACLs, intentions and the root CA";
+    kv_replication "kv_replication" Map "" reload
+        : "prefixes of keys that servers copy, each with its source datacenter";
     region "locality.region" Text "" : "region the node is in";
     zone "locality.zone" Text "" : "zone of the region the node is in";
     tagged_addresses "tagged_addresses" Map "" : "additional addresses of the node by name";

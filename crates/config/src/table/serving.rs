@@ -13,6 +13,8 @@ settings! { DnsConfig "How DNS answers."
     service_ttl "dns_config.service_ttl" Durations "" reload
         : "TTL of answers about services by name; * for all";
     only_passing "dns_config.only_passing" Bool "false" reload : "leave out services with warnings";
+    prefers_zone "dns_config.prefer_zone" Bool "false" reload
+        : "answer with the instances in the caller's zone or region, if there are any";
     udp_answers_max "dns_config.udp_answer_limit" Count "3" reload
         : "maximum number of records in a UDP response";
     a_records_max "dns_config.a_record_limit" Count "0" reload

@@ -139,6 +139,14 @@ impl Api {
         Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
     }
 
+    /// This agent's datacenter first, and then the nearest.
+    pub(crate) async fn datacenter_names(&self) -> Vec<String> {
+        match &self.membership.federation {
+            Some(federation) => federation.names().await,
+            None => vec![self.config.node.datacenter.clone()],
+        }
+    }
+
     /// Sends a query to the cluster, with these options.
     ///
     /// # Errors
@@ -172,12 +180,15 @@ impl Api {
 
     /// Refuses an answer whose filter would take too long, and applies `translate_wan_addrs`.
     fn checked(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
-        let translates = self.membership.is_remote && self.config.node.uses_wan_addresses;
         match &shared.answer().body {
             Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
-            _ if translates => Ok(shared.with_wan_addresses()),
+            _ if self.translates_addresses() => Ok(shared.with_wan_addresses()),
             _ => Ok(shared),
         }
+    }
+
+    pub(crate) fn translates_addresses(&self) -> bool {
+        self.membership.is_remote && self.config.node.uses_wan_addresses
     }
 
     /// Makes an answer of about so many bytes. If it is long, this reserves its memory first, and

@@ -1,5 +1,6 @@
 //! Finds the route of a request, and applies the rules that all routes share.
 
+mod all_datacenters;
 mod audit;
 pub(crate) mod guards;
 pub mod handle;
@@ -14,6 +15,7 @@ use std::time::Instant;
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 use tribune_api::messages;
+use tribune_api::operator::datacenter::ALL_DATACENTERS;
 use tribune_runtime::cluster::Pending;
 use tribune_state::acl::Denial;
 
@@ -123,6 +125,10 @@ async fn answer_route(
     let service = measure.names_service(number).then(|| call.rest_text());
     let mut reply = match guards::action(api, route, path, &mut call) {
         Ok(action) => match remote::datacenter(api, route, &call) {
+            Some(name) if name == ALL_DATACENTERS => {
+                explained(api, Box::pin(all_datacenters::read(api, route, action, call)).await)
+                    .await
+            }
             Some(name) => Box::pin(run_remote(api, &name, route, action, call)).await,
             None => explained(api, run(api, route, action, call).await).await,
         },

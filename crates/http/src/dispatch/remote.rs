@@ -22,6 +22,7 @@ pub(super) async fn prepare(api: &Api, route: &Route) -> Result<(), HttpError> {
 /// The starts of the routes that need nothing but the servers.
 const PASSED_ON: &[&str] = &[
     "/v1/acl/",
+    "/v1/agent/why/",
     "/v1/catalog/",
     "/v1/connect/ca/roots",
     "/v1/coordinate/",
@@ -49,6 +50,7 @@ const AT_HOME: &[&str] = &[
     "/v1/coordinate/datacenters",
     "/v1/list/known-services",
     "/v1/operator/certificates",
+    "/v1/operator/datacenters",
     "/v1/operator/keyring",
     "/v1/status/connection",
 ];

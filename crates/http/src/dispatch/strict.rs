@@ -27,7 +27,7 @@ const COMMON: [&str; 14] = [
 /// Some clients send the options of a write or a read with a delete too. None of them narrows it.
 const IGNORED_BY_DELETE: [&str; 6] = ["flags", "keys", "index", "acquire", "release", "raw"];
 /// The routes that Consul does not have start with one of these.
-const OWN_ROUTES: [&str; 12] = [
+const OWN_ROUTES: [&str; 13] = [
     "/v1/kv-",
     "/v1/dry-run/",
     "/v1/snapshot/",
@@ -40,6 +40,7 @@ const OWN_ROUTES: [&str; 12] = [
     "/v1/acl/explain",
     "/v1/acl/who-can",
     "/v1/operator/backup",
+    "/v1/operator/datacenter",
 ];
 /// On Consul's routes, only the presence of these counts.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
@@ -83,7 +84,7 @@ pub(crate) fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         ("/node/deregister/" | "/node/drain/" | "/node/maintenance/", _) => {
             &["name", "service-id", "enable", "reason"]
         }
-        ("/operator/certificates/rotate", _) => &[],
+        ("/operator/certificates/rotate" | "/operator/datacenter/", _) => &[],
         _ => return Ok(()),
     };
     refuse_unknown(call, known, if route == "/kv/" { &IGNORED_BY_DELETE } else { &[] })

@@ -186,8 +186,11 @@ impl Cluster for ClientAgent {
             let kind = match call {
                 ServerCall::Datacenters
                 | ServerCall::Replication
-                | ServerCall::Execute(_, Consistency::Stale) => RequestKind::Stale,
-                ServerCall::SendEvent { .. } => RequestKind::Once,
+                | ServerCall::Report
+                | ServerCall::WhyDatacenter(_)
+                | ServerCall::Execute(_, Consistency::Stale)
+                | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
+                ServerCall::SendEvent { .. } | ServerCall::RemoveDatacenter(_) => RequestKind::Once,
                 _ => RequestKind::Read,
             };
             self.link.check_rate(call != ServerCall::Datacenters)?;

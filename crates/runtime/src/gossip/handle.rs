@@ -1,7 +1,7 @@
 //! What the parts of an agent that do not own a pool can do with it.
 
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tribune_gossip::{Input, Members, NodeName, UserEvent};
+use tribune_gossip::{Input, Member, Members, NodeName, UserEvent};
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
 use tribune_state::coordinate::Coordinate;
 
@@ -15,6 +15,7 @@ pub struct PoolHandle {
     pub(super) requests: mpsc::Sender<Request>,
     pub(super) members: watch::Receiver<Members>,
     pub(super) events: broadcast::Sender<UserEvent>,
+    pub(super) join_failure: watch::Sender<Option<(String, String)>>,
 }
 
 impl PoolHandle {
@@ -28,6 +29,22 @@ impl PoolHandle {
     pub(crate) async fn datacenters(&self) -> Vec<Datacenter> {
         let coordinates = self.send(|answer| Request::Coordinates(true, answer)).await;
         Datacenter::all(&self.members.borrow(), &coordinates.unwrap_or_default(), &self.name)
+    }
+
+    /// For the same pool: the servers of one datacenter, also those that have left.
+    pub(crate) fn members_in(&self, datacenter: &str) -> Vec<Member> {
+        let is_in = |it: &&Member| it.tags.get("dc") == Some(datacenter);
+        self.members.borrow().values().filter(is_in).cloned().collect()
+    }
+
+    /// The last agent that could not be joined, and why.
+    pub fn join_failure(&self) -> Option<(String, String)> {
+        self.join_failure.borrow().clone()
+    }
+
+    pub(crate) async fn force_leave(&self, name: &str, prune: bool) -> Option<()> {
+        let input = Input::ForceLeave { name: name.to_owned(), prune };
+        self.send(|answer| Request::Step(input, answer)).await
     }
 
     /// Sends an event to all agents, this one too.

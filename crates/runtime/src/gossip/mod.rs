@@ -19,7 +19,6 @@ pub(crate) mod tests;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use tokio::net::lookup_host;
@@ -46,8 +45,6 @@ pub struct Gossip {
     pub keys: PoolKeys,
     pub handle: PoolHandle,
     port: u16,
-    /// The last agent that could not be joined, and why.
-    join_failure: Mutex<Option<(String, String)>>,
     name_holder: watch::Receiver<Option<SocketAddr>>,
     knows_pool: watch::Sender<bool>,
     stop: Option<DropGuard>,
@@ -142,12 +139,11 @@ impl Gossip {
             runtime.shutdown_background();
         })?;
         let (stop, thread) = (Some(stop.drop_guard()), Some(thread));
-        let join_failure = Mutex::default();
+        let join_failure = watch::Sender::default();
         Ok(Gossip {
             keys,
-            handle: PoolHandle { name, requests, members, events },
+            handle: PoolHandle { name, requests, members, events, join_failure },
             port,
-            join_failure,
             name_holder,
             knows_pool,
             stop,
@@ -198,15 +194,9 @@ impl Gossip {
         let mut result = self.send(|answer| Request::Join(addresses, answer)).await?;
         result.failures.splice(..0, failures);
         if let Some(failure) = result.failures.first() {
-            *self.join_failure.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(failure.clone());
+            self.handle.join_failure.send_replace(Some(failure.clone()));
         }
         Ok(result)
-    }
-
-    /// The last agent that could not be joined, and why.
-    pub fn join_failure(&self) -> Option<(String, String)> {
-        self.join_failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Leaves the pool: the others see this agent as left, not as failed. It takes a few seconds.
@@ -227,9 +217,7 @@ impl Gossip {
         if !self.handle.members.borrow().contains_key(name) {
             return Ok(false);
         }
-        let input = Input::ForceLeave { name: name.to_owned(), prune };
-        self.send(|answer| Request::Step(input, answer)).await?;
-        Ok(true)
+        self.handle.force_leave(name, prune).await.map(|()| true).ok_or(Stopped)
     }
 
     /// Sends an event to all other agents, of at most [`EVENT_BYTES_MAX`], and returns its time.

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::agent_message::{self, Greeting, Hop, Welcome};
+use super::agent_message::{self, AgentRequest, AgentWork, AnswerHead, Greeting, Hop, Welcome};
 use super::{OpenConnection, PortAccess, Stream, frame};
+use crate::clock::whole_ms;
 use crate::entropy::random_bytes;
 
 /// The time in which a server must accept a connection and introduce itself.
@@ -38,6 +39,20 @@ pub(crate) async fn greet(
     frame::write_frame(stream, &first).await?;
     let welcome = frame::read_frame(stream).await?;
     Ok(agent_message::decode::<Welcome>(&welcome).map_err(io::Error::other)?.refusal)
+}
+
+/// Sends one request on a new connection. Returns the head and the content of a short answer.
+pub(crate) async fn ask_once(
+    stream: &mut Stream,
+    work: &AgentWork,
+    remaining: Duration,
+) -> io::Result<(AnswerHead, Vec<u8>)> {
+    let (work, remaining_ms) = (agent_message::encode(work).into(), whole_ms(remaining));
+    let request = AgentRequest { number: 0, answered: 0, remaining_ms, work };
+    frame::write_frame(stream, &agent_message::encode(&request)).await?;
+    let answer = frame::read_frame(stream).await?;
+    let (head, content) = agent_message::decode_begin(&answer).map_err(io::Error::other)?;
+    Ok((head, content.to_vec()))
 }
 
 /// The delays between attempts to reach an address.

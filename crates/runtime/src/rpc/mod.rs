@@ -33,11 +33,11 @@ use tribune_storage::Disk;
 
 pub use self::access::PortAccess;
 pub(crate) use self::access::{
-    CERTIFICATES, CLIENT_AGENTS, OpenConnection, ReportedAddresses, Session,
+    CERTIFICATES, CLIENT_AGENTS, OpenConnection, OtherKey, ReportedAddresses, Session,
 };
 #[cfg(test)]
 pub(crate) use self::access::{PROTOCOL, tests::access_with_old};
-pub(crate) use self::dial::greet;
+pub(crate) use self::dial::{ask_once, greet};
 use self::inbox::{Inbox, MESSAGE_FIXED_BYTES};
 use self::listen::ServerPort;
 pub(crate) use self::listen::{ClientConnection, FirstMessage};

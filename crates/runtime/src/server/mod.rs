@@ -7,6 +7,7 @@ mod access;
 mod calls;
 mod client_agents;
 mod data_dir;
+pub mod datacenters;
 mod disk_thread;
 mod exports;
 mod failure;

@@ -6,7 +6,7 @@
 //! The log is always committed: the other worlds test consensus.
 
 mod log;
-mod model;
+pub(crate) mod model;
 mod node;
 mod operator;
 mod past;

@@ -5,6 +5,7 @@
 //! Invariant: an instance is left out if and only if there is a reason for that consumer.
 
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
 use tribune_api::why::Reason;
 
 use super::query::Instance;
@@ -39,6 +40,23 @@ impl Consumer {
         let checks = instance.checks.iter().filter(|row| self.excludes(&row.status));
         missing.chain(checks.map(|row| reason(row))).collect()
     }
+
+    /// Some if DNS keeps all of these instances that are not in maintenance, despite their checks.
+    pub fn mass_failure<'a>(self, all: impl Iterator<Item = &'a Instance>) -> Option<MassFailure> {
+        MassFailure::of(all.filter(|it| !is_in_maintenance(it)).map(|it| {
+            let is_healthy = !it.checks.iter().any(|check| self.excludes(&check.status));
+            (is_healthy, panic_threshold(&it.service))
+        }))
+    }
+}
+
+pub fn is_in_maintenance(instance: &Instance) -> bool {
+    instance.checks.iter().any(|check| is_maintenance(check.id.as_str()))
+}
+
+/// The threshold in the metadata of an instance, as it was registered.
+pub fn panic_threshold(service: &ServiceRow) -> Option<&str> {
+    service.meta.as_ref()?.get(PANIC_THRESHOLD)
 }
 
 fn reason(check: &CheckRow) -> Reason {

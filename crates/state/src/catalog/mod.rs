@@ -21,7 +21,7 @@ mod write;
 
 pub use self::api::{agent_service, service_node};
 pub use self::built_in::{SERF_HEALTH, SERVER_SERVICE, serf_health};
-pub use self::eligibility::{Consumer, has_tag};
+pub use self::eligibility::{Consumer, has_tag, is_in_maintenance, panic_threshold};
 pub(crate) use self::node::{put_node, remove_node};
 pub use self::query::{
     Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,
@@ -33,7 +33,7 @@ pub use self::rows::{
 };
 pub use self::status_changes::StatusChanges;
 pub use self::virtual_address::VIRTUAL_TAG;
-pub use self::wan_addresses::{translate_body, translate_instance, wan_address};
+pub use self::wan_addresses::{translate_body, translate_instance, translate_row, wan_address};
 pub(crate) use self::watch_indexes::TableIndexes;
 pub use self::write::{CatalogCommand, Deregister, Register, refuse_strange_checks};
 pub(crate) use self::write::{

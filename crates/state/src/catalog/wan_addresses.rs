@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::query::{CatalogBody, Instance};
 use super::rows::{NodeRow, ServiceRow};
+use crate::feed::Row;
 
 const WAN: &str = "wan";
 
@@ -32,6 +33,15 @@ pub fn translate_body(body: &mut CatalogBody) {
 /// Replaces the addresses of an instance and its node, if they have one for other datacenters.
 pub fn translate_instance(instance: &mut Instance) {
     translate(&mut instance.node, [&mut instance.service]);
+}
+
+/// The same for a row of the feed.
+pub fn translate_row(row: &mut Row) {
+    match row {
+        Row::Instance(instance) => translate_instance(Arc::make_mut(instance)),
+        Row::Node(node) => translate(node, []),
+        Row::Key(_) | Row::Check(_) => {}
+    }
 }
 
 /// The address of a node for other datacenters, if it has one.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::duration::GoDuration;
-pub use tribune_api::prepared_query::{QueryFailover, ServiceQuery};
+pub use tribune_api::prepared_query::ServiceQuery;
 
 use crate::catalog::{CheckRow, Consumer, Instance, has_tag};
 use crate::coordinate::{CoordinateTables, sort_near};
-use crate::ids::{NodeName, is_same_datacenter};
+use crate::ids::{Index, NodeName, is_same_datacenter};
 use crate::shared_strings::TextMap;
 
 /// A request to run a prepared query.
@@ -50,6 +50,24 @@ pub struct Execution {
     pub last_contact_ms: Option<u64>,
 }
 
+/// A service in a datacenter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryTarget {
+    pub datacenter: String,
+    pub service: String,
+}
+
+/// What the result of a prepared query depends on. It stays until one of these indexes moves.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Dependencies {
+    /// The index of all definitions.
+    pub definitions: Index,
+    /// Each place that was asked, with its index; none if it has not answered.
+    pub targets: Vec<(QueryTarget, Option<Index>)>,
+    /// True if they were asked for mesh endpoints.
+    pub connect: bool,
+}
+
 impl Execution {
     /// How long resolvers may cache it, if the query says so.
     pub fn ttl(&self) -> Option<Duration> {
@@ -85,15 +103,23 @@ pub fn sort_from(coordinates: &CoordinateTables, node: &NodeName, instances: &mu
     instances.sort_by_cached_key(|instance| instance.node.node.folded() != node);
 }
 
-/// The datacenters to ask in turn. `others` are all except the query's own, the nearest first.
-pub fn failover_order<'a>(failover: &QueryFailover, others: &[&'a str]) -> Vec<&'a str> {
-    let nearest = usize::try_from(failover.nearest_n).unwrap_or(0);
-    let mut order = Vec::from_iter(others.iter().copied().take(nearest));
-    let targets = failover.targets.iter().flatten().map(|target| &target.datacenter);
-    for name in failover.datacenters.iter().flatten().chain(targets) {
-        let known = others.iter().copied().find(|known| is_same_datacenter(known, name));
-        let new = known.filter(|known| !order.contains(known));
+/// The places to ask in turn after the query's own. `others` are all datacenters except `home`, the
+/// nearest first.
+pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<QueryTarget> {
+    let failover = &query.failover;
+    let nearest = others.iter().copied().take(usize::try_from(failover.nearest_n).unwrap_or(0));
+    let listed = failover.datacenters.iter().flatten().map(String::as_str);
+    let targets = failover.targets.iter().flatten().map(|it| (&*it.datacenter, &*it.service));
+    let mut order = vec![QueryTarget { datacenter: home.into(), service: query.service.clone() }];
+    for (name, service) in nearest.chain(listed).map(|name| (name, "")).chain(targets) {
+        let name = if name.is_empty() { home } else { name };
+        let mut known = others.iter().copied().chain([home]);
+        let target = known.find(|known| is_same_datacenter(known, name)).map(|name| QueryTarget {
+            datacenter: name.to_owned(),
+            service: if service.is_empty() { &query.service } else { service }.to_owned(),
+        });
+        let new = target.filter(|target| !order.contains(target));
         order.extend(new);
     }
-    order
+    order.split_off(1)
 }

@@ -118,9 +118,15 @@ fn failover_asks_the_nearest_and_then_the_listed_datacenters_once() {
         (json!({ "NearestN": 9 }), &["a", "b", "c"]),
         (json!({ "NearestN": 1, "Datacenters": ["C", "a", "x", "c"] }), &["a", "c"]),
         (json!({ "Targets": [{ "Datacenter": "b" }, { "Datacenter": "a" }] }), &["b", "a"]),
+        (
+            json!({ "Targets": [{}, { "Service": "old-" }, { "Datacenter": "home" }] }),
+            &["old-home"],
+        ),
+        (json!({ "Targets": [{ "Service": "old-", "Datacenter": "a" }] }), &["old-a"]),
     ] {
-        let failover = serde_json::from_value(failover).unwrap();
-        assert_eq!(failover_order(&failover, &["a", "b", "c"]), expected);
+        let query = serde_json::from_value(json!({ "Failover": failover })).unwrap();
+        let order = failover_order(&query, "home", &["a", "b", "c"]).into_iter();
+        assert_eq!(Vec::from_iter(order.map(|it| it.service + &it.datacenter)), expected);
     }
 }
 

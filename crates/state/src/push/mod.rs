@@ -4,7 +4,9 @@
 //! far get them. The last step writes the keys. The leader decides when a step has passed.
 //! Invariant: a push writes all of its keys or none.
 
+pub mod copies;
 pub(crate) mod errors;
+mod parts;
 mod progress;
 mod read;
 mod rows;
@@ -17,6 +19,7 @@ mod write;
 pub use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
 
 pub use self::errors::STOPPED_BY_HAND;
+pub use self::parts::commands;
 pub use self::progress::{Follower, Goal, HeldReport, NodeReport, progress};
 pub(crate) use self::read::answer;
 pub use self::read::{NodeSteps, OriginProof, PushBody, PushQuery};

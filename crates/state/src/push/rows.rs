@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+use tribune_api::service::panic_threshold::is_maintenance;
 
 use super::progress::Follower;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
@@ -160,10 +160,7 @@ pub(super) fn critical_checks(
     catalog: &CatalogTables,
 ) -> impl Iterator<Item = (&NodeName, &CheckId)> {
     let critical = catalog.failing_checks().filter(|(_, check)| {
-        let id = check.id.as_str();
-        check.status == CheckStatus::Critical
-            && id != NODE_MAINTENANCE_CHECK
-            && !id.starts_with(SERVICE_MAINTENANCE_CHECK)
+        check.status == CheckStatus::Critical && !is_maintenance(check.id.as_str())
     });
     critical.map(|(node, check)| (node, &check.id))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribune_client::api::catalog::{Node, ServiceNode};
-use tribune_client::{Client, Error, Read};
+use tribune_client::{Client, Error, Meta, Read};
 
 use super::base::output::{columns, table};
 use super::base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -58,6 +58,7 @@ instance of the service.
 
     $ {program} catalog nodes -near=_agent
     $ {program} catalog nodes -service=web -detailed
+    $ {program} catalog nodes -service=web -datacenter='*'
 ",
     flags: &[
         Flag::bool("detailed", "Show addresses and metadata too."),
@@ -76,21 +77,29 @@ const ID_CHARS: usize = 8;
 fn nodes(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let client = console.client(flags)?;
-    let nodes = console.wait(find_nodes(&client, flags), "Error listing nodes")?;
+    let (nodes, meta) = console.wait(find_nodes(&client, flags), "Error listing nodes")?;
     if nodes.is_empty() {
         console.error("No nodes match the given query - try expanding your search.");
-        return Ok(());
+    } else {
+        console.print(&table(&rows(&nodes, flags.bool("detailed"))));
     }
-    console.print(&table(&rows(&nodes, flags.bool("detailed"))));
-    Ok(())
+    require_all_datacenters(&meta)
 }
 
-async fn find_nodes(client: &Client, flags: &Parsed) -> Result<Vec<Node>, Error> {
+/// A script must not take a partial list for the whole one.
+fn require_all_datacenters(meta: &Meta) -> Result<(), Failure> {
+    let missing = &meta.unanswered_datacenters;
+    let text = format!("These datacenters did not answer: {}", missing.join(", "));
+    if missing.is_empty() { Ok(()) } else { Err(Failure { code: 2, ..Failure::text(text) }) }
+}
+
+async fn find_nodes(client: &Client, flags: &Parsed) -> Result<(Vec<Node>, Meta), Error> {
     let service = flags.text_or("service", "");
     if service.is_empty() {
-        return read(client.catalog().nodes(), flags).await;
+        let found = read(client.catalog().nodes(), flags).answer().await?;
+        return Ok((found.value, found.meta));
     }
-    let found = read(client.catalog().service(service), flags).await?;
+    let found = read(client.catalog().service(service), flags).answer().await?;
     let node = |instance: ServiceNode| Node {
         id: instance.id,
         node: instance.node,
@@ -101,7 +110,7 @@ async fn find_nodes(client: &Client, flags: &Parsed) -> Result<Vec<Node>, Error>
         ..Node::default()
     };
     // Scripts count the rows: a node with two instances has two.
-    Ok(found.into_iter().map(node).collect())
+    Ok((found.value.into_iter().map(node).collect(), found.meta))
 }
 
 fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
@@ -156,10 +165,10 @@ A filter sees instances with their nodes (ServiceTags, NodeMeta, ...); with
 fn services(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let client = console.client(flags)?;
-    let services = console.wait(find_services(&client, flags), "Error listing services")?;
+    let (services, meta) = console.wait(find_services(&client, flags), "Error listing services")?;
     if services.is_empty() {
         console.error("No services match the given query - try expanding your search.");
-        return Ok(());
+        return require_all_datacenters(&meta);
     }
     let rows: Vec<Vec<String>> = services
         .into_iter()
@@ -170,7 +179,7 @@ fn services(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .collect();
     // As in Consul, the last line has no blanks at its end.
     console.print(&format!("{}\n", columns(&rows, TAGS_GAP).trim_end()));
-    Ok(())
+    require_all_datacenters(&meta)
 }
 
 /// The blanks before the tags, observed with Consul 1.8.7.
@@ -194,11 +203,12 @@ fn is_id(text: &str) -> bool {
 async fn find_services(
     client: &Client,
     flags: &Parsed,
-) -> Result<BTreeMap<String, Vec<String>>, Error> {
+) -> Result<(BTreeMap<String, Vec<String>>, Meta), Error> {
     let node = flags.text_or("node", "");
-    let mut services: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let (mut services, mut meta) = <(BTreeMap<String, Vec<String>>, Meta)>::default();
     if node.is_empty() {
-        services = read(client.catalog().services(), flags).await?;
+        let found = read(client.catalog().services(), flags).answer().await?;
+        (services, meta) = (found.value, found.meta);
     } else {
         let mut found = read(client.catalog().node(node), flags).await?;
         if found.node.is_none()
@@ -215,7 +225,7 @@ async fn find_services(
         tags.sort();
         tags.dedup();
     }
-    Ok(services)
+    Ok((services, meta))
 }
 
 #[cfg(test)]

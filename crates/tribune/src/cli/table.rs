@@ -95,6 +95,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     operator::autopilot::STATE,
     operator::backup::COMMAND,
     operator::certificates::COMMAND,
+    operator::datacenters::LIST,
     operator::feature::COMMAND,
     operator::feature::GET,
     operator::feature::LIST,
@@ -104,6 +105,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     operator::raft::REMOVE_PEER,
     operator::raft::TRANSFER_LEADER,
     operator::readmit::COMMAND,
+    operator::datacenters::REMOVE,
     operator::usage::COMMAND,
     operator::usage::INSTANCES,
     recover::COMMAND,
@@ -136,5 +138,6 @@ pub(crate) const COMMANDS: &[Command] = &[
     version::COMMAND,
     watch::COMMAND,
     why::COMMAND,
+    operator::datacenters::WHY,
     why::SERVICE,
 ];

@@ -24,6 +24,7 @@ the index from CONSUL_INDEX. The command exits when the program fails.
 
     $ {program} watch -type=key -key=web/motd
     $ {program} watch -type=service -service=web -passingonly=1 ./reload.sh
+    $ {program} watch -type=query -name=db ./reload.sh
     $ {program} watch -type=event -name=deploy -shell=false cat
 
 With -feed it prints all rows of some topics, and then each change, as one
@@ -37,7 +38,10 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
         Flag::text("filter", "Only rows for which this filter expression is true."),
         Flag::text("from", "The ID of an event, an index or now: where -feed begins."),
         Flag::text("key", "The key, for -type=key."),
-        Flag::text("name", "The event's name, for -type=event; all of them if absent."),
+        Flag::text(
+            "name",
+            "The prepared query for -type=query, or only this event for -type=event.",
+        ),
         Flag::text("passingonly", "true for instances that pass, for -type=service."),
         Flag::text("prefix", "The key prefix, for -type=keyprefix."),
         Flag::text("service", "The service, for -type=service and checks."),
@@ -47,7 +51,7 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
         Flag::list("tag", "A tag that instances must have; may be repeated."),
         Flag::text(
             "type",
-            "What to watch: key, keyprefix, services, nodes, service, checks, event, \
+            "What to watch: key, keyprefix, services, nodes, service, checks, event, query, \
              agent_service, connect_roots or connect_leaf.",
         ),
         Flag::text("values", "new, both or hash: which values a -feed event includes."),

@@ -13,11 +13,12 @@ use super::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COMMAND: Command = Command {
     name: "why",
-    synopsis: "Explains why clients do or do not find a service",
+    synopsis: "Explains why clients do or do not find a service or datacenter",
     help: "
 Explains the answers of the agent.
 
     $ {program} why service web
+    $ {program} why datacenter west
 ",
     ..Command::PARENT
 };

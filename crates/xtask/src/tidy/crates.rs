@@ -167,7 +167,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("state", &["api"]),
     ("archive", &["state", "api"]),
     ("agent-core", &["state", "storage", "api"]),
-    ("runtime", &["replica", "agent-core", "gossip", "state", "storage", "client"]),
+    ("runtime", &["replica", "agent-core", "gossip", "state", "storage", "client", "api"]),
     ("balancer", &["api"]),
     ("watch", &["program", "client", "api"]),
     ("sync", &["watch", "program", "client", "agent-core", "state", "api"]),

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_access::missing;
+use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
 use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
 use tribune_api::{messages, suggestions};
 use tribune_dns::names;
@@ -13,7 +14,9 @@ use tribune_dns::names::NameProblem;
 use tribune_runtime::Local;
 use tribune_runtime::cluster::Read;
 use tribune_state::acl::{Resource, Rights};
-use tribune_state::catalog::{CheckRow, CheckStatus, Consumer, Instance, NodeRow, ServiceRead};
+use tribune_state::catalog::{
+    CheckRow, CheckStatus, Consumer, Instance, NodeRow, ServiceRead, has_tag, panic_threshold,
+};
 use tribune_state::{ServiceName, query};
 
 use super::local::check_bytes;
@@ -45,6 +48,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let dns_only_passing = api.config.dns.only_passing;
     let mut instances: Vec<WhyInstance> =
         found.iter().map(|entry| instance(entry, &tags, dns_only_passing)).collect();
+    apply_panic_threshold(&all, &tags, dns_only_passing, &mut instances);
     // The permissions may have changed during a wait.
     let rights = access::rights(&api, &call.caller).await?;
     let local = api.local.as_ref().filter(|_| rights.allows(Resource::Node.read(own_node)));
@@ -63,6 +67,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut balancers = api.monitoring.load_balancers.status();
     balancers.retain(|balanced| {
         rights.allows(Resource::Agent.read(own_node))
+            && !api.membership.is_remote
             && balanced.service.eq_ignore_ascii_case(&name)
     });
     if total.is_some() {
@@ -105,6 +110,10 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
         WhyEligibility { r#in: reasons.is_empty(), reasons, notes: Vec::new() }
     };
     let (node, service) = (&instance.node, &instance.service);
+    let mut dns = outcome(Consumer::Dns { only_passing });
+    if let Some(text) = panic_threshold(service).filter(|text| percentage(text).is_none()) {
+        dns.notes.push(format!("its {PANIC_THRESHOLD} {text:?} is not a number from 0 to 100"));
+    }
     let address = if service.address.is_empty() { &node.address } else { &service.address };
     let all_pass = instance.checks.iter().all(|check| check.status == CheckStatus::Passing);
     WhyInstance {
@@ -115,8 +124,27 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
         tags: service.tags.as_deref().unwrap_or_default().to_vec(),
         weight: if all_pass { service.weights.passing } else { service.weights.warning },
         passing: outcome(Consumer::Passing),
-        dns: outcome(Consumer::Dns { only_passing }),
+        dns,
         checks: instance.checks.iter().map(|row| check(row)).collect(),
+    }
+}
+
+/// While too few instances are healthy, DNS keeps those that only their checks would exclude.
+fn apply_panic_threshold(
+    all: &[Instance],
+    tags: &[String],
+    only_passing: bool,
+    shown: &mut [WhyInstance],
+) {
+    let tagged = all.iter().filter(|it| tags.iter().all(|tag| has_tag(&it.service, tag)));
+    let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else { return };
+    let is_check =
+        |reason: &Reason| matches!(reason, Reason::NodeCheck { .. } | Reason::ServiceCheck { .. });
+    for WhyInstance { dns, .. } in shown {
+        if !dns.r#in && dns.reasons.iter().all(is_check) {
+            (dns.r#in, dns.reasons) = (true, Vec::new());
+            dns.notes.push(format!("only because its checks are ignored: {failure}"));
+        }
     }
 }
 

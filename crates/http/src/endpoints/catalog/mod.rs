@@ -54,9 +54,7 @@ pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         true => api.caches.reads.note(&"datacenters", revalidates),
         false => Cached::No,
     };
-    let (own, all) = (&api.config.node.datacenter, api.membership.datacenters().await);
-    let others = all.iter().filter(|it| !it.is_named(own)).map(|it| &it.name);
-    let names = Vec::from_iter([own].into_iter().chain(others));
+    let names = api.datacenter_names().await;
     Ok(cached.put(Reply::json(&names, api.layout(&call.params)), 0))
 }
 

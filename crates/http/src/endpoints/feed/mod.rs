@@ -16,6 +16,7 @@ use tribune_runtime::cluster::Read;
 use tribune_runtime::feed::{self, BOOKMARK_INTERVAL, FeedReader};
 use tribune_runtime::shared::Rows;
 use tribune_state::Caller;
+use tribune_state::catalog::translate_row;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Position, Row};
 
 use self::request::{FeedRequest, Filters, Start, Values};
@@ -130,7 +131,8 @@ impl Feed {
 
     async fn begin(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
         let (bytes, values) = (shared.rows().map(Row::bytes).sum::<usize>(), self.values);
-        if self.filters.is_none() && shared.snapshot.is_none() && bytes <= SHARED_BYTES_MAX {
+        let (translates, is_short) = (self.api.translates_addresses(), bytes <= SHARED_BYTES_MAX);
+        if self.filters.is_none() && shared.snapshot.is_none() && is_short && !translates {
             let all = |_: &_| {
                 let (mut all, mut next) = (Vec::new(), 0);
                 while next < events::count(&shared) {
@@ -145,13 +147,18 @@ impl Feed {
         }
         let bytes = bytes.min(COUNTED_BYTES_MAX);
         let mut memory = self.api.budgets.reserve_answer(&self.transfer, bytes).await?;
-        let batch = match self.filters.clone() {
+        let mut batch = match self.filters.clone() {
             None => Batch::clone(&shared),
             Some(filters) => {
                 let work = async move { events::filtered(&shared, &filters) };
                 self.api.long_work.run(work).await??
             }
         };
+        if translates {
+            let changed = batch.changes.iter_mut().flat_map(|it| [&mut it.before, &mut it.after]);
+            let listed = batch.snapshot.iter_mut().flat_map(|(_, rows)| rows);
+            changed.flatten().chain(listed).for_each(translate_row);
+        }
         memory.iter_mut().for_each(|memory| memory.server_is_done(bytes));
         self.sending = Some(Sending::Parts { batch: Box::new(batch), next: 0, _memory: memory });
         Ok(())

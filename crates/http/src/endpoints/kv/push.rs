@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hyper::StatusCode;
-use tribune_api::push::{self as wire, KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, RolloutState};
+use tribune_api::push::{
+    self as wire, KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, RolloutState, Written,
+};
 use tribune_api::time::GoTime;
 use tribune_runtime::cluster::{Read, Write};
 use tribune_runtime::entropy::random_u64;
 use tribune_state::catalog::{Catalog, CatalogQuery};
-use tribune_state::codec::encoded_bytes;
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::history::Trial;
 use tribune_state::kv::KvRow;
 use tribune_state::push::{
-    Edit, End, Follower, Plan, PushCommand, Rollout, STOPPED_BY_HAND, check_edits,
+    self, Edit, End, Follower, Plan, PushCommand, Rollout, STOPPED_BY_HAND, check_edits,
 };
 use tribune_state::query::TypedQuery;
 use tribune_state::{Command, Index, Key, NodeName, Query, Tenancy, query};
@@ -28,8 +29,6 @@ use crate::{Api, Call, HttpError, Reply, json_body, options};
 
 /// The values in base64, and keys of 500 bytes.
 const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
-/// The bytes of one entry. Heartbeats and other writes pass between two of them.
-const PART_BYTES: usize = 512 << 10;
 /// Longer than the usual interval of a health check.
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
@@ -95,22 +94,11 @@ fn changing(prefix: &Key, edits: Vec<Edit>, rows: &[Arc<KvRow>]) -> Result<Vec<E
 pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let Push { prefix, edits, plan, cas, write } = Push::parse(&api, call).await?;
-    let (id, mut offset) = (random_u64(), 0);
-    let (mut part, mut bytes) = (Vec::new(), encoded_bytes(&plan));
-    for edit in edits.into_iter().map(Some).chain([None]) {
-        let more = edit.as_ref().map_or_else(|| encoded_bytes(&plan), encoded_bytes);
-        if bytes + more > PART_BYTES && !part.is_empty() {
-            let (edits, prefix) = (std::mem::take(&mut part), prefix.clone());
-            let next = offset + edits.len() as u64;
-            let command = Command::Push(PushCommand::Part { id, prefix, offset, edits });
-            own::propose(&api, command, &write).await?;
-            (offset, bytes) = (next, 0);
-        }
-        bytes += more;
-        part.extend(edit);
+    let mut written = Written::default();
+    for command in push::commands(random_u64(), prefix, edits, plan) {
+        written = own::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
     }
-    let finish = PushCommand::Finish { id, prefix, staged: offset, edits: part, plan };
-    Ok(Reply::json(&own::propose(&api, Command::Push(finish.with_cas(cas)), &write).await?, layout))
+    Ok(Reply::json(&written, layout))
 }
 
 /// Refuses what `/v1/kv/` would refuse, or could not read.

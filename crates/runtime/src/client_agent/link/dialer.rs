@@ -14,12 +14,11 @@ use tribune_state::{Caller, query};
 use uuid::Uuid;
 
 use super::lock;
-use crate::clock::whole_ms;
 use crate::cluster::{Cluster, Consistency};
-use crate::rpc::agent_message::{
-    self, AgentRead, AgentRequest, AgentWork, AnswerHead, Content, Greeting, Hop,
+use crate::rpc::agent_message::{self, AgentRead, AgentWork, Content, Greeting, Hop};
+use crate::rpc::{
+    CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, ask_once, frame, greet,
 };
-use crate::rpc::{CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, frame, greet};
 use crate::tls::built_in::CertificateRequest;
 
 /// The time in which a server must accept a connection and answer the introduction. Usually, the
@@ -176,16 +175,10 @@ async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
     let system = query::system();
     let query = encode_query(&system.query, &Caller::Anonymous);
     let read = AgentRead { query, consistency: Consistency::Stale, after: 0, seen_at: 0 };
-    let work = agent_message::encode(&AgentWork::Read(read)).into();
-    let remaining_ms = whole_ms(CONNECT_TIME_MAX);
-    let request = AgentRequest { number: 0, answered: 0, remaining_ms, work };
-    frame::write_frame(stream, &agent_message::encode(&request)).await?;
-    let content = frame::read_frame(stream).await?;
-    let (head, rows) =
-        agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
+    let (head, rows) = ask_once(stream, &AgentWork::Read(read), CONNECT_TIME_MAX).await?;
     if head.content != Content::Rows {
         return Ok(None);
     }
-    let answer = decode_answer(rows).map_err(io::Error::other)?;
+    let answer = decode_answer(&rows).map_err(io::Error::other)?;
     Ok((system.rows)(&answer.body).map(|system| system.cluster_id))
 }

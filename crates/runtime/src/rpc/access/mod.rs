@@ -73,6 +73,14 @@ pub struct PortAccess {
     snapshot_readers: Mutex<BTreeSet<u64>>,
 }
 
+/// The proof of the other end has failed.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "another agent has a different gossip key, or only one of the two has a key; set encrypt to \
+     the same key on all agents"
+)]
+pub(crate) struct OtherKey;
+
 /// The addresses that the log has named, with the reason and the time.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedAddresses(BTreeMap<(IpAddr, String), Instant>);
@@ -321,9 +329,8 @@ impl PortAccess {
         if claim.is_proven(&self.keyring.borrow(), proof) {
             return Ok(());
         }
-        let why = "another agent has a different gossip key, or only one of the two has a key; set \
-                   encrypt to the same key on all agents";
-        Err(self.report(address, REFUSAL, why))
+        self.report(address, REFUSAL, &OtherKey.to_string());
+        Err(io::Error::new(ErrorKind::PermissionDenied, OtherKey))
     }
 
     /// Logs a refusal, but not each time. Returns its error.
@@ -338,6 +345,11 @@ impl PortAccess {
     pub(super) fn needs_tls(&self) -> bool {
         let settings = &self.tls.borrow().settings;
         settings.verifies_incoming || settings.verifies_outgoing
+    }
+
+    /// True if this agent has a gossip key.
+    pub(crate) fn has_key(&self) -> bool {
+        !self.keyring.borrow().keys.is_empty()
     }
 
     pub(super) fn snapshot_readers(&self) -> MutexGuard<'_, BTreeSet<u64>> {

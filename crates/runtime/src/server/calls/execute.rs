@@ -2,7 +2,6 @@
 //!
 //! Invariant: a datacenter that does not answer delays a failover by [`NEXT_AFTER`] at most.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -11,14 +10,15 @@ use tokio::time::{Instant, timeout_at};
 use tribune_state::catalog::{CatalogBody, ServiceRead, translate_instance};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::prepared_query::execute::{
-    Execute, Execution, ServiceQuery, failover_order, selects, sort_from,
+    Dependencies, Execute, Execution, QueryTarget, ServiceQuery, failover_order, selects, sort_from,
 };
 use tribune_state::prepared_query::{PreparedError, PreparedRead, PreparedRow};
-use tribune_state::{Body, Caller, NodeName, Source, View, query};
+use tribune_state::{Body, Caller, Index, NodeName, Source, query};
 
-use crate::cluster::{Cluster, ClusterError, Read};
+use crate::cluster::{Cluster, ClusterError, Consistency, Read};
 use crate::entropy::random_u64;
-use crate::federation::{Federation, or_anonymous};
+use crate::federation::or_anonymous;
+use crate::server::datacenters::Home;
 
 /// After this time without an answer, the next datacenter is asked too. It is more than a round
 /// trip between any two continents.
@@ -26,37 +26,53 @@ const NEXT_AFTER: Duration = Duration::from_millis(800);
 /// The time for all other datacenters: DNS resolvers give up after five seconds.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The server that runs a query.
-pub(super) struct Home<'a> {
-    pub cluster: &'a dyn Cluster,
-    pub datacenter: &'a str,
-    /// For the coordinates.
-    pub view: View,
-    pub federation: Option<Arc<Federation>>,
+/// The order of instances that are equally near.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    Random,
+    /// That of the catalog, so that a watch sees only real changes.
+    Fixed,
 }
 
 pub(super) async fn execute(
-    home: &Home<'_>,
+    server: &Home<'_>,
     request: &Execute,
-    read: Read,
-) -> Result<Result<Execution, PreparedError>, ClusterError> {
-    let own = Read { caller: Caller::Server, source: Source::Agent, ..read.clone() };
-    let resolve = query::prepared(PreparedRead::Resolve(request.name.clone()));
-    let mut query = match &*home.cluster.read(resolve, own).await? {
+    (caller, consistency): (&Caller, Consistency),
+    order: Order,
+) -> Result<Result<(Execution, Dependencies), PreparedError>, ClusterError> {
+    let (home, datacenter) = (server.cluster, server.datacenter.to_owned());
+    let own = Read { consistency, source: Source::Agent, ..Read::of(&Caller::Server) };
+    let rows = home.read(query::prepared(PreparedRead::Resolve(request.name.clone())), own).await?;
+    let mut query = match &*rows {
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
         Err(why) => return Ok(Err(why.clone())),
     };
     query.service.connect |= request.connect;
-    let read = Read { caller: Caller::from(query.token.expose()).or(&read.caller), ..read };
-    let service = &query.service;
-    let mut found = instances(home.cluster, home.datacenter, service, read.clone()).await?;
-    if let Some(node) = near(home, request, service, &read).await? {
-        sort_from(home.view.coordinates(), &node, &mut found.instances);
+    let caller = Caller::from(query.token.expose()).or(caller);
+    let (service, read) =
+        (&query.service, Read { consistency, source: Source::Http, ..Read::of(&caller) });
+    let first = QueryTarget { datacenter, service: service.service.clone() };
+    let (mut found, index) = instances(home, &first, service, read.clone()).await?;
+    let mut dependencies = Dependencies {
+        definitions: rows.shared().answer().index,
+        targets: vec![(first, Some(index))],
+        connect: service.connect,
+    };
+    if found.instances.is_empty() {
+        found = fail_over(server, service, &read, found, &mut dependencies).await;
     }
-    if found.instances.is_empty()
-        && let Some(federation) = &home.federation
+    let mut random = random_u64();
+    if order == Order::Random {
+        found.instances.sort_by_cached_key(|_| {
+            // A step of Knuth's generator: a system call for each instance would be slow.
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            random
+        });
+    }
+    if found.datacenter == server.datacenter
+        && let Some(node) = near(server, request, service, &read).await?
     {
-        found = fail_over(federation, service, &read, found).await;
+        sort_from(server.view.coordinates(), &node, &mut found.instances);
     }
     if request.limit > 0 {
         found.instances.truncate(request.limit);
@@ -66,87 +82,89 @@ pub(super) async fn execute(
     {
         found.instances.iter_mut().for_each(translate_instance);
     }
-    let contact = home.cluster.contact();
+    let contact = home.contact();
     let last_contact_ms = contact.known_leader.then_some(contact.last_contact_ms);
-    let (service, dns_ttl) = (query.service.service, query.dns.ttl);
-    Ok(Ok(Execution { service, dns_ttl, last_contact_ms, ..found }))
+    Ok(Ok((Execution { dns_ttl: query.dns.ttl, last_contact_ms, ..found }, dependencies)))
 }
 
-/// The instances that a query selects in one datacenter, in random order.
+/// The instances that a query selects in one place, and their index.
 async fn instances(
     cluster: &dyn Cluster,
-    datacenter: &str,
+    target: &QueryTarget,
     query: &ServiceQuery,
     read: Read,
-) -> Result<Execution, ClusterError> {
-    let (service, connect) = (query.service.as_str().into(), query.connect);
+) -> Result<(Execution, Index), ClusterError> {
+    let (service, connect) = (target.service.as_str().into(), query.connect);
     let wanted = query::instances(ServiceRead { service, connect, ..ServiceRead::default() });
     let shared = cluster.ask(wanted.query.into(), read).await?;
     let Body::Catalog(CatalogBody::Instances(all)) = &shared.answer().body else {
         return Err(ClusterError::AnswerTooLong);
     };
-    let mut instances = Vec::from_iter(all.iter().filter(|it| selects(query, it)).cloned());
-    let mut random = random_u64();
-    instances.sort_by_cached_key(|_| {
-        // A step of Knuth's generator: a system call for each instance would be slow.
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        random
-    });
-    let (datacenter, is_filtered) = (datacenter.to_owned(), shared.answer().is_filtered);
-    Ok(Execution { instances, datacenter, is_filtered, ..Execution::default() })
+    let instances = Vec::from_iter(all.iter().filter(|it| selects(query, it)).cloned());
+    let (QueryTarget { datacenter, service }, is_filtered) =
+        (target.clone(), shared.answer().is_filtered);
+    let found = Execution { service, instances, datacenter, is_filtered, ..Execution::default() };
+    Ok((found, shared.answer().index))
 }
 
 /// The node from which distances count.
 async fn near(
-    home: &Home<'_>,
+    server: &Home<'_>,
     request: &Execute,
     query: &ServiceQuery,
     read: &Read,
 ) -> Result<Option<NodeName>, ClusterError> {
     let near = if request.near.is_empty() { &query.near } else { &request.near };
-    let is_here = is_same_datacenter(&request.agent_datacenter, home.datacenter);
+    let is_here = is_same_datacenter(&request.agent_datacenter, server.datacenter);
     Ok(match (near.as_str(), request.client) {
         ("", _) | ("_ip", None) => None,
         ("_agent", _) => is_here.then(|| request.agent.clone()),
         ("_ip", Some(address)) => {
-            let found = home.cluster.read(query::node_at(address), read.clone()).await?;
+            let found = server.cluster.read(query::node_at(address), read.clone()).await?;
             found.as_ref().map(|(node, _)| node.node.clone())
         }
         (node, _) => Some(node.into()),
     })
 }
 
-/// Asks other datacenters in turn, until one has instances. Without any, the result names the last
-/// datacenter that answered.
+/// Asks other places in turn, until one has instances. Without any, the result names the last one
+/// that answered.
 async fn fail_over(
-    federation: &Arc<Federation>,
+    server: &Home<'_>,
     query: &ServiceQuery,
     read: &Read,
     mut found: Execution,
+    dependencies: &mut Dependencies,
 ) -> Execution {
-    let all = federation.datacenters().await;
-    let others = all.iter().filter(|it| !it.is_named(&found.datacenter));
-    let order = failover_order(&query.failover, &Vec::from_iter(others.map(|it| &*it.name)));
-    let order = Vec::from_iter(order.into_iter().map(str::to_owned));
-    let ask = |name: String| async move {
-        let cluster = federation.cluster(&name).await?;
-        let ask = |caller| instances(&*cluster, &name, query, Read { caller, ..read.clone() });
+    let Some(federation) = &server.federation else { return found };
+    let names = federation.names().await;
+    let others = Vec::from_iter(names.iter().skip(1).map(String::as_str));
+    let order = failover_order(query, federation.home(), &others);
+    let ask = |target: QueryTarget| async move {
+        let cluster = federation.cluster(&target.datacenter).await?;
+        let ask = |caller| instances(&*cluster, &target, query, Read { caller, ..read.clone() });
         or_anonymous(&read.caller, ask).await
     };
     let (mut waiting, mut asked) = (order.into_iter(), FuturesUnordered::new());
-    let (until, mut failovers) = (Instant::now() + FAILOVER_TIME_MAX, 0);
+    let (until, targets) = (Instant::now() + FAILOVER_TIME_MAX, &mut dependencies.targets);
     while found.instances.is_empty() && Instant::now() < until {
-        if let Some(name) = waiting.next() {
-            asked.push(ask(name));
-            failovers += 1;
+        if let Some(target) = waiting.next() {
+            targets.push((target.clone(), None));
+            asked.push(ask(target));
         }
         let next_at = if waiting.len() == 0 { until } else { Instant::now() + NEXT_AFTER };
         match timeout_at(next_at.min(until), asked.next()).await {
-            Ok(Some(Ok(answer))) => found = answer,
+            Ok(Some(Ok((answer, index)))) => {
+                let is_it = |it: &QueryTarget| {
+                    (&it.datacenter, &it.service) == (&answer.datacenter, &answer.service)
+                };
+                targets.iter_mut().filter(|(it, _)| is_it(it)).for_each(|it| it.1 = Some(index));
+                found = answer;
+            }
             Ok(Some(Err(error))) => tracing::debug!(%error, "a failover skips a datacenter"),
             Ok(None) => break,
             Err(_) => {}
         }
     }
-    Execution { failovers, ..found }
+    Execution { failovers: targets.len() - 1, ..found }
 }

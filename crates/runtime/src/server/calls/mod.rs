@@ -12,14 +12,17 @@ use std::time::Duration;
 use ring::digest;
 use tokio::sync::{mpsc, oneshot};
 use tribune_gossip::KeyAction;
+use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::{
     Access, AclCommand, AclKind, AclQuery, AclRow, Details, Grant, Resource, TokenDetails, is_uuid,
 };
 use tribune_state::backup::tokens::{NEW_NODE_POLICY, is_new_node_policy};
 use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::{Caller, Command, NodeName, Outcome, Rights, Source, query};
+use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
+use self::execute::Order;
+use super::datacenters::{self, DatacenterState, Home, links};
 use super::secondary::Secondary;
 use super::{Server, access};
 use crate::clock::wall_ms;
@@ -28,7 +31,7 @@ use crate::federation::Federation;
 use crate::gossip::keys::{self, PoolKeys};
 use crate::gossip::{EVENT_BYTES_MAX, PoolHandle};
 use crate::rpc::PortAccess;
-use crate::server_call::{CallOutcome, ServerCall};
+use crate::server_call::{CallOutcome, KeyringRequest, ServerCall};
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
 use crate::tls::signatures::{self, Note, ServerKeys};
 
@@ -63,6 +66,7 @@ pub struct CallSettings {
     pub lifetimes: Lifetimes,
     /// None in the primary datacenter.
     pub secondary: Option<Arc<Secondary>>,
+    pub datacenters: Arc<DatacenterState>,
     /// None if the server stores nothing.
     pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
@@ -82,18 +86,29 @@ pub(super) async fn call(
     call: ServerCall,
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
-    let settings = &server.profile.calls;
+    let (settings, home) = (&server.profile.calls, home(server));
     let rights = access::rights(server, caller.clone(), Consistency::Stale);
     match call {
         ServerCall::Execute(request, consistency) => {
-            let read = Read { consistency, source: Source::Http, ..Read::of(&caller) };
-            let home = execute::Home {
-                cluster: server,
-                datacenter: &server.profile.datacenter,
-                view: server.view(),
-                federation: settings.federation(),
-            };
-            execute::execute(&home, &request, read).await.map(CallOutcome::Executed)
+            let found = execute::execute(&home, &request, (&caller, consistency), Order::Random);
+            Ok(CallOutcome::Executed(found.await?.map(|(found, _)| found)))
+        }
+        ServerCall::ExecuteForWatch(request, consistency) => {
+            let found = execute::execute(&home, &request, (&caller, consistency), Order::Fixed);
+            found.await.map(CallOutcome::ExecutedForWatch)
+        }
+        ServerCall::Report => {
+            Ok(CallOutcome::Report(datacenters::report(&home, rights.await.ok().as_ref())))
+        }
+        ServerCall::WhyDatacenter(name) => {
+            rights.await?.require(Resource::Operator.read(""))?;
+            Ok(CallOutcome::Links(Box::pin(links::test_all(&home, &name, &caller)).await))
+        }
+        ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&home, &name).await)),
+        ServerCall::RemoveDatacenter(name) => {
+            rights.await?.require(Resource::Operator.write(""))?;
+            let error = datacenters::remove(&home, &name).await.err();
+            Ok(error.map_or(CallOutcome::Done, |why| CallOutcome::Failed(why.to_string())))
         }
         ServerCall::Replication => Ok(CallOutcome::Replication(
             settings.secondary.as_ref().map(|it| it.status().clone()).unwrap_or_default(),
@@ -104,24 +119,9 @@ pub(super) async fn call(
         })),
         ServerCall::SendEvent { name, payload } => {
             rights.await?.require(Resource::Event.write(&name))?;
-            let (have, limit) = (name.len() + payload.len(), EVENT_BYTES_MAX);
-            if have > limit {
-                return Err(ClusterError::TooLarge { have, limit });
-            }
-            let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
-            pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
-            Ok(CallOutcome::Done)
+            send_event(settings, name, payload).await
         }
-        ServerCall::Keyring(request) => {
-            let is_list = request.action == KeyAction::List;
-            let access = if is_list { Access::Read } else { Access::Write };
-            rights.await?.require(Resource::Keyring.need(access, ""))?;
-            let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
-            let pools = wan
-                .map(|keys| (true, keys))
-                .chain(settings.lan_keys.iter().map(|keys| (false, keys)));
-            Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), &request).await))
-        }
+        ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
         ServerCall::SaveBackup(id) => {
             rights.await?.require(Resource::Acl.write(""))?;
             let Some(backups) = &settings.backups else { return Ok(CallOutcome::Done) };
@@ -142,6 +142,47 @@ pub(super) async fn call(
             keeper_note(server, certificate, rights != Rights::All).ok_or(ClusterError::NoLeader)
         }
     }
+}
+
+fn home(server: &Server) -> Home<'_> {
+    let (settings, datacenter) = (&server.profile.calls, server.profile.datacenter.as_str());
+    let primary = settings.secondary.as_ref().map_or(datacenter, |it| &it.primary);
+    Home {
+        cluster: server,
+        datacenter,
+        primary: server.shared.acl().settings.is_enabled.then_some(primary),
+        raft_id: server.profile.raft_id,
+        view: server.view(),
+        wan: settings.wan.as_ref(),
+        federation: settings.federation(),
+        state: &settings.datacenters,
+    }
+}
+
+async fn send_event(
+    settings: &CallSettings,
+    name: String,
+    payload: Vec<u8>,
+) -> Result<CallOutcome, ClusterError> {
+    let (have, limit) = (name.len() + payload.len(), EVENT_BYTES_MAX);
+    if have > limit {
+        return Err(ClusterError::TooLarge { have, limit });
+    }
+    let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
+    pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
+    Ok(CallOutcome::Done)
+}
+
+async fn change_keys(
+    settings: &CallSettings,
+    request: &KeyringRequest,
+    rights: &Rights,
+) -> Result<CallOutcome, ClusterError> {
+    let access = if request.action == KeyAction::List { Access::Read } else { Access::Write };
+    rights.require(Resource::Keyring.need(access, ""))?;
+    let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
+    let pools = wan.map(|keys| (true, keys)).chain(settings.lan_keys.iter().map(|it| (false, it)));
+    Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), request).await))
 }
 
 fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {

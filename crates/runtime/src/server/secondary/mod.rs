@@ -26,7 +26,7 @@ const LOOKUPS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub struct Secondary {
-    primary: String,
+    pub(super) primary: String,
     /// False to keep only the tokens that were used here.
     has_all_tokens: bool,
     tokens: watch::Receiver<AgentTokens>,

@@ -13,6 +13,7 @@ use tribune_state::{Command, Index, Outcome, Refusal, View, query};
 use super::Secondary;
 use crate::cluster::{ClusterError, Read, Wait, Write};
 use crate::server::Server;
+use crate::server::datacenters::{CopyReport, SourceError};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Without a change in the primary, the copies are compared this often.
@@ -27,8 +28,8 @@ const DRIFT_INTERVAL: Duration = Duration::from_millis(250);
 enum ReplicationError {
     #[error("acl.tokens.replication is not set")]
     NoToken,
-    #[error("reading from the primary datacenter: {0}")]
-    Read(#[from] ClusterError),
+    #[error(transparent)]
+    Source(SourceError),
     #[error(transparent)]
     Copy(#[from] CopyError),
     #[error(transparent)]
@@ -39,19 +40,27 @@ enum ReplicationError {
     LeaderIdle,
 }
 
+impl From<ClusterError> for ReplicationError {
+    fn from(error: ClusterError) -> ReplicationError {
+        ReplicationError::Source(error.into())
+    }
+}
+
 /// Runs until it is dropped; in the primary datacenter it returns at once.
 pub async fn run(server: Server) {
     let Some(secondary) = server.profile.calls.secondary.clone() else { return };
-    while server.shared.acl().settings.is_enabled {
-        let Err(error) = follow(&server, &secondary).await;
+    if !server.shared.acl().settings.is_enabled {
+        return;
+    }
+    let report = CopyReport::new(&server.profile.calls.datacenters, "", &secondary.primary);
+    loop {
+        let Err(error) = follow(&server, &secondary, &report).await;
         let why = error.to_string();
-        let is_new = {
+        {
             let mut status = secondary.status();
-            let was_running = status.is_running();
-            status.last_error_ms = server.shared.wall_ms();
-            std::mem::replace(&mut status.error, why.clone()) != why || was_running
-        };
-        if is_new {
+            (status.last_error_ms, status.error) = (server.shared.wall_ms(), why.clone());
+        }
+        if report.set_failed(&why) {
             let primary = &secondary.primary;
             tracing::warn!(
                 primary,
@@ -63,10 +72,14 @@ pub async fn run(server: Server) {
     }
 }
 
-async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, ReplicationError> {
-    let (mut index, mut rows) = (Index(0), Vec::new());
+async fn follow(
+    server: &Server,
+    secondary: &Secondary,
+    report: &CopyReport<'_>,
+) -> Result<Infallible, ReplicationError> {
+    let (mut index, mut rows, mut tokens) = (Index(0), Vec::new(), secondary.tokens.clone());
     loop {
-        let token = secondary.tokens.borrow().replication.clone();
+        let token = tokens.borrow_and_update().replication.clone();
         if token.is_anonymous() {
             return Err(ReplicationError::NoToken);
         }
@@ -77,6 +90,10 @@ async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, Re
         tokio::select! {
             change = change => index = change?.shared().answer().index,
             () = drift(server, secondary, &rows), if wait.is_some() => {}
+            Ok(()) = tokens.changed() => {
+                index = Index(0);
+                continue;
+            }
         }
         let (began, before, mut indexes) = (Instant::now(), server.view(), [0; 3]);
         rows.clear();
@@ -90,12 +107,16 @@ async fn follow(server: &Server, secondary: &Secondary) -> Result<Infallible, Re
         }
         let commands = plan(server, secondary, &before, &rows)?;
         let took = began.elapsed();
+        if !commands.is_empty() {
+            report.set_behind();
+        }
         if server.shared.role().is_leader {
             store(server, commands).await?;
         } else if !commands.is_empty() {
             await_leader(server, secondary, &rows, commands).await?;
         }
         succeeded(server, secondary, indexes);
+        report.set_current();
         // A primary that changes all the time takes half of this task's time at most.
         sleep(took).await;
     }

@@ -79,6 +79,12 @@ impl Parsed {
         others
     }
 
+    pub(crate) fn with(&self, name: &'static str, value: &str) -> Parsed {
+        let mut changed = self.clone();
+        changed.values.insert(name, vec![value.to_owned()]);
+        changed
+    }
+
     pub(crate) fn bool(&self, name: &str) -> bool {
         self.text(name).and_then(parse_bool).unwrap_or(false)
     }

@@ -89,6 +89,15 @@ pub(super) fn wait(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let applied = settle(console, requests, prefix, written, timeout)?;
+    conclude(console, &applied, began)
+}
+
+/// Shows the end of a wait that began at this time.
+pub(super) fn conclude(
+    console: &mut Console,
+    applied: &Applied,
+    began: Instant,
+) -> Result<(), Failure> {
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
@@ -99,10 +108,10 @@ pub(super) fn wait(
     }
     nodes.retain(|node| node.state != NodeState::Current);
     console.print(&format!("{}{line}\n", nodes_table(&nodes)));
-    verdict(&applied, true)
+    verdict(applied, true)
 }
 
-fn settle(
+pub(super) fn settle(
     console: &mut Console,
     requests: &Requests,
     prefix: &str,

@@ -1,6 +1,7 @@
 //! `kv`: keys and values.
 
 pub(crate) mod applied;
+mod datacenters;
 pub(crate) mod delete;
 mod difference;
 pub(crate) mod export;

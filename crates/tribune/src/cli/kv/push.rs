@@ -17,7 +17,7 @@ use super::requests::{
     DRY_RUN, PUSH, Params, REASON, Requests, YES, all_flags, confirm, count, failure, left_out,
     params, with_params,
 };
-use super::{formats, steps};
+use super::{datacenters, formats, steps};
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const PUSH_COMMAND: Command = Command {
@@ -39,6 +39,10 @@ writes the keys. It exits with 2 if a node does not have the new values.
 ",
     flags: &[
         Flag::bool("all", "Allow -delete with an empty directory, or with the prefix /."),
+        Flag::bool(
+            "all-datacenters",
+            "With -wait, also wait for the datacenters that copy the keys.",
+        ),
         Flag::bool("check", "Check the syntax of files; true by default."),
         Flag::bool("delete", "Delete the keys that have no file."),
         DRY_RUN,
@@ -104,7 +108,8 @@ fn read_keys(
 
 fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&PUSH_COMMAND, flags)?;
-    let ((prefix, root), timeout) = (arguments(flags)?, applied::timeout(flags)?);
+    let (prefix, root) = arguments(flags)?;
+    check_wait(flags)?;
     let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
     let refused = |why| failure(format!("{why}\nNothing was written"));
     let (files, hidden) = folder::read(root).map_err(refused)?;
@@ -148,6 +153,9 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             console.line(&format!("To stop and undo it: tribune kv steps -stop {prefix}"));
             if flags.bool("wait") {
                 steps::follow(console, &requests, &prefix, written.index)?;
+                if flags.bool("all-datacenters") {
+                    wait(console, flags, &requests, &prefix, None)?;
+                }
                 return require_values(&requests, &prefix, &values, deletes);
             }
             console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
@@ -157,10 +165,31 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         pushed = Some(written);
     }
     if flags.bool("wait") && !flags.bool("dry-run") {
-        applied::wait(console, &requests, &prefix, pushed, timeout)?;
+        wait(console, flags, &requests, &prefix, pushed)?;
         require_values(&requests, &prefix, &values, deletes)?;
     }
     Ok(())
+}
+
+/// Refuses a mistake in the flags of the wait, before anything is written.
+fn check_wait(flags: &Parsed) -> Result<(), Failure> {
+    if flags.bool("all-datacenters") && !flags.bool("wait") {
+        return Err(failure("-all-datacenters needs -wait: kv_replication decides what is copied"));
+    }
+    applied::timeout(flags).map(drop)
+}
+
+fn wait(
+    console: &mut Console,
+    flags: &Parsed,
+    requests: &Requests,
+    prefix: &str,
+    written: Option<Written>,
+) -> Result<(), Failure> {
+    match flags.bool("all-datacenters") {
+        true => datacenters::wait(console, flags, requests, prefix, written),
+        false => applied::wait(console, requests, prefix, written, applied::timeout(flags)?),
+    }
 }
 
 /// After a conflict, `fallback` gives edits that are sent without the condition on the prefix.

@@ -21,7 +21,9 @@ use tribune_config::hcl;
 use uuid::Uuid;
 
 use super::keygen::new_key;
-use super::setup_files::{CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder};
+use super::setup_files::{
+    CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, PrimaryPlan, server_folder,
+};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
 use crate::cli::base::output::table;
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -37,13 +39,17 @@ start with them form a cluster with access control, TLS and encrypted gossip.
     $ {program} setup -servers=10.0.0.1,10.0.0.2,10.0.0.3 -out=cluster
 
 Run it again with the same -out to add or remove a server, or to renew the
-certificates that expire within 60 days.
+certificates that expire within 60 days. To add a datacenter, name the
+directory of the first one:
+
+    $ {program} setup -primary=cluster -datacenter=west -servers=10.1.0.1 -out=west
 ",
     flags: &[
         Flag::list("servers", "Addresses or host names of the servers, separated by commas."),
         Flag::list("remove", "Servers to drop from the directories, separated by commas."),
         Flag::text("out", "Directory to write into. It keeps the key of the CA."),
         Flag::text("datacenter", "Datacenter; dc1 by default."),
+        Flag::text("primary", "The -out directory of the primary datacenter, for a secondary one."),
         Flag::text("domain", "Domain of the cluster; consul by default."),
         Flag::text(
             "encrypt",
@@ -70,13 +76,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     );
     let (named, valid_for) = (servers(flags, "servers")?, valid_for(flags, 365)?);
     let earlier = earlier_plan(&out, flags)?;
-    let management = earlier.is_none().then(Uuid::new_v4);
-    let mut plan = earlier.map_or_else(|| new_plan(flags, &named), Ok)?;
+    let is_first = earlier.is_none();
+    let mut plan = earlier.map_or_else(|| new_plan(&out, flags, &named), Ok)?;
+    let management = (is_first && plan.primary.is_none()).then(Uuid::new_v4);
     let known = plan.servers.clone();
     let removed = change_servers(&mut plan, named, flags)?;
-    let has_new_key = change_gossip_key(&out, &mut plan, flags)? && management.is_none();
+    let has_new_key = change_gossip_key(&out, &mut plan, flags)? && !is_first;
     let (ca, first_tokens) =
-        (authority(&out, management.is_some())?, management.map(|it| plan.first_tokens(it)));
+        (authority(&out, is_first)?, management.map(|it| plan.first_tokens(it)));
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
     let mut changes = Vec::new();
     let mut note = |folder: &Folder, change: Option<&str>, to: &str| {
@@ -86,8 +93,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     for server in &plan.servers {
         let folder = Folder(out.0.join(server_folder(server)));
-        let is_new =
-            management.is_some() || !known.contains(server) || folder.read(CONFIG)?.is_none();
+        let is_new = is_first || !known.contains(server) || folder.read(CONFIG)?.is_none();
         let is_renewed = is_new || !folder.has_ca(&ca) || folder.needs_certificate()?;
         if is_renewed {
             let mut spec = agent_spec(&server_name(&plan.datacenter, &plan.domain), valid_for);
@@ -100,12 +106,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             folder.write(CERTIFICATE, &certificate)?;
         }
         first_tokens.iter().try_for_each(|tokens| folder.write(FIRST_TOKENS, tokens))?;
-        let config = is_new.then(|| plan.server_config(server, management.is_some()));
+        let config = is_new.then(|| plan.server_config(server, is_first));
         note(&folder, folder.complete(&ca, config)?.or(is_renewed.then_some(RENEWED)), server);
         note(&folder, folder.update_joins(&plan, &removed)?, server);
     }
     let clients = Folder(out.0.join(CLIENTS));
-    let is_new = management.is_some() || clients.read(CONFIG)?.is_none();
+    let is_new = is_first || clients.read(CONFIG)?.is_none();
     note(
         &clients,
         clients.complete(&ca, is_new.then(|| plan.client_config()))?,
@@ -118,6 +124,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     if !has_new_key || !changes.is_empty() {
         console.print(&summary(console.program(), &out, &changes, management));
+    }
+    if let Some(primary) = plan.primary.as_ref().filter(|_| is_first) {
+        console.print(&replication_advice(console.program(), &plan.datacenter, primary));
     }
     for server in &removed {
         let folder = server_folder(server);
@@ -225,6 +234,15 @@ fn summary(
     text
 }
 
+fn replication_advice(program: &str, datacenter: &str, primary: &PrimaryPlan) -> String {
+    format!(
+        "\nThe servers copy all tokens from {}. Create their token there, with your management \
+         token:\n  {program} acl token create -policy-name=global-management \
+         -description='Replication to {datacenter}' -secret={}\n",
+        primary.datacenter, primary.replication_token
+    )
+}
+
 /// The servers of the flag, each once.
 fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
@@ -249,7 +267,7 @@ fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
 }
 
 fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
-    let Some(text) = out.read(PLAN)? else {
+    let Some(plan) = out.plan()? else {
         // The folders of a running cluster must not get a new CA.
         let has_clients = out.0.join(CLIENTS).join(CONFIG).exists();
         let text = format!(
@@ -258,12 +276,9 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
         );
         return if has_clients { Err(Failure::text(text)) } else { Ok(None) };
     };
-    // The error of the parser could quote a secret.
-    let damaged = |_| {
-        Failure::text(format!("{} is damaged: restore it from a copy", out.0.join(PLAN).display()))
-    };
-    let plan: ClusterPlan =
-        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(damaged)?;
+    if flags.text("primary").is_some() && plan.primary.is_none() {
+        return Err(Failure::text("-out has a primary datacenter: use another -out for a new one"));
+    }
     for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {
         if !plain_name(flags, flag, value)?.eq_ignore_ascii_case(value) {
             return Err(Failure::text(format!(
@@ -274,12 +289,17 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
     Ok(Some(plan))
 }
 
-fn new_plan(flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> {
+fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> {
     let datacenter = plain_name(flags, "datacenter", "dc1")?.to_lowercase();
     if servers.is_empty() || datacenter.contains('.') {
         return Err(Failure::with_usage("setup needs -servers, and a datacenter without a dot"));
     }
+    if let Some(path) = flags.text("primary") {
+        let primary = adopt_primary(out, &Folder(path.into()), flags, &datacenter)?;
+        return Ok(primary.secondary(datacenter, servers.to_vec()));
+    }
     Ok(ClusterPlan {
+        primary: None,
         datacenter,
         domain: plain_name(flags, "domain", "consul")?.to_lowercase(),
         servers: servers.to_vec(),
@@ -288,6 +308,32 @@ fn new_plan(flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> 
         new_node_token: Uuid::new_v4(),
         recovery_token: Uuid::new_v4(),
     })
+}
+
+/// Copies the CA of the primary datacenter, and returns its plan.
+fn adopt_primary(
+    out: &Folder,
+    primary: &Folder,
+    flags: &Parsed,
+    datacenter: &str,
+) -> Result<ClusterPlan, Failure> {
+    let refused = |why: &str| Failure::text(format!("-primary: {} {why}", primary.0.display()));
+    let plan = primary.plan()?.ok_or_else(|| refused("is not the -out directory of a setup"))?;
+    if plan.primary.is_some() {
+        return Err(refused("has a secondary datacenter"));
+    }
+    if flags.text("datacenter").is_none() || datacenter == plan.datacenter {
+        return Err(refused(&format!("has {:?}: give another -datacenter", plan.datacenter)));
+    }
+    if !plain_name(flags, "domain", &plan.domain)?.eq_ignore_ascii_case(&plan.domain) {
+        return Err(refused(&format!(
+            "has the domain {:?}, which all datacenters share",
+            plan.domain
+        )));
+    }
+    let ca = authority(primary, false)?;
+    out.write(CA_CERTIFICATE, &ca.certificate)?;
+    out.write(CA_KEY, &ca.key).map(|()| plan)
 }
 
 /// The CA. One of our own that expires soon gets a new certificate with the same name and key.
@@ -342,6 +388,18 @@ impl Folder {
         let bytes = private_file::read(&file)
             .map_err(|why| Failure::text(format!("cannot read {file:?}: {why}")))?;
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    fn plan(&self) -> Result<Option<ClusterPlan>, Failure> {
+        // The error of the parser could quote a secret.
+        let damaged = |_| {
+            Failure::text(format!(
+                "{} is damaged: restore it from a copy",
+                self.0.join(PLAN).display()
+            ))
+        };
+        let parse = |text: String| serde_json::from_str(text.trim_start_matches('\u{feff}'));
+        self.read(PLAN)?.map(parse).transpose().map_err(damaged)
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), Failure> {

@@ -29,9 +29,32 @@ pub(super) struct ClusterPlan {
     /// For the servers. A plan of an earlier version gets one now.
     #[serde(default = "Uuid::new_v4")]
     pub recovery_token: Uuid,
+    /// None for the primary datacenter itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<PrimaryPlan>,
+}
+
+/// What a secondary datacenter needs of the primary one.
+#[derive(Serialize, Deserialize)]
+pub(super) struct PrimaryPlan {
+    pub datacenter: String,
+    pub servers: Vec<String>,
+    /// The operator creates it in the primary datacenter.
+    pub replication_token: Uuid,
 }
 
 impl ClusterPlan {
+    /// The plan of a secondary datacenter. It shares the gossip key and the global tokens.
+    pub fn secondary(self, datacenter: String, servers: Vec<String>) -> ClusterPlan {
+        let (recovery_token, replication_token) = (Uuid::new_v4(), Uuid::new_v4());
+        let primary = Some(PrimaryPlan {
+            datacenter: self.datacenter,
+            servers: self.servers,
+            replication_token,
+        });
+        ClusterPlan { datacenter, servers, recovery_token, primary, ..self }
+    }
+
     /// Only the first servers start a cluster.
     pub fn server_config(&self, server: &str, is_first: bool) -> String {
         let mut text = self.shared_config();
@@ -46,8 +69,16 @@ impl ClusterPlan {
                 text += &format!("client_addr = \"{ip}\"\n");
             }
         }
-        let initial_file =
-            if is_first { format!("\n  initial_file = {FIRST_TOKENS:?}") } else { String::new() };
+        let (source, replication) = match &self.primary {
+            Some(PrimaryPlan { datacenter, servers, replication_token }) => {
+                text +=
+                    &format!("primary_datacenter = {datacenter:?}\nretry_join_wan = {servers:?}\n");
+                let token = format!("\n    replication = \"{replication_token}\"");
+                ("\n  enable_token_replication = true".to_owned(), token)
+            }
+            None if is_first => (format!("\n  initial_file = {FIRST_TOKENS:?}"), String::new()),
+            None => Default::default(),
+        };
         let ClusterPlan { dns_token, recovery_token, .. } = self;
         text + &format!(
             r#"
@@ -71,10 +102,10 @@ auto_encrypt {{
 acl {{
   enabled = true
   default_policy = "deny"
-  enable_token_persistence = true{initial_file}
+  enable_token_persistence = true{source}
   tokens {{
     dns = "{dns_token}"
-    agent_recovery = "{recovery_token}"
+    agent_recovery = "{recovery_token}"{replication}
   }}
 }}
 "#

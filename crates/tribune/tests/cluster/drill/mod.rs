@@ -5,6 +5,7 @@
 //! draw, with commas. A seed repeats the order and the choices, but not the timing.
 
 mod actions;
+mod datacenter;
 mod faults;
 mod promises;
 mod site;
@@ -36,6 +37,9 @@ const STEPS: &[Step] = &[
     ("login", actions::login),
     ("expiring-token", actions::expiring_token),
     ("renew-certificate", actions::renew_certificate),
+    ("add-datacenter", datacenter::add),
+    ("push-everywhere", datacenter::push_everywhere),
+    ("lose-datacenter", datacenter::lose),
     ("kill-agent", faults::kill_agent),
     ("lose-canary", faults::lose_canary),
     ("kill-server", faults::kill_server),

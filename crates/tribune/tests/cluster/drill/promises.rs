@@ -81,7 +81,7 @@ fn works(site: &Site) -> Result<()> {
         let answer = command("dig").args(question.split(' ')).output()?;
         ensure!(answer.stdout.starts_with(b"127."), "DNS fails on {host}");
     }
-    Ok(())
+    super::datacenter::is_current(site)
 }
 
 /// The version of a node's files; an error unless they are one whole version.

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Process, command, wait_until};
 
+use super::datacenter::Secondary;
 use super::{actions, promises};
 use crate::full::SmallDisk;
 use crate::pages::stage::reserve_network;
@@ -44,6 +45,7 @@ pub struct Site {
     pub purged: Vec<String>,
     /// Tokens, each with a time by which it has expired.
     pub expiring: Vec<(String, Instant)>,
+    pub secondary: Option<Secondary>,
     random: DefaultHasher,
     network: (Ipv4Addr, UdpSocket),
     disks: BTreeMap<u8, SmallDisk>,
@@ -63,6 +65,7 @@ impl Site {
             backups,
             purged,
             expiring: Vec::new(),
+            secondary: None,
             random,
             network,
             disks,

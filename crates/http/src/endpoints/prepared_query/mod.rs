@@ -2,6 +2,8 @@
 //!
 //! Source: recordings query/basic, random/query*.
 
+mod watch;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use tribune_api::flags::parse_bool;
 use tribune_api::prepared_query::{
     PreparedQuery, QueryDns, QueryExplanation, QueryMeta, QueryResult,
 };
-use tribune_runtime::cluster::{ClusterError, Consistency, Contact, Write};
+use tribune_runtime::cluster::{ClusterError, Consistency, Contact, Read, Write};
 use tribune_runtime::entropy::random_uuid;
 use tribune_runtime::server_call::{CallOutcome, ServerCall};
 use tribune_state::prepared_query::execute::Execute;
@@ -126,17 +128,22 @@ async fn execute(
     };
     options::own_datacenter(&call.params, &api.config).map_err(HttpError::with_meta)?;
     let consistency = if options.cached { Consistency::Stale } else { options.read.consistency };
-    let request = ServerCall::Execute(request.into(), consistency);
-    let CallOutcome::Executed(found) = api.cluster.call(request, call.caller.clone()).await? else {
-        return Err(ClusterError::UnknownRequest.into());
+    // Consul ignores `index` here, and its clients expect a response at once.
+    let (found, index) = if call.params.is_on("watch") {
+        watch::next(api, &request, &Read { consistency, ..options.read.clone() }).await?
+    } else {
+        let request = ServerCall::Execute(request.into(), consistency);
+        match api.cluster.call(request, call.caller.clone()).await? {
+            CallOutcome::Executed(found) => (found.map_err(|why| refused(&why))?, 1),
+            _ => return Err(ClusterError::UnknownRequest.into()),
+        }
     };
-    let found = found.map_err(|why| refused(&why))?;
     let contact = Contact {
         known_leader: found.last_contact_ms.is_some(),
         last_contact_ms: found.last_contact_ms.unwrap_or_default(),
     };
     let (effective, is_filtered) = (Some(consistency), found.is_filtered);
-    let meta = Meta { effective, is_filtered, ..Meta::new(1, contact, consistency) };
+    let meta = Meta { effective, is_filtered, ..Meta::new(index, contact, consistency) };
     let (layout, bytes) = (api.layout(&call.params), found.instances.len() * INSTANCE_BYTES);
     let encode = async move {
         let result = QueryResult {

@@ -1,11 +1,17 @@
 //! Two datacenters with TLS, a gossip key and access control, used through a client agent.
 
+mod distance;
+mod operating;
+
 use std::time::Instant;
 
 use rustix::process::Signal;
 use tribune_testkit::recording::dig;
 
 use super::*;
+
+const SECONDARY: &str = r#"primary_datacenter = "dc1"
+    acl { enable_token_replication = true tokens { replication = "root" } }"#;
 
 struct Sites {
     folder: tempfile::TempDir,
@@ -14,6 +20,7 @@ struct Sites {
     dns: SocketAddr,
     far: Agent,
     far_command: AgentCommand,
+    home_command: AgentCommand,
 }
 
 impl Sites {
@@ -26,23 +33,51 @@ impl Sites {
         let common = format!("{}{STRICT}\n{CLOSED}\nencrypt = {OLD_KEY:?}", trust(path));
         let certificate = show(path, "server-consul-0");
         let server = |name| AgentCommand::server(program_path(), &path.join(name)).config(&common);
-        let home = server("home").config(&certificate);
+        let home_command = server("home").config(&certificate);
         let far_command = server("far")
             .arg("-datacenter=dc2")
             .config(far_config)
-            .arg(format!("-retry-join-wan=127.0.0.1:{}", home.ports["serf_wan"]))
+            .arg(format!("-retry-join-wan=127.0.0.1:{}", home_command.ports["serf_wan"]))
             .config(&certificate.replace("dc1-", &format!("{certified}-")));
         let data = path.join("client");
-        let client =
-            AgentCommand::client(program_path(), "client", &data, std::slice::from_ref(&home))
-                .config(&common)
-                .config(&show(path, "client-consul-0"))
-                .config(r#"translate_wan_addrs = true acl { tokens { dns = "root" } }"#);
+        let client = AgentCommand::client(
+            program_path(),
+            "client",
+            &data,
+            std::slice::from_ref(&home_command),
+        )
+        .config(&common)
+        .config(&show(path, "client-consul-0"))
+        .config(r#"translate_wan_addrs = true acl { tokens { dns = "root" } }"#);
         let dns = client.dns();
         let start = |command: &AgentCommand| command.start().expect("an agent");
-        let [home, far, client] = [&home, &far_command, &client].map(start);
+        let [home, far, client] = [&home_command, &far_command, &client].map(start);
         await_text(client.http, "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
-        Sites { folder, home, client, dns, far, far_command }
+        Sites { folder, home, client, dns, far, far_command, home_command }
+    }
+
+    /// Runs a command through the client agent.
+    fn command(&self, name: &str, words: &str) -> Result<String, String> {
+        let line = format!("{name} -http-addr={} -token=root {words}", self.client.http);
+        try_run(self.folder.path(), line.trim_end())
+    }
+
+    /// Registers a node with one instance of `db`.
+    fn register(&self, datacenter: &str, host: u8, more: Value) {
+        let mut node = json!({
+            "Datacenter": datacenter, "Node": format!("n{host}"),
+            "Address": format!("192.0.2.{host}"),
+            "TaggedAddresses": { "wan": format!("198.51.100.{host}") },
+            "Service": { "Service": "db", "Port": 80 },
+        });
+        node.as_object_mut()
+            .expect("an object")
+            .extend(more.as_object().cloned().unwrap_or_default());
+        eventually(self.client.http, "root", "PUT", "/v1/catalog/register", &node.to_string());
+    }
+
+    fn lookup(&self, question: &str) -> String {
+        dig(self.dns, question).expect("an answer").join("\n")
     }
 
     fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
@@ -101,12 +136,8 @@ fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
 #[test]
 fn a_silent_datacenter_fails_at_once_and_returns_by_itself() {
     let sites = Sites::start("dc2", "");
-    let node = json!({
-        "Datacenter": "dc2", "Node": "n", "Address": "192.0.2.1",
-        "TaggedAddresses": { "wan": "198.51.100.1" }, "Service": { "Service": "db", "Port": 80 },
-    });
-    eventually(sites.client.http, "root", "PUT", "/v1/catalog/register", &node.to_string());
-    let lookup = |name: &str| dig(sites.dns, &format!("{name}.consul SRV")).unwrap().join("\n");
+    sites.register("dc2", 1, json!({}));
+    let lookup = |name: &str| sites.lookup(&format!("{name}.consul SRV"));
     let found = lookup("db.service.dc2");
     assert!(
         found.contains("c6336401.addr.dc2.consul") && found.contains("198.51.100.1"),
@@ -133,12 +164,16 @@ fn a_server_needs_the_certificate_of_its_own_datacenter() {
     for agent in [&sites.home, &sites.client] {
         await_text(agent.http, "root", "/v1/kv/a?dc=dc2", "server.dc2.consul");
     }
+    let why = sites.command("why datacenter", "dc2").unwrap_err();
+    assert!(
+        why.contains("Broken: TLS name from dc1 to dc2\n") && why.contains("port:        ok"),
+        "{why}"
+    );
 }
 
 #[test]
 fn a_secondary_copies_tokens_and_goes_on_without_the_primary() {
-    let copies = r#"enable_token_replication = true tokens { replication = "root" }"#;
-    let sites = Sites::start("dc2", &format!(r#"primary_datacenter = "dc1" acl {{ {copies} }}"#));
+    let sites = Sites::start("dc2", SECONDARY);
     let (home, far) = (sites.home.http, sites.far.http);
     await_text(sites.client.http, "", "/v1/acl/replication?dc=dc2", r#""Running":true"#);
     let policy = json!({ "Name": "kv", "Rules": r#"key_prefix "" { policy = "write" }"# });
@@ -167,11 +202,7 @@ fn a_secondary_copies_tokens_and_goes_on_without_the_primary() {
 fn a_prepared_query_fails_over_with_its_hidden_token_and_survives_a_restore() {
     let sites = Sites::start("dc2", "");
     let client = sites.client.http;
-    let node = json!({
-        "Datacenter": "dc2", "Node": "n", "Address": "192.0.2.1",
-        "TaggedAddresses": { "wan": "198.51.100.1" }, "Service": { "Service": "db" },
-    });
-    eventually(client, "root", "PUT", "/v1/catalog/register", &node.to_string());
+    sites.register("dc2", 1, json!({}));
     let service = json!({ "Service": "db", "Failover": { "NearestN": 1 } });
     let [id, _] = [("open", "root"), ("closed", "")].map(|(name, token)| {
         let query = json!({ "Name": name, "Token": token, "Service": service });
@@ -195,7 +226,7 @@ fn a_prepared_query_fails_over_with_its_hidden_token_and_survives_a_restore() {
     await_text(client, "", "/v1/query/open/execute", r#""Address":"198.51.100.1""#);
     let closed = eventually(client, "", "GET", "/v1/query/closed/execute", "");
     assert_eq!((&closed["Nodes"], &closed["Failovers"]), (&json!([]), &json!(1)));
-    let found = dig(sites.dns, "closed.query.consul SRV").unwrap().join("\n");
+    let found = sites.lookup("closed.query.consul SRV");
     assert!(found.contains("c6336401.addr.dc2.consul"), "{found}");
 
     sites.far.process.pause().unwrap();

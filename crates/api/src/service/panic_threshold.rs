@@ -1,0 +1,73 @@
+//! When most instances of a service fail at once, the checks are often what broke. A service can
+//! ask DNS and load balancers to keep its instances then. Consul has no such setting.
+//!
+//! Invariant: an instance in maintenance is neither counted nor kept.
+
+use std::fmt;
+
+use crate::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+
+/// The key in a service's metadata. Its value is the percentage of instances that must be healthy.
+pub const PANIC_THRESHOLD: &str = "panic-threshold";
+
+/// Too few instances are healthy, so the checks are ignored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MassFailure {
+    healthy: usize,
+    total: usize,
+    percent: usize,
+}
+
+impl MassFailure {
+    /// Takes whether each instance is healthy, and its threshold. The highest threshold counts.
+    pub fn of<'a>(instances: impl Iterator<Item = (bool, Option<&'a str>)>) -> Option<MassFailure> {
+        let (mut healthy, mut total, mut percent) = (0, 0, 0);
+        for (is_healthy, threshold) in instances {
+            (healthy, total) = (healthy + usize::from(is_healthy), total + 1);
+            percent = threshold.and_then(percentage).unwrap_or(0).max(percent);
+        }
+        (healthy * 100 < percent * total).then_some(MassFailure { healthy, total, percent })
+    }
+}
+
+impl fmt::Display for MassFailure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let MassFailure { healthy, total, percent } = self;
+        write!(
+            out,
+            "{healthy} of {total} instances pass, below the {PANIC_THRESHOLD} of {percent}%"
+        )
+    }
+}
+
+/// Reads a threshold such as `50` or `50%`.
+pub fn percentage(text: &str) -> Option<usize> {
+    text.trim().trim_end_matches('%').trim_end().parse().ok().filter(|percent| *percent <= 100)
+}
+
+/// True for the checks with which an operator takes instances out.
+pub fn is_maintenance(check_id: &str) -> bool {
+    check_id == NODE_MAINTENANCE_CHECK || check_id.starts_with(SERVICE_MAINTENANCE_CHECK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_are_ignored_only_below_a_valid_threshold() {
+        for (healthy, threshold, expected) in [
+            (1, Some("50"), true),
+            (1, Some(" 26 % "), true),
+            (2, Some("50"), false),
+            (0, Some("0"), false),
+            (4, Some("100"), false),
+            (0, Some("101"), false),
+            (0, Some("half"), false),
+            (0, None, false),
+        ] {
+            let instances = (0..4).map(|number| (number < healthy, threshold));
+            assert_eq!(MassFailure::of(instances).is_some(), expected, "{healthy} {threshold:?}");
+        }
+    }
+}

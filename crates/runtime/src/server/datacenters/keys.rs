@@ -1,0 +1,155 @@
+//! `kv_replication`: keeps the keys of some prefixes equal to those of other datacenters. Every
+//! server follows the source, so that each knows the lag and a new leader goes on at once.
+//!
+//! Invariant: the keys here are read before those of the source, and a write needs them unchanged.
+//! So no server can put an older value on top of a newer one.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tribune_state::acl::AgentTokens;
+use tribune_state::push::copies::{KeyCopier, LostKeys, difference};
+use tribune_state::push::{self, Edit};
+use tribune_state::{Caller, Command, Index, Key, Outcome, Refusal, Source, query};
+
+use super::{CopyReport, SourceError};
+use crate::cluster::{Cluster, ClusterError, Read, Wait, Write, WriteNote};
+use crate::entropy::random_u64;
+use crate::server::Server;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Without a change on either side, the keys are compared this often.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
+/// After this lag a follower writes too. It then learns what stops the leader.
+const LEADER_LAG_MS_MAX: u64 = 3_000;
+
+/// Why a round of copying has failed.
+#[derive(Debug, thiserror::Error)]
+enum KeyCopyError {
+    #[error("acl.tokens.replication cannot read all keys of the prefix")]
+    Filtered,
+    #[error(transparent)]
+    Source(SourceError),
+    #[error(transparent)]
+    Lost(#[from] LostKeys),
+    #[error("this datacenter cannot store the keys: {0}")]
+    Here(ClusterError),
+    #[error("this datacenter refuses the keys: {0}")]
+    Refused(Refusal),
+}
+
+impl From<ClusterError> for KeyCopyError {
+    fn from(error: ClusterError) -> KeyCopyError {
+        KeyCopyError::Source(error.into())
+    }
+}
+
+/// Copies each prefix from its datacenter, until this is dropped.
+pub async fn run(
+    server: &Server,
+    sources: &BTreeMap<String, String>,
+    tokens: &watch::Receiver<AgentTokens>,
+) -> Infallible {
+    let others = sources.iter().filter(|(_, source)| **source != server.profile.datacenter);
+    let copies = others.map(|(prefix, source)| async move {
+        let report = CopyReport::new(&server.profile.calls.datacenters, prefix, source);
+        let (prefix, copier) = (prefix.as_str().into(), KeyCopier::default());
+        KeyCopy { server, prefix, source, tokens: tokens.clone(), report, copier }.run().await
+    });
+    join_all(copies).await;
+    std::future::pending().await
+}
+
+struct KeyCopy<'a> {
+    server: &'a Server,
+    prefix: Key,
+    source: &'a str,
+    tokens: watch::Receiver<AgentTokens>,
+    report: CopyReport<'a>,
+    copier: KeyCopier,
+}
+
+impl KeyCopy<'_> {
+    async fn run(mut self) {
+        loop {
+            let Err(error) = self.follow().await;
+            if self.report.set_failed(&error) {
+                tracing::warn!(
+                    prefix = %self.prefix, source = self.source, %error,
+                    "cannot copy keys from another datacenter: the server will retry"
+                );
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, KeyCopyError> {
+        let (here, prefix): (&dyn Cluster, _) = (self.server, self.prefix.clone());
+        let list = || query::kv_list(prefix.clone());
+        let own = |wait| Read { wait, source: Source::Agent, ..Read::stale(&Caller::Server) };
+        let mut last = None::<(Index, Vec<_>)>;
+        loop {
+            let federation = self.server.profile.calls.federation();
+            let source = federation.ok_or(ClusterError::Stopping)?.cluster(self.source).await?;
+            let token = self.tokens.borrow_and_update().replication.clone();
+            let held = here.read(list(), own(None)).await.map_err(KeyCopyError::Here)?;
+            let changed = |max| {
+                let index = held.shared().answer().index.max(Index(1));
+                here.read(list(), own(Some(Wait { index, max })))
+            };
+            let current = last.as_ref().filter(|(_, rows)| difference(&held, rows).is_empty());
+            let wait = current.map(|(index, _)| Wait { index: *index, max: QUIET_TIME_MAX });
+            if wait.is_some() && self.report.set_current() {
+                tracing::info!(%prefix, source = self.source, "the copied keys are current again");
+            }
+            let rows = tokio::select! {
+                rows = source.read(list(), Read { wait, ..Read::of(&token) }) => rows?,
+                result = changed(2 * QUIET_TIME_MAX), if wait.is_some() => {
+                    result.map_err(KeyCopyError::Here)?;
+                    continue;
+                }
+                Ok(()) = self.tokens.changed() => {
+                    last = None;
+                    continue;
+                }
+            };
+            // It also needs the right to the whole prefix. A list leaves keys out silently.
+            let origin = source.read(query::keys_origin(prefix.clone()), Read::of(&token)).await?;
+            if rows.shared().answer().is_filtered {
+                return Err(KeyCopyError::Filtered);
+            }
+            let (began, pushes) =
+                (Instant::now(), self.copier.plan(&held, &rows, origin.cluster())?);
+            let took = began.elapsed();
+            last = Some((rows.shared().answer().index.max(Index(1)), rows.to_vec()));
+            if pushes.is_empty() {
+                continue;
+            }
+            if self.report.set_behind() >= LEADER_LAG_MS_MAX || here.status().is_leader {
+                self.store(pushes).await?;
+            } else {
+                changed(RETRY_PAUSE).await.map_err(KeyCopyError::Here)?;
+            }
+            // A large prefix that changes all the time leaves this thread to others.
+            sleep(4 * took).await;
+        }
+    }
+
+    async fn store(&self, pushes: Vec<Vec<Edit>>) -> Result<(), KeyCopyError> {
+        let reason = format!("copied from datacenter {}", self.source);
+        let note = Some(Box::new(WriteNote { address: None, reason }));
+        let commands = |edits| push::commands(random_u64(), self.prefix.clone(), edits, None);
+        for command in Vec::from_iter(pushes.into_iter().flat_map(commands)) {
+            let write = Write { note: note.clone(), ..Write::of_server() };
+            let outcome = self.server.propose(Command::Push(command), write).await;
+            if let Outcome::Refused(why) = outcome.map_err(KeyCopyError::Here)? {
+                return Err(KeyCopyError::Refused(why));
+            }
+        }
+        Ok(())
+    }
+}

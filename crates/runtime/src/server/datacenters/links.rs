@@ -1,0 +1,237 @@
+//! `why datacenter`: tests each link between two datacenters, from every server to every server.
+//!
+//! Invariant: each test uses a new connection, and only to a member of this cluster or of the WAN
+//! pool. An open connection could hide a new firewall rule or an expired certificate.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
+use tribune_state::Caller;
+
+use super::Home;
+use crate::cluster::{ClusterError, Consistency};
+use crate::entropy::random_u64;
+use crate::federation::{Datacenter, WanServer};
+use crate::rpc::agent_message::{self, AgentWork, Greeting, Hop, Reply};
+use crate::rpc::{CLIENT_AGENTS, OpenConnection, OtherKey, PortAccess, ask_once, greet};
+use crate::server_call::{CallOutcome, ServerCall};
+
+/// The time for a connection with TLS and proofs.
+const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
+/// The time for a connection to a server, and for its own tests.
+const ASK_TIME_MAX: Duration = Duration::from_secs(5);
+/// The links that a connection passes, in order.
+const STAGES: [Link; 3] = [Link::Port, Link::Tls, Link::Key];
+
+/// From one datacenter to another.
+#[derive(Clone, Copy)]
+struct Direction<'a> {
+    from: &'a str,
+    to: &'a str,
+}
+
+impl Direction<'_> {
+    fn result(self, link: Link, state: LinkState, detail: impl Into<String>) -> LinkTest {
+        let (from, to) = (self.from.to_owned(), self.to.to_owned());
+        LinkTest { from, to, link, state, detail: detail.into() }
+    }
+
+    fn untested(self, why: &str) -> Vec<LinkTest> {
+        let links = [Link::Gossip].into_iter().chain(STAGES);
+        links.map(|link| self.result(link, LinkState::Untested, why)).collect()
+    }
+}
+
+/// The tests of all servers of both datacenters.
+pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
+    let home = server.datacenter;
+    let (out, back) = (Direction { from: home, to: other }, Direction { from: other, to: home });
+    let (there, access) = match find(server, out).await {
+        Ok(found) => found,
+        Err(test) => return vec![test],
+    };
+    let view = &server.view;
+    let peers = view.current_servers().filter(|row| row.raft_id != server.raft_id);
+    let peers = peers.map(|row| (out, row.name.to_string(), row.address.clone()));
+    let remote = there.servers.iter().map(|it| (back, it.node.clone(), it.address.to_string()));
+    let asked = Vec::from_iter(peers.chain(remote).map(|(way, node, address)| async move {
+        let asked = timeout(ASK_TIME_MAX, ask_server(access, way, home, &address)).await;
+        match asked.map_err(io::Error::from).flatten() {
+            Ok(tests) => tests,
+            Err(error) => way.untested(&format!("cannot ask {node}: {error}")),
+        }
+    }));
+    let (own, others, data) =
+        tokio::join!(test_own(server, other), join_all(asked), test_data(server, out, caller));
+    [own, others.concat(), data].concat()
+}
+
+/// The tests of this server's links to each server of another datacenter.
+pub async fn test_own(server: &Home<'_>, other: &str) -> Vec<LinkTest> {
+    let way = Direction { from: server.datacenter, to: other };
+    let Ok(_turn) = server.state.link_tests.try_acquire() else {
+        return way.untested("too many tests run at once");
+    };
+    match find(server, way).await {
+        Ok((there, access)) => {
+            let tests = there.servers.iter().map(|peer| test_peer(server, access, way, peer));
+            join_all(tests).await.concat()
+        }
+        Err(test) => vec![test],
+    }
+}
+
+/// The other datacenter, or why gossip does not know it.
+async fn find<'a>(
+    server: &Home<'a>,
+    way: Direction<'_>,
+) -> Result<(Datacenter, &'a PortAccess), LinkTest> {
+    let broken =
+        |why| way.result(Link::Gossip, LinkState::Broken, format!("{} {why}", node(server)));
+    let Some((pool, access)) = server.wan else {
+        return Err(broken("is not in the WAN pool: check ports.serf_wan".to_owned()));
+    };
+    if let Some(found) = pool.datacenters().await.into_iter().find(|it| it.is_named(way.to)) {
+        return Ok((found, access));
+    }
+    let cause = match pool.join_failure() {
+        _ if !pool.members_in(way.to).is_empty() => {
+            "Its servers have left, or run a version before 0.4".to_owned()
+        }
+        Some((agent, why)) => format!("The last join that failed was with {agent}: {why}"),
+        None => "Check the name, and set retry_join_wan".to_owned(),
+    };
+    Err(broken(format!("knows no server of {}. {cause}", way.to)))
+}
+
+async fn test_peer(
+    server: &Home<'_>,
+    access: &PortAccess,
+    way: Direction<'_>,
+    peer: &WanServer,
+) -> Vec<LinkTest> {
+    let ends = format!("{} to {} at {}", node(server), peer.node, peer.address);
+    let gossip = if peer.is_alive {
+        way.result(Link::Gossip, LinkState::Ok, format!("{} to {}", node(server), peer.node))
+    } else {
+        let why = "it is down, or its port serf_wan is blocked for UDP and TCP";
+        let detail = format!("{} sees {} as failed: {why}", node(server), peer.node);
+        way.result(Link::Gossip, LinkState::Broken, detail)
+    };
+    let dialled = timeout(DIAL_TIME_MAX, access.dial_in(Some(way.to), peer.address, CLIENT_AGENTS));
+    let dialled = dialled.await.unwrap_or_else(|_| Err(io::Error::other("it does not answer")));
+    let stage = |link: Link| match &dialled {
+        Ok(open) if link == Link::Tls && open.stream.certificates().is_none() => {
+            way.result(link, LinkState::Unused, &ends)
+        }
+        Ok(_) if link == Link::Key && !access.has_key() => {
+            way.result(link, LinkState::Unused, &ends)
+        }
+        Err(error) if link == broken_stage(error) => {
+            way.result(link, LinkState::Broken, format!("{ends}: {error}"))
+        }
+        Err(error) if link > broken_stage(error) => way.result(link, LinkState::Untested, ""),
+        _ => way.result(link, LinkState::Ok, &ends),
+    };
+    [gossip].into_iter().chain(STAGES.map(stage)).collect()
+}
+
+fn broken_stage(error: &io::Error) -> Link {
+    match error.kind() {
+        _ if error.get_ref().is_some_and(|cause| cause.is::<OtherKey>()) => Link::Key,
+        ErrorKind::PermissionDenied => Link::Tls,
+        _ => Link::Port,
+    }
+}
+
+fn node(server: &Home<'_>) -> String {
+    let view = &server.view;
+    view.server(server.raft_id).map_or("this server".to_owned(), |row| row.name.to_string())
+}
+
+/// Lets the server at an address run its own tests.
+async fn ask_server(
+    access: &PortAccess,
+    way: Direction<'_>,
+    home: &str,
+    address: &str,
+) -> io::Result<Vec<LinkTest>> {
+    let OpenConnection { mut stream, .. } =
+        access.dial_in(Some(way.from), address, CLIENT_AGENTS).await?;
+    let (process, datacenter) = (random_u64(), way.from.to_owned());
+    let greeting = Greeting { process, node: format!("a server of {home}"), datacenter };
+    let hop = (way.from != home).then_some(Hop::FromServer);
+    if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
+        return Err(io::Error::other(refusal));
+    }
+    let work = AgentWork::Call(Caller::Anonymous, ServerCall::TestLinks(way.to.to_owned()));
+    match agent_message::decode(&ask_once(&mut stream, &work, ASK_TIME_MAX).await?.1) {
+        Ok(Reply::Called(CallOutcome::Links(tests))) => Ok(tests),
+        _ => Err(io::Error::other("it runs an earlier version")),
+    }
+}
+
+/// Compares the primary datacenters, tries the caller's token, and reads the state of the copies.
+async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Vec<LinkTest> {
+    let ask = async {
+        let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
+        let there = federation.cluster(out.to).await?;
+        let rights = there.rights(caller.clone(), Consistency::Stale);
+        match tokio::join!(there.call(ServerCall::Report, caller.clone()), rights) {
+            (Ok(CallOutcome::Report(report)), rights) => Ok((report, rights.err())),
+            (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
+        }
+    };
+    // The caller may read all of it: it has operator:read here.
+    let own = super::report(server, Some(&tribune_state::Rights::All));
+    let mut tests = copy_results(out, &own);
+    let back = Direction { from: out.to, to: out.from };
+    let Ok(Ok((report, refusal))) = timeout(ASK_TIME_MAX, ask).await else {
+        let links = [(out, Link::Primary), (out, Link::Token), (back, Link::Replication)];
+        tests.extend(links.map(|(way, link)| way.result(link, LinkState::Untested, "")));
+        return tests;
+    };
+    let named = |name: &str| if name.is_empty() { "no access control" } else { name }.to_owned();
+    let (here, there) = (named(&own.primary), named(&report.primary));
+    tests.push(match (own.primary.is_empty(), here == there) {
+        (true, true) => out.result(Link::Primary, LinkState::Unused, ""),
+        (false, true) => out.result(Link::Primary, LinkState::Ok, ""),
+        (_, false) => {
+            let Direction { from, to } = out;
+            let advice = "set the same primary_datacenter and acl.enabled on all servers";
+            let why = format!("{from} has {here}, and {to} has {there}: {advice}");
+            out.result(Link::Primary, LinkState::Broken, why)
+        }
+    });
+    tests.push(match refusal {
+        _ if report.primary.is_empty() => out.result(Link::Token, LinkState::Unused, ""),
+        None => out.result(Link::Token, LinkState::Ok, ""),
+        Some(why) => {
+            let why = format!("{} does not accept your token: {why}", out.to);
+            out.result(Link::Token, LinkState::Broken, why)
+        }
+    });
+    [tests, copy_results(back, &report)].concat()
+}
+
+/// The results for what a datacenter copies from the other one.
+fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
+    let result = |state, detail| way.result(Link::Replication, state, detail);
+    let copies = report.replication.iter().filter(|copy| copy.source == way.to).map(|copy| {
+        let (subject, lag_s) = (copy.subject(), copy.lag_ms.div_ceil(1000));
+        match copy.error.as_str() {
+            "" => result(LinkState::Ok, subject.to_owned()),
+            error => result(LinkState::Broken, format!("{subject}, {lag_s} s behind: {error}")),
+        }
+    });
+    let rest = match report.incomplete {
+        true => result(LinkState::Untested, "your token cannot read some prefixes".to_owned()),
+        false => result(LinkState::Unused, String::new()),
+    };
+    let tests = Vec::from_iter(copies);
+    let is_needed = tests.is_empty() || report.incomplete;
+    tests.into_iter().chain(is_needed.then_some(rest)).collect()
+}

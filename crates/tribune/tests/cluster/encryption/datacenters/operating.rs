@@ -1,0 +1,221 @@
+//! What Consul does not have: answers from all datacenters and from nearby, copies of keys, watches
+//! of queries, and the commands for operators.
+
+use super::*;
+use crate::push::{assert_has, column};
+use crate::stop;
+
+#[test]
+fn one_answer_from_all_datacenters_names_the_silent_ones() {
+    let sites = Sites::start("dc2", "");
+    sites.register("dc1", 1, json!({}));
+    let path = "/v1/health/service/db?dc=*";
+    let index = sites.ask("GET", path, "").index();
+    let waiting = sites
+        .client
+        .connect()
+        .unwrap()
+        .begin_get(&format!("{path}&token=root&index={index}"))
+        .unwrap();
+    sites.register("dc2", 2, json!({ "Check": { "Name": "c", "Status": "passing" } }));
+    let both = waiting().unwrap();
+    ["192.0.2.1", r#""Address":"198.51.100.2""#].iter().for_each(|it| assert_has(&both.text(), it));
+    assert_eq!(both.header("X-Tribune-Unanswered-Datacenters"), None);
+    let checks = eventually(sites.client.http, "root", "GET", "/v1/health/node/n2?dc=*", "");
+    assert_eq!(column(&checks, "Datacenter"), ["dc2"]);
+    assert_eq!(send(sites.client.http, "", "GET", path, "").unwrap().text(), "[]");
+    assert_eq!(sites.ask("PUT", "/v1/kv/a?dc=*", "").status, 400);
+    let found = sites.lookup("db.service.all.consul SRV");
+    ["addr.dc2.consul", "192.0.2.1", "198.51.100.2"].iter().for_each(|it| assert_has(&found, it));
+
+    sites.far.process.pause().unwrap();
+    let partial = sites.command("catalog nodes", "-service=db -datacenter=*").unwrap_err();
+    ["192.0.2.1", "did not answer: dc2"].iter().for_each(|it| assert_has(&partial, it));
+    let found = sites.lookup("db.service.all.consul A");
+    ["192.0.2.1", "unanswered=dc2"].iter().for_each(|it| assert_has(&found, it));
+    assert_has(&sites.lookup("unknown.service.all.consul A"), "SERVFAIL");
+}
+
+#[test]
+fn a_watched_query_follows_its_failover_to_other_services_and_datacenters() {
+    let sites = Sites::start("dc2", "");
+    let targets = json!([{ "Service": "spare" }, { "Datacenter": "dc2" }]);
+    let service = json!({ "Service": "db", "Failover": { "Targets": targets } });
+    let query = json!({ "Name": "q", "Token": "root", "Service": service });
+    eventually(sites.client.http, "root", "POST", "/v1/query", &query.to_string());
+    let mut index = sites.ask("GET", "/v1/query/q/execute?watch", "").index();
+    for (datacenter, host, name) in [("dc2", 1, "db"), ("dc1", 2, "spare"), ("dc1", 3, "db")] {
+        // Without a token, the agent cannot see the instances that it waits for.
+        let path = format!("/v1/query/q/execute?watch&wait=25s&index={index}");
+        let waiting = sites.client.connect().unwrap().begin_get(&path).unwrap();
+        sites.ask("GET", "/v1/query/q/execute", "").good().unwrap();
+        sites.register(datacenter, host, json!({ "Service": { "Service": name } }));
+        let answer = waiting().unwrap();
+        let result: Value = serde_json::from_str(&answer.text()).unwrap();
+        assert_eq!([&result["Datacenter"], &result["Service"]], [datacenter, name]);
+        assert_eq!(result["Nodes"][0]["Node"]["Node"], format!("n{host}"));
+        index = answer.index();
+    }
+    assert_has(&sites.command("watch", "-type=query -name=q").unwrap(), "192.0.2.3");
+}
+
+#[test]
+fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
+    let files = temp_dir();
+    let sync = format!(
+        r#"sync {{ prefix = "app/" folder = {:?} token = "root" }}"#,
+        files.path().join("app")
+    );
+    let sites = Sites::start(
+        "dc2",
+        &format!(r#"{SECONDARY} {sync} kv_replication = {{ "app/" = "dc1" }}"#),
+    );
+    let (source, far) = (sites.folder.path().join("source"), sites.far.http);
+    std::fs::create_dir(&source).unwrap();
+    await_text(far, "root", "/v1/kv/app/?applied", "current");
+    for (name, other) in [("a", "b"), ("b", "a")] {
+        std::fs::write(source.join(name), name).unwrap();
+        let _ = std::fs::remove_file(source.join(other));
+        let output = sites.command("kv push", "-yes -delete -wait -all-datacenters app/ source");
+        assert_has(&output.unwrap(), "1 of 1 node has it");
+        assert!(
+            files.path().join("app").join(name).exists()
+                && !files.path().join("app").join(other).exists()
+        );
+    }
+    eventually(far, "root", "PUT", "/v1/kv/app/b", "a local change");
+    await_text(far, "root", "/v1/kv/app/b", r#""Yg==""#);
+    await_text(far, "root", "/v1/kv/app/b?history", "copied from datacenter dc1");
+    await_text(
+        sites.client.http,
+        "root",
+        "/v1/operator/datacenters",
+        r#""app/","Source":"dc1","LagMs":0"#,
+    );
+    assert!(!send(far, "", "GET", "/v1/operator/datacenters", "").unwrap().text().contains("app/"));
+    assert_has(&sites.command("operator datacenters", "").unwrap(), "tokens and policies");
+    let why = sites.command("why datacenter", "dc2").unwrap();
+    assert_eq!(why.matches(" ok\n").count(), 11, "{why}");
+
+    // A token that sees no keys must not look like a source without any.
+    eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":""}"#);
+    eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
+    await_text(far, "root", "/v1/operator/datacenters", "refuses acl.tokens.replication");
+    assert_has(
+        &sites.command("why datacenter", "dc2").unwrap_err(),
+        "Broken: replication from dc2 to dc1",
+    );
+    let output = sites.command("kv push", "-yes -wait -timeout=1s -all-datacenters app/ source");
+    assert_has(&output.unwrap_err(), "app/ is not copied");
+    send(far, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
+}
+
+#[test]
+fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
+    let quick = r#"gossip_wan { probe_interval = "200ms" probe_timeout = "100ms" }"#;
+    let mut sites = Sites::start("dc2", quick);
+    sites.home.process.wait_for_log("there are several primary datacenters").unwrap();
+    assert_has(
+        &sites.command("why datacenter", "dc2").unwrap_err(),
+        "Broken: primary from dc1 to dc2",
+    );
+    assert_has(&sites.command("why datacenter", "dc3").unwrap_err(), "knows no server of dc3");
+    for (name, why) in [("dc1", "own datacenter"), ("dc2", "is alive"), ("dc3", "no such")] {
+        assert_has(&sites.command("operator remove-datacenter", name).unwrap_err(), why);
+    }
+
+    let Sites { folder, home, far, .. } = sites;
+    home.process.kill();
+    let at = format!("-http-addr={} -token=root dc1", far.http);
+    let why = try_run(folder.path(), &format!("why datacenter {at}")).unwrap_err();
+    assert_has(&why, "port from dc2 to dc1");
+    let remove = || Ok(try_run(folder.path(), &format!("operator remove-datacenter {at}")).is_ok());
+    wait_until_equal("the removal", &true, remove).unwrap();
+    await_text(far.http, "", "/v1/catalog/datacenters", r#"["dc2"]"#);
+}
+
+/// The procedure of the manual.
+#[test]
+fn the_primary_can_be_moved() {
+    let Sites { folder: _folder, home, far, home_command, far_command, .. } =
+        Sites::start("dc2", SECONDARY);
+    let manager = r#"{"Policies":[{"Name":"global-management"}]}"#;
+    let [kept, deleted] =
+        [(); 2].map(|()| eventually(far.http, "root", "PUT", "/v1/acl/token", manager));
+    let moved = SECONDARY.replace("dc1", "dc2");
+    stop(far);
+    let far = far_command.config(&moved).start().unwrap();
+    stop(home);
+    let home = home_command.config(&moved).start().unwrap();
+    await_text(home.http, "", "/v1/acl/replication", r#""Running":true,"SourceDatacenter":"dc2""#);
+
+    let (secret, path) = (
+        kept["SecretID"].as_str().unwrap(),
+        format!("/v1/acl/token/{}", deleted["AccessorID"].as_str().unwrap()),
+    );
+    eventually(home.http, secret, "DELETE", &path, "");
+    [&far, &home].iter().for_each(|agent| await_text(agent.http, secret, &path, "ACL not found"));
+    assert_eq!(send(far.http, "", "PUT", "/v1/acl/bootstrap", "").unwrap().status, 403);
+    home.process.kill();
+    eventually(far.http, secret, "PUT", "/v1/acl/policy", r#"{"Name":"without-dc1"}"#);
+}
+
+#[test]
+fn balancers_and_the_feed_use_the_wan_addresses_of_another_datacenter() {
+    let port = tribune_testkit::free_port();
+    let block = format!(
+        r#"load_balancer {{ service = "db" datacenter = "dc1" listen = "127.0.0.1:{port}"
+        allow_on_server = true }}
+        translate_wan_addrs = true acl {{ tokens {{ dns = "root" }} }}"#
+    );
+    let sites = Sites::start("dc2", &block);
+    let service = json!({ "Service": "db", "Port": sites.home.http.port(), "Tags": ["ZW5k"] });
+    sites.register(
+        "dc1",
+        1,
+        json!({ "TaggedAddresses": { "wan": "127.0.0.1" }, "Service": service }),
+    );
+    await_text(([127, 0, 0, 1], port).into(), "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
+    // The tag is "end" in base64.
+    let events = crate::push::replay(sites.far.http, "topic=service:db&dc=dc1&token=root", "end");
+    assert_has(&events.unwrap(), r#""Node":"n1","Address":"127.0.0.1""#);
+    assert_has(&sites.command("why service", "-datacenter=dc2 consul").unwrap(), "DNS:     in");
+}
+
+#[test]
+fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
+    let config = r#"dns_config { prefer_zone = true } locality { region = "eu" zone = "a" }"#;
+    let command = AgentCommand::dev(program_path()).config(config);
+    let agent = command.start().unwrap();
+    let set = |host: u8, zone: &str, check: &str, status: &str| {
+        let node = json!({
+            "Node": format!("n{host}"), "Address": format!("127.0.0.{host}"),
+            "Locality": { "Region": if zone == "far" { "us" } else { "eu" }, "Zone": zone },
+            "Service": { "Service": "db", "Meta": { "panic-threshold": "50" } },
+            "Check": { "Name": check, "Status": status },
+        });
+        agent.put("/v1/catalog/register", &node.to_string()).unwrap();
+    };
+    let hosts = |options: &str| {
+        let found =
+            dig(command.dns(), &format!("db.service.consul A{options}")).unwrap().join("\n") + "\n";
+        Vec::from_iter((2..6).filter(|host| found.contains(&format!("A 127.0.0.{host}\n"))))
+    };
+    [(2, "a"), (3, "b"), (4, "far"), (5, "far")]
+        .iter()
+        .for_each(|(host, zone)| set(*host, zone, "c", "passing"));
+    assert_eq!([hosts(""), hosts(" +subnet=192.0.2.1/32")], [[2], [2]]);
+    let caller =
+        json!({ "Node": "caller", "Address": "192.0.2.1", "Locality": { "Region": "us" } });
+    agent.put("/v1/catalog/register", &caller.to_string()).unwrap();
+    assert_eq!([hosts(" +subnet=192.0.2.1/32"), hosts("")], [vec![4, 5], vec![2]]);
+    set(2, "a", "c", "critical");
+    assert_eq!(hosts(""), [3]);
+    set(3, "b", "c", "critical");
+    assert_eq!(hosts(""), [4, 5]);
+    set(4, "far", "c", "critical");
+    assert_eq!(hosts(""), [2]);
+    assert_has(&agent.get("/v1/agent/why/service/db").unwrap(), "1 of 4 instances pass");
+    set(2, "a", "_node_maintenance", "critical");
+    assert_eq!(hosts(""), [3]);
+}
