@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tribune_runtime::Federation;
-use tribune_runtime::cluster::{Cluster, Read};
-use tribune_runtime::federation::or_anonymous;
+use tribune_runtime::cluster::{Cluster, ClusterError, Read};
+use tribune_runtime::shared::SharedAnswer;
 use tribune_state::catalog::{CatalogBody, NodeRow, translate_body};
-use tribune_state::{Body, Query};
+use tribune_state::{Body, Caller, Query};
 
 use super::Source;
 use super::wire::{Data, Name, Record};
@@ -25,9 +25,17 @@ pub async fn ask(
         let known = (name == federation.home()).then(|| home.answer(query)).flatten();
         async move {
             let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
-            match known {
-                Some(body) => Ok(body),
-                None => Ok(or_anonymous(&home.caller, ask).await?.answer().body.clone()),
+            if let Some(body) = known {
+                return Ok(body);
+            }
+            let body = |shared: Arc<SharedAnswer>| shared.answer().body.clone();
+            match ask(home.caller.clone()).await {
+                // The token may be a local one. Without it, no rows may only mean no permission.
+                Err(ClusterError::Denied(why)) if why.is_unknown_token() => {
+                    let found = body(ask(Caller::Anonymous).await?);
+                    Some(found).filter(has_rows).ok_or(ClusterError::Denied(why))
+                }
+                answer => answer.map(body),
             }
         }
     };
@@ -43,6 +51,14 @@ pub async fn ask(
         add(&mut merged, rows, &name);
     }
     (merged.map(Body::Catalog), missing)
+}
+
+fn has_rows(body: &Body) -> bool {
+    match body {
+        Body::Catalog(CatalogBody::InstanceStatuses(all)) => !all.is_empty(),
+        Body::Catalog(CatalogBody::Node(node)) => node.is_some(),
+        _ => true,
+    }
 }
 
 /// The record that names the datacenters that have not answered.

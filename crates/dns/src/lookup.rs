@@ -167,7 +167,9 @@ impl Finder<'_> {
         match lookup {
             Lookup::Service { service, tag, connect } => {
                 let mut live = self.live(service, tag.as_deref(), *connect);
-                zones::keep_nearest(&mut live, request, self.source);
+                if let Err(query) = zones::keep_nearest(&mut live, request, self.source) {
+                    self.unanswered.get_or_insert(*query);
+                }
                 let ttl_s = self.source.service_ttl_s(service.as_str());
                 let is_for_subnet = self.source.config.dns.prefers_zone;
                 Reply { is_for_subnet, ..self.instances_reply(request, &live, ttl_s) }

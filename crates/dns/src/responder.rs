@@ -24,6 +24,7 @@ use tribune_state::{Body, Query};
 
 use super::record_sets::RecordSets;
 use super::wire::TYPE_PTR;
+use super::zones::CallerZones;
 use super::{
     Forward, Forwarder, Response, Scope, Shuffler, Source, Transport, all_datacenters, respond,
 };
@@ -45,6 +46,7 @@ pub struct Responder {
     /// The configuration in force.
     config: watch::Receiver<Arc<RuntimeConfig>>,
     forwarder: Arc<Forwarder>,
+    zones: Arc<CallerZones>,
     /// The connections of all listeners.
     pub connections: Arc<ClientSlots>,
     /// The requests of all listeners that wait for the cluster.
@@ -73,6 +75,7 @@ impl Responder {
             access,
             config,
             forwarder: Arc::default(),
+            zones: Arc::default(),
             connections: ClientSlots::new(CONNECTIONS_MAX, Duration::ZERO),
             asks: ClientSlots::new(ASKS_MAX, Duration::ZERO),
             remote_asks: ClientSlots::new(ASKS_MAX, Duration::ZERO),
@@ -100,6 +103,7 @@ impl Responder {
             executed: None,
             unanswered: BTreeSet::new(),
             client: None,
+            zones: self.zones.clone(),
             is_stale,
             is_too_old,
             config,

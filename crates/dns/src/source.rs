@@ -10,6 +10,8 @@ use tribune_runtime::cluster::{ClusterError, Memory};
 use tribune_state::prepared_query::execute::Execution;
 use tribune_state::{Body, Query};
 
+use super::zones::CallerZones;
+
 /// The data of an answer.
 #[derive(Clone)]
 pub struct Source {
@@ -25,6 +27,7 @@ pub struct Source {
     pub unanswered: BTreeSet<String>,
     /// The address that the request comes from.
     pub client: Option<IpAddr>,
+    pub zones: Arc<CallerZones>,
     /// True if there is no leader: the state may be old, and the agent answers all the same.
     pub is_stale: bool,
     /// True if the state is older than the configuration allows.

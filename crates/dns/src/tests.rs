@@ -251,6 +251,7 @@ fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
         executed: Some(Ok(Arc::default())),
         unanswered: Default::default(),
         client: None,
+        zones: Arc::default(),
         is_stale: false,
         is_too_old: false,
         config,

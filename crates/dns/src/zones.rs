@@ -1,15 +1,52 @@
 //! `dns_config.prefer_zone`: keeps the instances that are nearest to the caller.
 //!
-//! Invariant: it never leaves an answer empty, and never waits for a server.
+//! Invariant: it never leaves an answer empty, and needs no server while there is no leader.
 
 use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
 
 use serde::Deserialize;
+use tribune_state::cache::Cache;
 use tribune_state::catalog::{InstanceStatus, Locality};
-use tribune_state::query;
+use tribune_state::{Query, query};
 
 use super::request::{Edns, Request};
 use super::{Scope, Source};
+
+/// A caller's node is looked up again after this time. Each lookup searches the whole catalog.
+const AGE_S_MAX: u32 = 60;
+/// Enough for 16,000 callers.
+const CALLERS_BYTES_MAX: usize = 4 << 20;
+const CALLER_BYTES: usize = 256;
+
+/// The zone of each recent caller, if it has one, and the time of that lookup.
+#[derive(Default)]
+pub struct CallerZones(Mutex<Cache<IpAddr, (Option<Locality>, u32), CALLERS_BYTES_MAX>>);
+
+impl CallerZones {
+    /// The error is the query that the cluster must answer first.
+    fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Box<Query>> {
+        let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = cache().find(&address, |known| Some(known.clone()));
+        let is_current = known.as_ref().is_some_and(|it| source.unix_s.abs_diff(it.1) < AGE_S_MAX);
+        let known = known.and_then(|(zone, _)| zone);
+        if is_current {
+            return Ok(known);
+        }
+        let typed = query::node_at(address);
+        let query = typed.query.into();
+        let body = match source.asked.iter().find(|(asked, _)| *asked == query) {
+            Some((_, body)) => body.clone(),
+            None if source.config.role.server => source.memory.answer(&query),
+            None if source.is_stale => None,
+            None => return Err(query.into()),
+        };
+        let found = body.as_ref().and_then(typed.rows);
+        let zone = found.map_or(known, |it| it.as_ref()?.0.locality.as_deref().cloned());
+        cache().insert(address, (zone.clone(), source.unix_s), CALLER_BYTES);
+        Ok(zone)
+    }
+}
 
 /// The caller's address, if zones count and it is on another machine.
 pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
@@ -19,16 +56,17 @@ pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
 }
 
 /// Keeps the instances in the caller's zone, else those in its region, else all. A caller that the
-/// catalog does not know is in the agent's zone.
-pub fn keep_nearest(live: &mut Vec<InstanceStatus>, request: &Request, source: &Source) {
+/// catalog does not know is in the agent's zone. The error is a query for the cluster.
+pub fn keep_nearest(
+    live: &mut Vec<InstanceStatus>,
+    request: &Request,
+    source: &Source,
+) -> Result<(), Box<Query>> {
     if !source.config.dns.prefers_zone || source.scope == Scope::Remote {
-        return;
+        return Ok(());
     }
-    let of_caller = remote_caller(request, source).and_then(|address| {
-        let typed = query::node_at(address);
-        let body = source.memory.answer(&typed.query.into())?;
-        (typed.rows)(&body)?.as_ref()?.0.locality.as_deref().cloned()
-    });
+    let address = remote_caller(request, source);
+    let of_caller = address.map(|it| source.zones.find(it, source)).transpose()?.flatten();
     let own = &source.config.node;
     let here = of_caller.unwrap_or(Locality { region: own.region.clone(), zone: own.zone.clone() });
     let distance = |instance: &InstanceStatus| match locality(instance) {
@@ -39,6 +77,7 @@ pub fn keep_nearest(live: &mut Vec<InstanceStatus>, request: &Request, source: &
     let distances = Vec::from_iter(live.iter().map(distance));
     let (nearest, mut distances) = (distances.iter().min(), distances.iter());
     live.retain(|_| distances.next() == nearest);
+    Ok(())
 }
 
 /// That of the service, else that of its node.

@@ -78,7 +78,7 @@ pub fn flag(value: bool) -> HeaderValue {
 pub const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 pub const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
-const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+pub const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 const BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const EFFECTIVE: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
 

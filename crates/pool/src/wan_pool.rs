@@ -192,7 +192,7 @@ impl WanPool {
     }
 }
 
-/// Warns whenever the living servers name other primary datacenters than before, and several.
+/// Warns if running servers name several primary datacenters, once for each set of names.
 async fn warn_of_primaries(gossip: &Gossip) {
     let (mut members, mut known) = (gossip.watch(), BTreeSet::new());
     while members.changed().await.is_ok() {

@@ -36,8 +36,8 @@ pub enum ServerCall {
     Execute(Box<Execute>, Consistency),
     /// Asks how the copying from the primary datacenter goes. It needs no token.
     Replication,
-    /// Asks for the state of the server's datacenter.
-    Report,
+    /// Asks for the state of the server's datacenter, and of its copies that overlap this prefix.
+    Report(String),
     /// Tests the links of all servers with this datacenter, in both directions.
     WhyDatacenter(String),
     /// Tests the links of this server to that datacenter. It needs no token.

@@ -11,6 +11,7 @@ use super::{agent, to_hcl};
 
 /// Settings for keys that need others to have an effect, or that do not accept any value.
 const VALUES: &[(&str, &str)] = &[
+    ("kv_replication", r#"kv_replication = { "app/" = "east" }"#),
     ("ports.load_balancer", "server = false bootstrap_expect = 0 ports { load_balancer = 9 }"),
     ("load_balancer", "load_balancer { service = \"web\" listen = \":1\" allow_on_server = true }"),
     ("acl.down_policy", "acl { down_policy = \"deny\" }"),

@@ -17,7 +17,7 @@ use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 use tribune_runtime::cluster::ClusterError;
 use tribune_runtime::federation::ALL_WAIT_MAX;
 
-use crate::meta::{KNOWN_LEADER, Meta};
+use crate::meta::{KNOWN_LEADER, LAST_CONTACT, Meta};
 use crate::options::Options;
 use crate::route::{Action, Route};
 use crate::wire::body::RequestBody;
@@ -80,6 +80,9 @@ pub(super) async fn read(
     for (name, reply) in replies {
         match reply {
             Ok(reply) if reply.status == StatusCode::OK => {
+                let age =
+                    reply.headers.get(LAST_CONTACT).and_then(|it| it.to_str().ok()?.parse().ok());
+                meta.last_contact_ms = meta.last_contact_ms.max(age.unwrap_or(0));
                 meta.is_filtered |= reply.headers.contains_key(FILTERED);
                 // Cached responses of Consul always say that there is no leader.
                 let is_cached = request.call.params.has("cached");
@@ -115,8 +118,12 @@ impl Request {
 
     /// Returns once a datacenter may have another response.
     async fn change(&self, name: &str, known: Option<u64>) {
-        if known.is_none() || self.ask(name, known).await.is_err() {
-            sleep(RETRY_PAUSE).await;
+        if known.is_some() && self.ask(name, known).await.is_ok() {
+            return;
+        }
+        sleep(RETRY_PAUSE).await;
+        while known.is_none() && self.ask(name, None).await.is_err() {
+            sleep(2 * RETRY_PAUSE).await;
         }
     }
 

@@ -186,7 +186,7 @@ impl Cluster for ClientAgent {
             let kind = match call {
                 ServerCall::Datacenters
                 | ServerCall::Replication
-                | ServerCall::Report
+                | ServerCall::Report(_)
                 | ServerCall::WhyDatacenter(_)
                 | ServerCall::Execute(_, Consistency::Stale)
                 | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,

@@ -126,6 +126,10 @@ impl Reading<'_> {
     async fn await_change(&mut self, Wait { index, max }: Wait) -> Option<RowsResult> {
         let Reader { store, ending, .. } = self.reader;
         let until = Instant::now() + wait_time(max, random_u64());
+        if ending.is_cancelled() {
+            // A caller that asks again at once must not keep its thread from stopping it.
+            tokio::task::yield_now().await;
+        }
         loop {
             let moment = self.reader.link.moment();
             let mut view = {

@@ -196,7 +196,11 @@ impl Server {
         tokio::select! {
             woken = wakeup => woken.map(Some).map_err(|_| ClusterError::Stopping),
             () = tokio::time::sleep(until.saturating_sub(self.shared.now())) => Ok(None),
-            () = self.shared.ending.cancelled() => Ok(None),
+            () = self.shared.ending.cancelled() => {
+                // A caller that asks again at once must not keep its thread from stopping it.
+                tokio::task::yield_now().await;
+                Ok(None)
+            }
         }
     }
 

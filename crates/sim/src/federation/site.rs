@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_api::push::KeysOrigin;
 use tribune_state::acl::copies::{self, CopyRules};
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclSettings, AclTables};
 use tribune_state::kv::KvRow;
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::push::copies::KeyCopier;
+use tribune_state::push::copies::SourceKeys;
 use tribune_state::push::{self};
 use tribune_state::stamp::Origin;
 use tribune_state::system::SystemCommand;
@@ -35,15 +36,14 @@ pub struct Site {
     store: Store,
     /// The time of its first entry, which also identifies its cluster.
     pub began_ms: u64,
-    copier: KeyCopier,
     /// True if the last round of copying has succeeded.
     pub is_following: bool,
 }
 
 impl Site {
     pub fn new(began_ms: u64) -> Site {
-        let (store, copier, is_following) = Default::default();
-        let mut site = Site { store, began_ms, copier, is_following };
+        let (store, is_following) = Default::default();
+        let mut site = Site { store, began_ms, is_following };
         site.commit(Command::System(SystemCommand::Level(LEVEL_MAX)), None);
         for command in AclCommand::missing(&AclTables::default(), &AclSettings::default(), "") {
             site.commit(Command::Acl(command), None);
@@ -71,11 +71,12 @@ impl Site {
         let rows = Vec::from_iter(primary.acl().all().map(|row| AclRow::clone(row)));
         let commands = copies::plan(before, &rows, rules);
         self.is_following = commands.is_ok();
-        let pushes = self.copier.plan(&keys(before), &keys(primary), &cluster.to_string());
-        let pushes = pushes.into_iter().flatten();
-        let pushes = pushes.flat_map(|edits| push::commands(1, COPIED.into(), edits, None));
+        let origin = &KeysOrigin { cluster: cluster.to_string(), start_index: 1 };
+        let source =
+            SourceKeys { datacenter: "dc", prefix: &COPIED.into(), rows: &keys(primary), origin };
+        let pushes = push::copies::plan(before, source, 1).unwrap_or_default();
         let commands = commands.into_iter().flatten().map(Command::Acl);
-        for command in commands.chain(pushes.map(Command::Push)) {
+        for command in commands.chain(pushes) {
             self.commit(command, None);
         }
     }

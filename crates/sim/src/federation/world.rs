@@ -164,7 +164,7 @@ impl World {
         let recent = &self.deleted[self.deleted.len().saturating_sub(200)..];
         if let Some((id, at)) = self.rng.pick(recent).filter(|_| self.lost.0.is_none()) {
             let since = self.links[link].good_since().max(self.lost.1).max(*at);
-            hold("a deleted token ends", now < since + RECOVERY_TIME || !has(id), || {
+            hold("a deleted token is rejected", now < since + RECOVERY_TIME || !has(id), || {
                 format!("{id} was deleted at {at:?}, and works in datacenter {}", LINKS[link].0)
             })?;
         }

@@ -6,18 +6,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_api::push::{KeysOrigin, PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
 use super::Edit;
 use crate::history::is_same;
-use crate::kv::KvRow;
-use crate::{Index, Tenancy};
+use crate::kv::{KvCommand, KvRow, KvSet};
+use crate::{Command, Index, Key, Tenancy, View};
 
-/// Decides what one server writes for one prefix.
-#[derive(Debug, Default)]
-pub struct KeyCopier {
-    /// The id of the cluster that it has copied from.
-    origin: Option<String>,
+/// The keys below this prefix hold the id of the cluster that each copy comes from.
+pub const ORIGINS: &str = "tribune/kv-replication/";
+
+/// The keys of a prefix in another datacenter.
+#[derive(Clone, Copy, Debug)]
+pub struct SourceKeys<'a> {
+    pub datacenter: &'a str,
+    pub prefix: &'a Key,
+    pub rows: &'a [Arc<KvRow>],
+    pub origin: &'a KeysOrigin,
 }
 
 /// Copying would delete keys that the source may only have lost.
@@ -28,41 +33,46 @@ pub struct KeyCopier {
 )]
 pub struct LostKeys(usize);
 
-impl KeyCopier {
-    /// The pushes that make the copy equal to the source: one, unless the difference is too large.
-    /// `held` is older than `source`, and `origin` is the id of the source's cluster.
-    ///
-    /// # Errors
-    /// If they would delete keys, and the source is another cluster or was never seen with a key.
-    pub fn plan(
-        &mut self,
-        held: &[Arc<KvRow>],
-        source: &[Arc<KvRow>],
-        origin: &str,
-    ) -> Result<Vec<Vec<Edit>>, LostKeys> {
-        let edits = difference(held, source);
-        let deletions = edits.iter().filter(|edit| edit.is_delete).count();
-        let is_trusted = self.origin.as_ref().map_or(!source.is_empty(), |known| known == origin);
-        if deletions > 0 && !is_trusted {
-            return Err(LostKeys(deletions));
-        }
-        self.origin = Some(origin.to_owned());
-        let (mut pushes, mut bytes) = (Vec::<Vec<Edit>>::new(), 0);
-        for edit in edits {
-            let size = edit.row.key().len() + edit.row.value().len();
-            bytes += size;
-            match pushes.last_mut() {
-                Some(push) if bytes <= PUSH_BYTES_MAX && push.len() < PUSH_KEYS_MAX => {
-                    push.push(edit);
-                }
-                _ => {
-                    pushes.push(vec![edit]);
-                    bytes = size;
-                }
+/// The commands that make the copy equal to the source: one push with a random id, unless the
+/// difference is too large. `view` is older than the source's rows. While their origin is unknown,
+/// nothing is deleted.
+///
+/// # Errors
+/// If they would delete keys for a new cluster, or for an empty source that was never copied.
+pub fn plan(view: &View, source: SourceKeys<'_>, id: u64) -> Result<Vec<Command>, LostKeys> {
+    let SourceKeys { datacenter, prefix, rows, origin } = source;
+    let mut edits = difference(&Vec::from_iter(view.kv().under(prefix).cloned()), rows);
+    edits.retain(|edit| !edit.is_delete || !origin.cluster.is_empty());
+    let key = Key::from(format!("{ORIGINS}{datacenter}/{prefix}origin").as_str());
+    let is_known = view.kv().get(&key).map(|row| row.value() == origin.cluster.as_bytes());
+    // A cluster that was restored from a backup may have a new id.
+    let is_trusted = is_known.map_or(!rows.is_empty(), |it| it || origin.start_index > 1);
+    let deletions = edits.iter().filter(|edit| edit.is_delete).count();
+    if deletions > 0 && !is_trusted {
+        return Err(LostKeys(deletions));
+    }
+    let is_new = is_known != Some(true) && !origin.cluster.is_empty();
+    let record = is_new.then(|| KvSet { key, value: origin.cluster.clone().into(), flags: 0 });
+    let pushes = split(edits).into_iter();
+    let pushes = pushes.flat_map(|edits| super::commands(id, prefix.clone(), edits, None));
+    let record = record.map(|set| Command::Kv(KvCommand::Set(set)));
+    Ok(record.into_iter().chain(pushes.map(Command::Push)).collect())
+}
+
+fn split(edits: Vec<Edit>) -> Vec<Vec<Edit>> {
+    let (mut pushes, mut bytes) = (Vec::<Vec<Edit>>::new(), 0);
+    for edit in edits {
+        let size = edit.row.key().len() + edit.row.value().len();
+        bytes += size;
+        match pushes.last_mut() {
+            Some(push) if bytes <= PUSH_BYTES_MAX && push.len() < PUSH_KEYS_MAX => push.push(edit),
+            _ => {
+                pushes.push(vec![edit]);
+                bytes = size;
             }
         }
-        Ok(pushes)
     }
+    pushes
 }
 
 /// The edits that make `held` equal to `source`. Each needs its key to be as in `held`.
@@ -88,30 +98,57 @@ pub fn difference(held: &[Arc<KvRow>], source: &[Arc<KvRow>]) -> Vec<Edit> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Entry, LogIndex, Stamp, Store};
 
-    fn rows(keys: &str) -> Vec<Arc<KvRow>> {
-        let row = |key: &str| KvRow::new(Tenancy::default(), key.as_bytes(), b"", 0, Index(1));
-        keys.split_whitespace().map(|key| row(key).into()).collect()
+    /// Returns the number of keys afterwards.
+    fn copy(
+        store: &mut Store,
+        keys: &str,
+        cluster: &str,
+        start_index: u64,
+    ) -> Result<usize, LostKeys> {
+        let row =
+            |key| KvRow::new(Tenancy::default(), format!("a/{key}").as_bytes(), b"", 0, Index(1));
+        let (rows, prefix) =
+            (&Vec::from_iter(keys.split_whitespace().map(|key| row(key).into())), &"a/".into());
+        let origin = &KeysOrigin { cluster: cluster.to_owned(), start_index };
+        for command in
+            plan(&store.view(), SourceKeys { datacenter: "dc", prefix, rows, origin }, 1)?
+        {
+            store.apply(&Entry {
+                at: LogIndex(store.at().0 + 1),
+                stamp: Stamp::default(),
+                command,
+            });
+        }
+        Ok(store.view().kv().under(prefix).count())
     }
 
     #[test]
-    fn only_the_cluster_that_had_the_keys_deletes_them() {
-        let (mut copier, held) = (KeyCopier::default(), rows("a b"));
-        let mut edits = |source, origin| {
-            copier.plan(&held, &rows(source), origin).map(|pushes| pushes.concat().len())
-        };
-        assert_eq!(edits("", "one"), Err(LostKeys(2)));
-        assert_eq!(edits("a c", "one"), Ok(2));
-        assert_eq!(edits("", "one"), Ok(2));
-        assert_eq!(edits("a", "two"), Err(LostKeys(1)));
-        assert_eq!(edits("a b", "two"), Ok(0));
-        assert_eq!(edits("a", "two"), Ok(1));
+    fn only_the_cluster_that_had_the_keys_or_a_restored_one_deletes_them() {
+        let mut store = Store::default();
+        for (keys, cluster, start_index, expected) in [
+            ("a b", "", 1, Ok(2)),
+            ("", "one", 1, Err(LostKeys(2))),
+            ("a c d", "one", 1, Ok(3)),
+            ("a", "", 1, Ok(3)),
+            ("a x", "two", 1, Err(LostKeys(2))),
+            ("a c d", "two", 1, Ok(3)),
+            ("a c", "two", 1, Ok(2)),
+            ("a", "three", 90, Ok(1)),
+            ("", "three", 1, Ok(0)),
+        ] {
+            assert_eq!(
+                copy(&mut store, keys, cluster, start_index),
+                expected,
+                "{keys} of {cluster}"
+            );
+        }
     }
 
     #[test]
     fn a_difference_that_exceeds_a_push_is_split() {
         let keys: String = (0..=PUSH_KEYS_MAX).map(|number| format!("{number} ")).collect();
-        let pushes = KeyCopier::default().plan(&[], &rows(&keys), "one").unwrap();
-        assert_eq!(Vec::from_iter(pushes.iter().map(Vec::len)), [PUSH_KEYS_MAX, 1]);
+        assert_eq!(copy(&mut Store::default(), &keys, "one", 1), Ok(PUSH_KEYS_MAX + 1));
     }
 }

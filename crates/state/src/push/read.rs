@@ -58,11 +58,6 @@ impl OriginProof {
         OriginProof { origin, first: tables.kv.under(prefix).next().map(creation) }
     }
 
-    /// The id of the cluster.
-    pub fn cluster(&self) -> &str {
-        &self.origin.cluster
-    }
-
     /// Unknown if these rows are from another state.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(creation) == self.first {

@@ -89,7 +89,8 @@ fn nodes(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// A script must not take a partial list for the whole one.
 fn require_all_datacenters(meta: &Meta) -> Result<(), Failure> {
     let missing = &meta.unanswered_datacenters;
-    let text = format!("These datacenters did not answer: {}", missing.join(", "));
+    let text =
+        format!("These datacenters did not answer, or rejected the token: {}", missing.join(", "));
     if missing.is_empty() { Ok(()) } else { Err(Failure { code: 2, ..Failure::text(text) }) }
 }
 

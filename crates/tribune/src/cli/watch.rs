@@ -4,6 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use serde_json::{Map, Value, json};
+use tribune_api::operator::datacenter::ALL_DATACENTERS;
 use tribune_client::Client;
 use tribune_client::feed::Feed;
 use tribune_watch::{Exec, Plan, Runner};
@@ -71,7 +72,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let plan = plan(flags)?;
     let client = console.client(flags)?;
     // An agent that is not there is an error now; the watch retries after later errors.
-    console.wait(client.status().leader(), "Error querying Consul agent")?;
+    let is_for_all = flags.text("datacenter") == Some(ALL_DATACENTERS);
+    let first =
+        if is_for_all { console.client(&flags.without("datacenter"))? } else { client.clone() };
+    console.wait(first.status().leader(), "Error querying Consul agent")?;
     let program = program(console, flags);
     runtime()?.block_on(follow(console, plan, &client, program))
 }

@@ -12,7 +12,7 @@ use crate::{parallel, workspace};
 /// The first glibc that resolves names without loading a module.
 const GLIBC_MIN: (u32, u32) = (2, 34);
 
-/// The link-time optimisation for a release. "thin" is quicker to build.
+/// The link-time optimisation for a release. Without training there is none: it takes too long.
 const FULL: &str = "fat";
 
 /// The runs of the benchmarks that fill the counters. Code that they do not reach is made small
@@ -33,7 +33,7 @@ pub fn build_all(architectures: &[Architecture], trains: bool) -> Result<Vec<Pat
     let build = |architecture: &Architecture| {
         let folder = workspace::target().join(format!("dist-{}", architecture.name));
         match (trains, architecture.is_native()) {
-            (false, _) => compile(*architecture, &folder, "thin", &[]),
+            (false, _) => compile(*architecture, &folder, "off", &[]),
             (true, true) => with_profile(*architecture, &folder),
             (true, false) => parallel::in_background(|| compile(*architecture, &folder, FULL, &[])),
         }

@@ -278,6 +278,8 @@ mod tests {
         "connect.ca_config",
         "hardened",
         "keeper",
+        "kv_replication",
+        "dns_config.prefer_zone",
         "paths_relative_to_file",
         "addresses.",
         "advertise_addr",

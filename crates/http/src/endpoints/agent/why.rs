@@ -112,7 +112,8 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
     let (node, service) = (&instance.node, &instance.service);
     let mut dns = outcome(Consumer::Dns { only_passing });
     if let Some(text) = panic_threshold(service).filter(|text| percentage(text).is_none()) {
-        dns.notes.push(format!("its {PANIC_THRESHOLD} {text:?} is not a number from 0 to 100"));
+        dns.notes
+            .push(format!("its {PANIC_THRESHOLD} {text:?} is not a whole number from 0 to 100"));
     }
     let address = if service.address.is_empty() { &node.address } else { &service.address };
     let all_pass = instance.checks.iter().all(|check| check.status == CheckStatus::Passing);

@@ -12,17 +12,22 @@ use crate::{Api, Call, HttpError, Reply, options};
 /// This agent's datacenter first, and then the nearest.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let federation = api.membership.federation.as_ref().ok_or(ClusterError::UnknownRequest)?;
-    let caller = &call.caller;
-    let reports = federation
-        .ask_all(|it, _| async move { it.call(ServerCall::Report, caller.clone()).await });
+    let (caller, prefix) = (&call.caller, call.params.get("prefix"));
+    let reports = federation.ask_all(|it, _| async move {
+        it.call(ServerCall::Report(prefix.to_owned()), caller.clone()).await
+    });
     let (reports, pool) = (reports.await, federation.datacenters().await);
     let home = pool.iter().find(|it| it.is_named(federation.home()));
+    let is_cut_off = !api.config.role.server && reports.first().is_some_and(|(_, it)| it.is_err());
     let status = |(name, outcome): (String, _)| {
         let found = pool.iter().find(|it| it.is_named(&name));
         let servers = found.iter().flat_map(|it| &it.servers);
         let (report, error) = match outcome {
             Ok(CallOutcome::Report(report)) => (Some(report), ""),
             Ok(_) | Err(ClusterError::UnknownRequest) => (None, "it runs an earlier version"),
+            Err(_) if is_cut_off && name != federation.home() => {
+                (None, "unknown: this agent reaches it only through its own servers")
+            }
             Err(_) => (None, "no server answers"),
         };
         let other = found.filter(|_| name != federation.home());

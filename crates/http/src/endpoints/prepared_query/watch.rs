@@ -58,13 +58,17 @@ pub(super) async fn next(
 /// index moves all the same.
 async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
     let wait = |datacenter: String, query: Query, index: Option<Index>| async move {
-        let asked = async {
+        let wait = index.map(|index| Wait { index: index.max(Index(1)), max: QUIET_TIME_MAX });
+        let answer = || async {
             let cluster = api.membership.federation.as_ref()?.cluster(&datacenter).await.ok()?;
-            let wait = Some(Wait { index: index?.max(Index(1)), max: QUIET_TIME_MAX });
             let ask = |caller| cluster.ask(query.clone(), Read { wait, caller, ..read.clone() });
-            or_anonymous(&read.caller, ask).await.ok()
+            or_anonymous(&read.caller, ask).await.ok().map(drop)
         };
-        if asked.await.is_none() {
+        if wait.is_some() && answer().await.is_some() {
+            return;
+        }
+        sleep(RETRY_PAUSE).await;
+        while wait.is_none() && answer().await.is_none() {
             sleep(RETRY_PAUSE).await;
         }
     };

@@ -97,8 +97,8 @@ pub(super) async fn call(
             let found = execute::execute(&home, &request, (&caller, consistency), Order::Fixed);
             found.await.map(CallOutcome::ExecutedForWatch)
         }
-        ServerCall::Report => {
-            Ok(CallOutcome::Report(datacenters::report(&home, rights.await.ok().as_ref())))
+        ServerCall::Report(prefix) => {
+            Ok(CallOutcome::Report(datacenters::report(&home, &prefix, rights.await.ok().as_ref())))
         }
         ServerCall::WhyDatacenter(name) => {
             rights.await?.require(Resource::Operator.read(""))?;

@@ -12,8 +12,7 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribune_state::acl::AgentTokens;
-use tribune_state::push::copies::{KeyCopier, LostKeys, difference};
-use tribune_state::push::{self, Edit};
+use tribune_state::push::copies::{self, LostKeys, SourceKeys, difference};
 use tribune_state::{Caller, Command, Index, Key, Outcome, Refusal, Source, query};
 
 use super::{CopyReport, SourceError};
@@ -22,6 +21,8 @@ use crate::entropy::random_u64;
 use crate::server::Server;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a round that had nothing to write.
+const UNCHANGED_PAUSE: Duration = Duration::from_millis(20);
 /// Without a change on either side, the keys are compared this often.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// After this lag a follower writes too. It then learns what stops the leader.
@@ -57,8 +58,8 @@ pub async fn run(
     let others = sources.iter().filter(|(_, source)| **source != server.profile.datacenter);
     let copies = others.map(|(prefix, source)| async move {
         let report = CopyReport::new(&server.profile.calls.datacenters, prefix, source);
-        let (prefix, copier) = (prefix.as_str().into(), KeyCopier::default());
-        KeyCopy { server, prefix, source, tokens: tokens.clone(), report, copier }.run().await
+        let prefix = prefix.as_str().into();
+        KeyCopy { server, prefix, source, tokens: tokens.clone(), report }.run().await
     });
     join_all(copies).await;
     std::future::pending().await
@@ -70,7 +71,6 @@ struct KeyCopy<'a> {
     source: &'a str,
     tokens: watch::Receiver<AgentTokens>,
     report: CopyReport<'a>,
-    copier: KeyCopier,
 }
 
 impl KeyCopy<'_> {
@@ -96,6 +96,7 @@ impl KeyCopy<'_> {
             let federation = self.server.profile.calls.federation();
             let source = federation.ok_or(ClusterError::Stopping)?.cluster(self.source).await?;
             let token = self.tokens.borrow_and_update().replication.clone();
+            let before = self.server.view();
             let held = here.read(list(), own(None)).await.map_err(KeyCopyError::Here)?;
             let changed = |max| {
                 let index = held.shared().answer().index.max(Index(1));
@@ -117,20 +118,21 @@ impl KeyCopy<'_> {
                     continue;
                 }
             };
-            // It also needs the right to the whole prefix. A list leaves keys out silently.
+            // This needs permission to read the whole prefix. A list leaves keys out silently.
             let origin = source.read(query::keys_origin(prefix.clone()), Read::of(&token)).await?;
             if rows.shared().answer().is_filtered {
                 return Err(KeyCopyError::Filtered);
             }
-            let (began, pushes) =
-                (Instant::now(), self.copier.plan(&held, &rows, origin.cluster())?);
-            let took = began.elapsed();
+            let (began, origin) = (Instant::now(), &origin.of(&rows));
+            let keys = SourceKeys { datacenter: self.source, prefix: &prefix, rows: &rows, origin };
+            let (commands, took) = (copies::plan(&before, keys, random_u64())?, began.elapsed());
             last = Some((rows.shared().answer().index.max(Index(1)), rows.to_vec()));
-            if pushes.is_empty() {
+            if commands.is_empty() {
+                sleep(UNCHANGED_PAUSE).await;
                 continue;
             }
             if self.report.set_behind() >= LEADER_LAG_MS_MAX || here.status().is_leader {
-                self.store(pushes).await?;
+                self.store(commands).await?;
             } else {
                 changed(RETRY_PAUSE).await.map_err(KeyCopyError::Here)?;
             }
@@ -139,13 +141,12 @@ impl KeyCopy<'_> {
         }
     }
 
-    async fn store(&self, pushes: Vec<Vec<Edit>>) -> Result<(), KeyCopyError> {
+    async fn store(&self, commands: Vec<Command>) -> Result<(), KeyCopyError> {
         let reason = format!("copied from datacenter {}", self.source);
         let note = Some(Box::new(WriteNote { address: None, reason }));
-        let commands = |edits| push::commands(random_u64(), self.prefix.clone(), edits, None);
-        for command in Vec::from_iter(pushes.into_iter().flat_map(commands)) {
+        for command in commands {
             let write = Write { note: note.clone(), ..Write::of_server() };
-            let outcome = self.server.propose(Command::Push(command), write).await;
+            let outcome = self.server.propose(command, write).await;
             if let Outcome::Refused(why) = outcome.map_err(KeyCopyError::Here)? {
                 return Err(KeyCopyError::Refused(why));
             }

@@ -7,8 +7,9 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
+use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest, Replication};
 use tribune_state::Caller;
 
 use super::Home;
@@ -23,6 +24,8 @@ use crate::server_call::{CallOutcome, ServerCall};
 const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 /// The time for a connection to a server, and for its own tests.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
+/// A copy that lags longer counts as broken.
+const LAG_S_MAX: u64 = 15;
 /// The links that a connection passes, in order.
 const STAGES: [Link; 3] = [Link::Port, Link::Tls, Link::Key];
 
@@ -114,15 +117,8 @@ async fn test_peer(
     peer: &WanServer,
 ) -> Vec<LinkTest> {
     let ends = format!("{} to {} at {}", node(server), peer.node, peer.address);
-    let gossip = if peer.is_alive {
-        way.result(Link::Gossip, LinkState::Ok, format!("{} to {}", node(server), peer.node))
-    } else {
-        let why = "it is down, or its port serf_wan is blocked for UDP and TCP";
-        let detail = format!("{} sees {} as failed: {why}", node(server), peer.node);
-        way.result(Link::Gossip, LinkState::Broken, detail)
-    };
-    let dialled = timeout(DIAL_TIME_MAX, access.dial_in(Some(way.to), peer.address, CLIENT_AGENTS));
-    let dialled = dialled.await.unwrap_or_else(|_| Err(io::Error::other("it does not answer")));
+    let dial = in_time(access.dial_in(Some(way.to), peer.address, CLIENT_AGENTS));
+    let (gossip, dialled) = tokio::join!(test_gossip(server, way, peer), dial);
     let stage = |link: Link| match &dialled {
         Ok(open) if link == Link::Tls && open.stream.certificates().is_none() => {
             way.result(link, LinkState::Unused, &ends)
@@ -137,6 +133,29 @@ async fn test_peer(
         _ => way.result(link, LinkState::Ok, &ends),
     };
     [gossip].into_iter().chain(STAGES.map(stage)).collect()
+}
+
+/// Other servers pass gossip on, so a member can be alive although this one cannot reach it.
+async fn test_gossip(server: &Home<'_>, way: Direction<'_>, peer: &WanServer) -> LinkTest {
+    let members = server.wan.map(|(pool, _)| pool.members_in(way.to)).unwrap_or_default();
+    let member = members.iter().find(|it| *it.name == format!("{}.{}", peer.node, way.to));
+    let Some(address) = member.map(|it| it.address) else {
+        return way.result(Link::Gossip, LinkState::Untested, format!("{} has left", peer.node));
+    };
+    let ends = format!("{} to {} at {address}", node(server), peer.node);
+    let why = match in_time(TcpStream::connect(address)).await {
+        Ok(_) if peer.is_alive => return way.result(Link::Gossip, LinkState::Ok, ends),
+        Ok(_) => {
+            "it does not answer probes: check that it runs, and has the same gossip key".into()
+        }
+        Err(error) => error.to_string(),
+    };
+    way.result(Link::Gossip, LinkState::Broken, format!("{ends}: {why}"))
+}
+
+async fn in_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let dialled = timeout(DIAL_TIME_MAX, dial).await;
+    dialled.unwrap_or_else(|_| Err(io::Error::other("it does not answer")))
 }
 
 fn broken_stage(error: &io::Error) -> Link {
@@ -180,21 +199,27 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
         let there = federation.cluster(out.to).await?;
         let rights = there.rights(caller.clone(), Consistency::Stale);
-        match tokio::join!(there.call(ServerCall::Report, caller.clone()), rights) {
+        match tokio::join!(there.call(ServerCall::Report(String::new()), caller.clone()), rights) {
             (Ok(CallOutcome::Report(report)), rights) => Ok((report, rights.err())),
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
     };
     // The caller may read all of it: it has operator:read here.
-    let own = super::report(server, Some(&tribune_state::Rights::All));
+    let own = super::report(server, "", Some(&tribune_state::Rights::All));
     let mut tests = copy_results(out, &own);
     let back = Direction { from: out.to, to: out.from };
-    let Ok(Ok((report, refusal))) = timeout(ASK_TIME_MAX, ask).await else {
-        let links = [(out, Link::Primary), (out, Link::Token), (back, Link::Replication)];
-        tests.extend(links.map(|(way, link)| way.result(link, LinkState::Untested, "")));
-        return tests;
+    let (report, refusal) = match timeout(ASK_TIME_MAX, ask).await {
+        Ok(Ok(answer)) => answer,
+        result => {
+            let is_old = matches!(result, Ok(Err(ClusterError::UnknownRequest)));
+            let why = if is_old { "runs an earlier version" } else { "does not answer requests" };
+            let why = format!("{} {why}", out.to);
+            let links = [(out, Link::Primary), (out, Link::Token), (back, Link::Replication)];
+            tests.extend(links.map(|(way, link)| way.result(link, LinkState::Untested, &why)));
+            return tests;
+        }
     };
-    let named = |name: &str| if name.is_empty() { "no access control" } else { name }.to_owned();
+    let named = |name: &str| if name.is_empty() { "none" } else { name }.to_owned();
     let (here, there) = (named(&own.primary), named(&report.primary));
     tests.push(match (own.primary.is_empty(), here == there) {
         (true, true) => out.result(Link::Primary, LinkState::Unused, ""),
@@ -202,7 +227,8 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         (_, false) => {
             let Direction { from, to } = out;
             let advice = "set the same primary_datacenter and acl.enabled on all servers";
-            let why = format!("{from} has {here}, and {to} has {there}: {advice}");
+            let why =
+                format!("the primary of {from} is {here}, and that of {to} is {there}: {advice}");
             out.result(Link::Primary, LinkState::Broken, why)
         }
     });
@@ -214,6 +240,18 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
             out.result(Link::Token, LinkState::Broken, why)
         }
     });
+    let is_mutual = |copy: &&Replication| {
+        let overlaps = |other: &Replication| {
+            other.prefix.starts_with(&copy.prefix) || copy.prefix.starts_with(&other.prefix)
+        };
+        let mut others =
+            report.replication.iter().filter(|it| it.source == out.from && !it.prefix.is_empty());
+        copy.source == out.to && !copy.prefix.is_empty() && others.any(overlaps)
+    };
+    tests.extend(own.replication.iter().filter(is_mutual).map(|copy| {
+        let why = format!("each copies {} from the other, so writes get lost", copy.prefix);
+        out.result(Link::Replication, LinkState::Broken, why)
+    }));
     [tests, copy_results(back, &report)].concat()
 }
 
@@ -223,7 +261,10 @@ fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> 
     let copies = report.replication.iter().filter(|copy| copy.source == way.to).map(|copy| {
         let (subject, lag_s) = (copy.subject(), copy.lag_ms.div_ceil(1000));
         match copy.error.as_str() {
-            "" => result(LinkState::Ok, subject.to_owned()),
+            "" if lag_s <= LAG_S_MAX => {
+                result(LinkState::Ok, format!("{subject}, {lag_s} s behind"))
+            }
+            "" => result(LinkState::Broken, format!("{subject}, {lag_s} s behind")),
             error => result(LinkState::Broken, format!("{subject}, {lag_s} s behind: {error}")),
         }
     });

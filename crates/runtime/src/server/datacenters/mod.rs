@@ -134,13 +134,16 @@ impl Drop for CopyReport<'_> {
 }
 
 /// A caller without rights sees what `/v1/acl/replication` shows to everybody.
-pub(super) fn report(home: &Home<'_>, rights: Option<&Rights>) -> DatacenterReport {
+pub(super) fn report(home: &Home<'_>, wanted: &str, rights: Option<&Rights>) -> DatacenterReport {
     let may_see = |prefix: &str| {
-        let needs = [Resource::Operator.read(""), Resource::Key.read(prefix)];
+        let needs = [Resource::Operator.read(""), Resource::Key.read(prefix.max(wanted))];
         prefix.is_empty() || rights.is_some_and(|it| needs.into_iter().any(|need| it.allows(need)))
     };
     let copies = home.state.copies();
-    let shown = copies.iter().filter(|(prefix, _)| may_see(prefix));
+    let overlapping = copies
+        .iter()
+        .filter(|(prefix, _)| prefix.starts_with(wanted) || wanted.starts_with(*prefix));
+    let shown = overlapping.clone().filter(|(prefix, _)| may_see(prefix));
     let replication = Vec::from_iter(shown.map(|(prefix, row)| Replication {
         prefix: prefix.clone(),
         source: row.source.clone(),
@@ -150,7 +153,7 @@ pub(super) fn report(home: &Home<'_>, rights: Option<&Rights>) -> DatacenterRepo
     DatacenterReport {
         has_leader: home.cluster.contact().known_leader,
         primary: home.primary.unwrap_or_default().to_owned(),
-        incomplete: replication.len() < copies.len(),
+        incomplete: replication.len() < overlapping.count(),
         replication,
     }
 }
@@ -165,8 +168,8 @@ pub(super) enum RemovalError {
     #[error("there is no such datacenter")]
     Unknown,
     #[error(
-        "its server {0} is alive. Stop its servers, and wait until `tribune members -wan` shows \
-         them as failed"
+        "its server {0} is alive. Stop its servers, and wait until `tribune operator \
+         datacenters` counts none as alive"
     )]
     Alive(String),
     #[error("this server is stopping")]

@@ -27,7 +27,14 @@ pub(super) fn wait(
 ) -> Result<(), Failure> {
     let (began, timeout) = (Instant::now(), applied::timeout(flags)?);
     let mut all = settle(console, home, prefix, written, timeout)?;
-    let datacenters: Vec<DatacenterStatus> = home.get((LIST_ROUTE, ""), &Vec::new())?;
+    let datacenters = loop {
+        let all: Vec<DatacenterStatus> =
+            home.get((LIST_ROUTE, ""), &vec![("prefix", prefix.to_owned())])?;
+        if began.elapsed() >= timeout || all.iter().all(|it| it.report.is_some()) {
+            break all;
+        }
+        sleep(applied::PAUSE_MAX);
+    };
     let own = flags.given("datacenter").or(datacenters.first().map(|it| it.name.as_str()));
     for datacenter in
         datacenters.iter().filter(|it| own.is_none_or(|own| !it.name.eq_ignore_ascii_case(own)))
@@ -61,23 +68,32 @@ fn wait_for_one(
 ) -> Result<Applied, Failure> {
     let report = datacenter.report.as_ref().ok_or_else(|| Failure::text(&datacenter.error))?;
     if report.incomplete {
-        return Err(Failure::text("the token needs operator:read to see what it copies"));
+        return Err(Failure::text("the token cannot read these keys there"));
     }
     let mut all = Applied::default();
     for Replication { prefix: copied, error, .. } in &report.replication {
         let shared = prefix.max(copied.as_str());
-        if copied.is_empty() || !shared.starts_with(prefix) || !shared.starts_with(copied) {
+        if copied.is_empty() {
             continue;
         }
         loop {
             let is_late = Instant::now() >= until;
-            match there.list(shared).map(|(pairs, _)| pairs) {
-                Ok(pairs) if is_same(&pairs, &home.list(shared)?.0) => break,
+            let (copy, source) = match there.list(shared) {
+                Ok((copy, _)) => (copy, home.list(shared)?.0),
                 Err(failure) if is_late || !there.may_pass() => return Err(failure),
-                _ if is_late => {
-                    return Err(Failure::text(format!("{copied} is not copied. {error}")));
+                Err(_) => {
+                    sleep(PAUSE);
+                    continue;
                 }
-                _ => sleep(PAUSE),
+            };
+            match first_difference(&copy, &source) {
+                None => break,
+                Some(pair) if is_late => {
+                    let why =
+                        if pair.session.is_empty() { error } else { "A session holds it there" };
+                    return Err(Failure::text(format!("{} is not copied. {why}", pair.key)));
+                }
+                Some(_) => sleep(PAUSE),
             }
         }
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
@@ -89,12 +105,13 @@ fn wait_for_one(
     Ok(all)
 }
 
-/// Keys that a session holds are not copied.
-fn is_same(one: &[KvPair], other: &[KvPair]) -> bool {
-    let mut pairs = BTreeMap::from_iter(one.iter().map(|pair| (&pair.key, [Some(pair), None])));
-    other.iter().for_each(|pair| pairs.entry(&pair.key).or_default()[1] = Some(pair));
-    pairs.into_values().all(|both| {
-        let [old, new] = both.map(|pair| pair.map(|pair| (&pair.value, pair.flags)));
-        old == new || both.iter().flatten().any(|pair| !pair.session.is_empty())
+/// Locks are not copied, and those of the copy stay.
+fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
+    let mut pairs = BTreeMap::from_iter(copy.iter().map(|pair| (&pair.key, (Some(pair), None))));
+    source.iter().for_each(|pair| pairs.entry(&pair.key).or_default().1 = Some(pair));
+    pairs.into_values().find_map(|(old, new)| {
+        let content = |pair: &'a KvPair| (&pair.value, pair.flags);
+        let is_lock = new.or(old).is_some_and(|pair| !pair.session.is_empty());
+        old.or(new).filter(|_| !is_lock && old.map(content) != new.map(content))
     })
 }

@@ -13,7 +13,7 @@ use crate::cli::base::{Command, Console, Failure, Parsed, Run};
 
 pub(crate) const LIST: Command = Command {
     name: "operator datacenters",
-    synopsis: "Shows the health and replication lag of all datacenters",
+    synopsis: "Shows the health and lag of all datacenters",
     help: "
 Shows each datacenter with its servers and round-trip time, and how far its
 copies of tokens and keys lag behind.
@@ -124,12 +124,18 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (name, as_json) = (name(flags)?, wants_json(flags)?);
     let tests: Vec<LinkTest> = read(console, flags, (ROUTE, name), "Error testing the links")?;
     show(console, as_json, tests.as_slice(), results);
-    let broken = tests.iter().filter(|test| test.state == LinkState::Broken);
-    let broken = BTreeSet::from_iter(broken.map(|test| (test.link, &test.from, &test.to)));
-    let names =
-        broken.iter().map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
-    let text = format!("Broken: {}", Vec::from_iter(names).join(", "));
-    if broken.is_empty() { Ok(()) } else { Err(Failure { code: 2, ..Failure::text(text) }) }
+    let (state, title) = match tests.iter().map(|test| test.state).max() {
+        Some(state @ LinkState::Broken) => (state, "Broken"),
+        Some(state @ LinkState::Untested) => (state, "Not tested"),
+        _ => return Ok(()),
+    };
+    let worst = tests.iter().filter(|test| test.state == state);
+    let worst = BTreeSet::from_iter(worst.map(|test| (test.link, &test.from, &test.to)));
+    let names = worst.iter().map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
+    Err(Failure {
+        code: 2,
+        ..Failure::text(format!("{title}: {}", Vec::from_iter(names).join(", ")))
+    })
 }
 
 /// One line for each link and direction, with the worst result of all servers.
@@ -148,6 +154,7 @@ fn results(tests: &[LinkTest]) -> String {
             let state = match worst {
                 LinkState::Unused => "not used",
                 LinkState::Ok => "ok",
+                LinkState::Untested if tests.iter().any(|it| it.state < worst) => "partly tested",
                 LinkState::Untested => "not tested",
                 LinkState::Broken => "broken",
             };

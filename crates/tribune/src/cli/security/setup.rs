@@ -21,9 +21,8 @@ use tribune_config::hcl;
 use uuid::Uuid;
 
 use super::keygen::new_key;
-use super::setup_files::{
-    CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, PrimaryPlan, server_folder,
-};
+use super::setup_files::{CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder};
+use super::setup_primary::{self, Primary};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
 use crate::cli::base::output::table;
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -42,7 +41,8 @@ Run it again with the same -out to add or remove a server, or to renew the
 certificates that expire within 60 days. To add a datacenter, name the
 directory of the first one:
 
-    $ {program} setup -primary=cluster -datacenter=west -servers=10.1.0.1 -out=west
+    $ {program} setup -primary=cluster -datacenter=west \\
+        -servers=10.1.0.1,10.1.0.2,10.1.0.3 -out=west
 ",
     flags: &[
         Flag::list("servers", "Addresses or host names of the servers, separated by commas."),
@@ -62,8 +62,8 @@ directory of the first one:
 };
 
 const PLAN: &str = "ca/setup.json";
-const CA_CERTIFICATE: &str = "ca/ca.pem";
-const CA_KEY: &str = "ca/ca-key.pem";
+pub(super) const CA_CERTIFICATE: &str = "ca/ca.pem";
+pub(super) const CA_KEY: &str = "ca/ca-key.pem";
 const CLIENTS: &str = "clients";
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
 /// Twice the time of an agent's first warning.
@@ -79,7 +79,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_first = earlier.is_none();
     let mut plan = earlier.map_or_else(|| new_plan(&out, flags, &named), Ok)?;
     let management = (is_first && plan.primary.is_none()).then(Uuid::new_v4);
-    let known = plan.servers.clone();
+    let (change, known) =
+        (setup_primary::update(&out, flags, &mut plan, is_first)?, plan.servers.clone());
     let removed = change_servers(&mut plan, named, flags)?;
     let has_new_key = change_gossip_key(&out, &mut plan, flags)? && !is_first;
     let (ca, first_tokens) =
@@ -122,12 +123,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if has_new_key {
         console.line("All directories have the new gossip key.");
     }
-    if !has_new_key || !changes.is_empty() {
+    if !(has_new_key || change.is_some()) || !changes.is_empty() {
         console.print(&summary(console.program(), &out, &changes, management));
     }
-    if let Some(primary) = plan.primary.as_ref().filter(|_| is_first) {
-        console.print(&replication_advice(console.program(), &plan.datacenter, primary));
-    }
+    console.print(&setup_primary::advice(console.program(), &plan, change));
     for server in &removed {
         let folder = server_folder(server);
         console.line(&format!(
@@ -234,15 +233,6 @@ fn summary(
     text
 }
 
-fn replication_advice(program: &str, datacenter: &str, primary: &PrimaryPlan) -> String {
-    format!(
-        "\nThe servers copy all tokens from {}. Create their token there, with your management \
-         token:\n  {program} acl token create -policy-name=global-management \
-         -description='Replication to {datacenter}' -secret={}\n",
-        primary.datacenter, primary.replication_token
-    )
-}
-
 /// The servers of the flag, each once.
 fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
@@ -276,9 +266,6 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
         );
         return if has_clients { Err(Failure::text(text)) } else { Ok(None) };
     };
-    if flags.text("primary").is_some() && plan.primary.is_none() {
-        return Err(Failure::text("-out has a primary datacenter: use another -out for a new one"));
-    }
     for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {
         if !plain_name(flags, flag, value)?.eq_ignore_ascii_case(value) {
             return Err(Failure::text(format!(
@@ -294,9 +281,8 @@ fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterP
     if servers.is_empty() || datacenter.contains('.') {
         return Err(Failure::with_usage("setup needs -servers, and a datacenter without a dot"));
     }
-    if let Some(path) = flags.text("primary") {
-        let primary = adopt_primary(out, &Folder(path.into()), flags, &datacenter)?;
-        return Ok(primary.secondary(datacenter, servers.to_vec()));
+    if let Some(primary) = Primary::of(flags)? {
+        return primary.add(out, flags, datacenter, servers);
     }
     Ok(ClusterPlan {
         primary: None,
@@ -310,34 +296,8 @@ fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterP
     })
 }
 
-/// Copies the CA of the primary datacenter, and returns its plan.
-fn adopt_primary(
-    out: &Folder,
-    primary: &Folder,
-    flags: &Parsed,
-    datacenter: &str,
-) -> Result<ClusterPlan, Failure> {
-    let refused = |why: &str| Failure::text(format!("-primary: {} {why}", primary.0.display()));
-    let plan = primary.plan()?.ok_or_else(|| refused("is not the -out directory of a setup"))?;
-    if plan.primary.is_some() {
-        return Err(refused("has a secondary datacenter"));
-    }
-    if flags.text("datacenter").is_none() || datacenter == plan.datacenter {
-        return Err(refused(&format!("has {:?}: give another -datacenter", plan.datacenter)));
-    }
-    if !plain_name(flags, "domain", &plan.domain)?.eq_ignore_ascii_case(&plan.domain) {
-        return Err(refused(&format!(
-            "has the domain {:?}, which all datacenters share",
-            plan.domain
-        )));
-    }
-    let ca = authority(primary, false)?;
-    out.write(CA_CERTIFICATE, &ca.certificate)?;
-    out.write(CA_KEY, &ca.key).map(|()| plan)
-}
-
 /// The CA. One of our own that expires soon gets a new certificate with the same name and key.
-fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
+pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
     let (common_name, key) = match (out.read(CA_CERTIFICATE)?, out.read(CA_KEY)?) {
         (Some(certificate), Some(key)) => {
             match CertificateInfo::parse_pem(certificate.as_bytes()).pop() {
@@ -380,17 +340,17 @@ fn ends_soon(pem: &str) -> bool {
 }
 
 /// A folder of which only its owner can read anything.
-struct Folder(PathBuf);
+pub(super) struct Folder(pub PathBuf);
 
 impl Folder {
-    fn read(&self, name: &str) -> Result<Option<String>, Failure> {
+    pub fn read(&self, name: &str) -> Result<Option<String>, Failure> {
         let file = self.0.join(name);
         let bytes = private_file::read(&file)
             .map_err(|why| Failure::text(format!("cannot read {file:?}: {why}")))?;
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    fn plan(&self) -> Result<Option<ClusterPlan>, Failure> {
+    pub fn plan(&self) -> Result<Option<ClusterPlan>, Failure> {
         // The error of the parser could quote a secret.
         let damaged = |_| {
             Failure::text(format!(
@@ -402,7 +362,7 @@ impl Folder {
         self.read(PLAN)?.map(parse).transpose().map_err(damaged)
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+    pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let file = self.0.join(name);
         let folder = file.parent().unwrap_or(Path::new("."));
         let unmade = |why: io::Error| Failure::text(format!("cannot make {folder:?}: {why}"));

@@ -35,7 +35,7 @@ pub(super) struct ClusterPlan {
 }
 
 /// What a secondary datacenter needs of the primary one.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct PrimaryPlan {
     pub datacenter: String,
     pub servers: Vec<String>,
@@ -44,17 +44,6 @@ pub(super) struct PrimaryPlan {
 }
 
 impl ClusterPlan {
-    /// The plan of a secondary datacenter. It shares the gossip key and the global tokens.
-    pub fn secondary(self, datacenter: String, servers: Vec<String>) -> ClusterPlan {
-        let (recovery_token, replication_token) = (Uuid::new_v4(), Uuid::new_v4());
-        let primary = Some(PrimaryPlan {
-            datacenter: self.datacenter,
-            servers: self.servers,
-            replication_token,
-        });
-        ClusterPlan { datacenter, servers, recovery_token, primary, ..self }
-    }
-
     /// Only the first servers start a cluster.
     pub fn server_config(&self, server: &str, is_first: bool) -> String {
         let mut text = self.shared_config();
@@ -114,6 +103,10 @@ acl {{
 
     pub fn client_config(&self) -> String {
         let token = self.new_node_token;
+        // The token of a node in a secondary datacenter is a local one.
+        let dns =
+            self.primary.as_ref().map(|_| format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token));
+        let dns = dns.unwrap_or_default();
         self.shared_config()
             + &format!(
                 r#"
@@ -134,7 +127,7 @@ auto_encrypt {{
 acl {{
   enabled = true
   default_policy = "deny"
-  enable_token_persistence = true
+  enable_token_persistence = true{dns}
 }}
 "#
             )

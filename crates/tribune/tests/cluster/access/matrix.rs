@@ -60,7 +60,7 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/agent/service/register" | "/v1/query" | "/v1/query/" => json!({ "Name": "web" }),
         _ => json!({}),
     };
-    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot", "/rotate"].into_iter().any(has) {
+    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot", "/rotate", "/datacenter/"].into_iter().any(has) {
         // These refuse parameters that they do not know.
         return (format!("{pattern}{rest}?pretty"), body);
     }

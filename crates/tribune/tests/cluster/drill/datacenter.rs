@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use tribune_testkit::{Process, Signal};
 
 use super::actions::{PUSH, push};
-use super::site::{Site, word_after};
+use super::site::{SERVERS, Site, word_after};
 use crate::push::{assert_has, column};
 
 const HOST: u8 = 41;
@@ -72,6 +72,10 @@ pub fn is_current(site: &Site) -> Result<()> {
         )?;
     }
     let status = site.get(site.entry, "operator/datacenters")?;
+    // Servers that have lost their data would need up to a minute to hear of it again.
+    if column(&status, "Name").len() < 2 {
+        site.send(SERVERS[0], "PUT", &format!("agent/join/{}?wan=1", site.address(HOST)), "")?;
+    }
     let [here, there] = ["dc1", "dc2"].map(|name| -> Result<_> {
         let keys = site.get(site.entry, &format!("kv/app/?recurse&dc={name}"))?;
         let mut tokens = site.get(site.entry, &format!("acl/tokens?dc={name}"))?;

@@ -226,3 +226,28 @@ fn a_recording_of_the_network_has_no_planted_text() {
         }
     }
 }
+
+#[test]
+fn a_second_datacenter_finds_the_services_of_the_first_and_can_become_the_primary() {
+    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(127, 0, 44, host));
+    let (east, west) = (dir.path().join("east"), dir.path().join("west"));
+    let root = setup(&east, &[ip(1)], "").unwrap();
+    let add = format!("setup -primary=../east/out -datacenter=west -servers={} -out=out", ip(2));
+    let secret = run(&west, &add).split_once("-secret=").unwrap().1.trim().to_owned();
+    let [home, _far] = [(&east, 1), (&west, 2)]
+        .map(|(dir, host)| start(&[], &folder_of(dir, ip(host)), ip(host), &[]));
+    let token = json!({ "SecretID": secret, "Policies": [{ "Name": "global-management" }] });
+    eventually(home.http, &root, "PUT", "/v1/acl/token", &token.to_string());
+    let client = start_client(&[], &west, ip(12), "web");
+    await_text(client.http, &root, "/v1/catalog/node/web", "consul-version");
+    let lookup =
+        || tribune_testkit::recording::dig((ip(12), 8600).into(), "consul.service.dc1.consul A");
+    wait_until_equal("DNS", &true, || Ok(lookup()?.concat().contains("A 127.0.44.1"))).unwrap();
+
+    let demote = "setup -out=out -primary=../west/out";
+    assert!(try_run(&east, demote).unwrap_err().contains("directory of a secondary"));
+    run(&west, "setup -out=out -primary=out");
+    assert!(run(&east, &format!("{demote} -servers={}", ip(3))).contains("-secret="));
+    let config = std::fs::read_to_string(folder_of(&east, ip(3)).join("agent.hcl")).unwrap();
+    assert!(config.contains(r#"primary_datacenter = "west""#), "{config}");
+}

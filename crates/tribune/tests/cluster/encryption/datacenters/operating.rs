@@ -30,7 +30,7 @@ fn one_answer_from_all_datacenters_names_the_silent_ones() {
 
     sites.far.process.pause().unwrap();
     let partial = sites.command("catalog nodes", "-service=db -datacenter=*").unwrap_err();
-    ["192.0.2.1", "did not answer: dc2"].iter().for_each(|it| assert_has(&partial, it));
+    ["192.0.2.1", "the token: dc2"].iter().for_each(|it| assert_has(&partial, it));
     let found = sites.lookup("db.service.all.consul A");
     ["192.0.2.1", "unanswered=dc2"].iter().for_each(|it| assert_has(&found, it));
     assert_has(&sites.lookup("unknown.service.all.consul A"), "SERVFAIL");
@@ -57,6 +57,7 @@ fn a_watched_query_follows_its_failover_to_other_services_and_datacenters() {
         index = answer.index();
     }
     assert_has(&sites.command("watch", "-type=query -name=q").unwrap(), "192.0.2.3");
+    assert_has(&sites.command("watch", "-type=nodes -datacenter=*").unwrap(), "198.51.100.1");
 }
 
 #[test]
@@ -106,8 +107,18 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         "Broken: replication from dc2 to dc1",
     );
     let output = sites.command("kv push", "-yes -wait -timeout=1s -all-datacenters app/ source");
-    assert_has(&output.unwrap_err(), "app/ is not copied");
-    send(far, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
+    assert_has(&output.unwrap_err(), "app/c is not copied");
+
+    // The source starts again without its data, and so does the copy's memory of it.
+    let Sites { folder, home, far, home_command, far_command, .. } = sites;
+    home.process.kill();
+    stop(far);
+    std::fs::remove_dir_all(folder.path().join("home")).unwrap();
+    let home = home_command.start().unwrap();
+    eventually(home.http, "root", "PUT", "/v1/kv/app/new", "");
+    let far = far_command.start().unwrap();
+    await_text(far.http, "root", "/v1/operator/datacenters", "lacks 1 of the keys");
+    send(far.http, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
 }
 
 #[test]
@@ -185,8 +196,12 @@ fn balancers_and_the_feed_use_the_wan_addresses_of_another_datacenter() {
 #[test]
 fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     let config = r#"dns_config { prefer_zone = true } locality { region = "eu" zone = "a" }"#;
-    let command = AgentCommand::dev(program_path()).config(config);
-    let agent = command.start().unwrap();
+    let (data, server) = (temp_dir(), AgentCommand::dev(program_path()));
+    let command =
+        AgentCommand::client(program_path(), "client", data.path(), std::slice::from_ref(&server));
+    let command = command.config(config);
+    let (_server, agent) = (server.start().unwrap(), command.start().unwrap());
+    await_text(agent.http, "", "/v1/catalog/nodes", "client");
     let set = |host: u8, zone: &str, check: &str, status: &str| {
         let node = json!({
             "Node": format!("n{host}"), "Address": format!("127.0.0.{host}"),
@@ -204,18 +219,21 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     [(2, "a"), (3, "b"), (4, "far"), (5, "far")]
         .iter()
         .for_each(|(host, zone)| set(*host, zone, "c", "passing"));
-    assert_eq!([hosts(""), hosts(" +subnet=192.0.2.1/32")], [[2], [2]]);
+    let expect =
+        |wanted: &[u8]| wait_until_equal("DNS", &wanted.to_vec(), || Ok(hosts(""))).unwrap();
+    expect(&[2]);
+    assert_eq!(hosts(" +subnet=192.0.2.9/32"), [2]);
     let caller =
         json!({ "Node": "caller", "Address": "192.0.2.1", "Locality": { "Region": "us" } });
     agent.put("/v1/catalog/register", &caller.to_string()).unwrap();
     assert_eq!([hosts(" +subnet=192.0.2.1/32"), hosts("")], [vec![4, 5], vec![2]]);
     set(2, "a", "c", "critical");
-    assert_eq!(hosts(""), [3]);
+    expect(&[3]);
     set(3, "b", "c", "critical");
-    assert_eq!(hosts(""), [4, 5]);
+    expect(&[4, 5]);
     set(4, "far", "c", "critical");
-    assert_eq!(hosts(""), [2]);
+    expect(&[2]);
     assert_has(&agent.get("/v1/agent/why/service/db").unwrap(), "1 of 4 instances pass");
     set(2, "a", "_node_maintenance", "critical");
-    assert_eq!(hosts(""), [3]);
+    expect(&[3]);
 }
