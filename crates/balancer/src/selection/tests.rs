@@ -72,6 +72,21 @@ fn row(node: &str, checks: &[(&str, &str)]) -> CheckServiceNode {
 }
 
 #[test]
+fn below_the_panic_threshold_only_maintenance_takes_an_instance_out() {
+    let (failed, stopped) = (&[("http", "refused")][..], &[("_node_maintenance", "")][..]);
+    for (checks, expected) in
+        [([&[][..], &[], failed, stopped], 2), ([&[], failed, failed, stopped], 3)]
+    {
+        let mut rows = Vec::from_iter(
+            ["a", "b", "c", "d"].iter().zip(checks).map(|(node, checks)| row(node, checks)),
+        );
+        rows[0].service.meta = Some([(PANIC_THRESHOLD.to_owned(), "50".to_owned())].into());
+        let selection = Selection::default().follow(&rows, &BTreeSet::new(), NOW);
+        assert_eq!((selection.targets().count(), selection.out_count()), (expected, 4 - expected));
+    }
+}
+
+#[test]
 fn the_last_instances_stay_while_their_agents_are_away() {
     let [left, none] = [BTreeSet::from(["a".to_owned()]), BTreeSet::new()];
     let first = Selection::default().follow(&[row("a", &[])], &none, NOW);

@@ -261,6 +261,21 @@ pub fn fragment(row: &Row) -> String {
     to_hcl(row.key, value.as_str())
 }
 
+#[test]
+fn copied_prefixes_are_whole_and_apart() {
+    for (prefixes, is_valid) in [
+        (r#""a/" = "East" "a.b/" = "west""#, true),
+        (r#""a" = "east""#, false),
+        (r#""/a/" = "east""#, false),
+        (r#""a/" = """#, false),
+        (r#""a/" = "east" "a/b/" = "west""#, false),
+        (r#""tribune/" = "east""#, false),
+    ] {
+        let loaded = try_fields(&format!("kv_replication = {{ {prefixes} }}"));
+        assert_eq!(loaded.is_some(), is_valid, "{prefixes}");
+    }
+}
+
 /// Every field of a durable server's configuration, by its path, with its value as it is shown.
 fn fields(hcl: &str) -> BTreeMap<Vec<Field>, String> {
     try_fields(hcl).unwrap_or_else(|| panic!("refused: {hcl}"))

@@ -62,6 +62,29 @@ impl Sites {
         try_run(self.folder.path(), line.trim_end())
     }
 
+    /// Repeats a command that has a time limit of its own, until its output has all these parts.
+    fn await_command(&self, name: &str, words: &str, is_success: bool, parts: &[&str]) {
+        let look = || {
+            let output = self.command(name, words);
+            let (Ok(text) | Err(text)) = &output;
+            anyhow::ensure!(
+                output.is_ok() == is_success && parts.iter().all(|it| text.contains(it)),
+                "{output:?}"
+            );
+            Ok(())
+        };
+        wait_until(name, look).expect("in time");
+    }
+
+    fn await_lookup(&self, question: &str, parts: &[&str]) {
+        let look = || {
+            let found = self.lookup(question);
+            anyhow::ensure!(parts.iter().all(|part| found.contains(part)), "{found}");
+            Ok(())
+        };
+        wait_until(question, look).expect("in time");
+    }
+
     /// Registers a node with one instance of `db`.
     fn register(&self, datacenter: &str, host: u8, more: Value) {
         let mut node = json!({
@@ -164,11 +187,8 @@ fn a_server_needs_the_certificate_of_its_own_datacenter() {
     for agent in [&sites.home, &sites.client] {
         await_text(agent.http, "root", "/v1/kv/a?dc=dc2", "server.dc2.consul");
     }
-    let why = sites.command("why datacenter", "dc2").unwrap_err();
-    assert!(
-        why.contains("Broken: TLS name from dc1 to dc2\n") && why.contains("port:        ok"),
-        "{why}"
-    );
+    let parts = ["port:        ok", "Broken: TLS name from dc1 to dc2\n"];
+    sites.await_command("why datacenter", "dc2", false, &parts);
 }
 
 #[test]

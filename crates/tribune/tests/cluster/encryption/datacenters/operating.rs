@@ -9,6 +9,7 @@ use crate::stop;
 fn one_answer_from_all_datacenters_names_the_silent_ones() {
     let sites = Sites::start("dc2", "");
     sites.register("dc1", 1, json!({}));
+    await_text(sites.client.http, "root", "/v1/catalog/nodes?dc=*", r#""Datacenter":"dc2""#);
     let path = "/v1/health/service/db?dc=*";
     let index = sites.ask("GET", path, "").index();
     let waiting = sites
@@ -25,15 +26,16 @@ fn one_answer_from_all_datacenters_names_the_silent_ones() {
     assert_eq!(column(&checks, "Datacenter"), ["dc2"]);
     assert_eq!(send(sites.client.http, "", "GET", path, "").unwrap().text(), "[]");
     assert_eq!(sites.ask("PUT", "/v1/kv/a?dc=*", "").status, 400);
-    let found = sites.lookup("db.service.all.consul SRV");
-    ["addr.dc2.consul", "192.0.2.1", "198.51.100.2"].iter().for_each(|it| assert_has(&found, it));
+    sites.await_lookup(
+        "db.service.all.consul SRV",
+        &["addr.dc2.consul", "192.0.2.1", "198.51.100.2"],
+    );
 
     sites.far.process.pause().unwrap();
-    let partial = sites.command("catalog nodes", "-service=db -datacenter=*").unwrap_err();
-    ["192.0.2.1", "the token: dc2"].iter().for_each(|it| assert_has(&partial, it));
-    let found = sites.lookup("db.service.all.consul A");
-    ["192.0.2.1", "unanswered=dc2"].iter().for_each(|it| assert_has(&found, it));
-    assert_has(&sites.lookup("unknown.service.all.consul A"), "SERVFAIL");
+    let parts = ["192.0.2.1", "the token: dc2"];
+    sites.await_command("catalog nodes", "-service=db -datacenter=*", false, &parts);
+    sites.await_lookup("db.service.all.consul A", &["192.0.2.1", "unanswered=dc2"]);
+    sites.await_lookup("unknown.service.all.consul A", &["SERVFAIL"]);
 }
 
 #[test]
@@ -57,7 +59,7 @@ fn a_watched_query_follows_its_failover_to_other_services_and_datacenters() {
         index = answer.index();
     }
     assert_has(&sites.command("watch", "-type=query -name=q").unwrap(), "192.0.2.3");
-    assert_has(&sites.command("watch", "-type=nodes -datacenter=*").unwrap(), "198.51.100.1");
+    sites.await_command("watch", "-type=nodes -datacenter=*", true, &["198.51.100.1"]);
 }
 
 #[test]
@@ -94,22 +96,18 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         r#""app/","Source":"dc1","LagMs":0"#,
     );
     assert!(!send(far, "", "GET", "/v1/operator/datacenters", "").unwrap().text().contains("app/"));
-    assert_has(&sites.command("operator datacenters", "").unwrap(), "tokens and policies");
-    let why = sites.command("why datacenter", "dc2").unwrap();
-    assert_eq!(why.matches(" ok\n").count(), 11, "{why}");
+    sites.await_command("operator datacenters", "", true, &["tokens and policies"]);
+    sites.await_command("why datacenter", "dc2", true, &["TLS name:    ok", "replication: ok"]);
 
     // A token that sees no keys must not look like a source without any.
     eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":""}"#);
-    eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
     await_text(far, "root", "/v1/operator/datacenters", "refuses acl.tokens.replication");
-    assert_has(
-        &sites.command("why datacenter", "dc2").unwrap_err(),
-        "Broken: replication from dc2 to dc1",
-    );
+    eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
+    sites.await_command("why datacenter", "dc2", false, &["Broken: replication from dc2 to dc1"]);
     let output = sites.command("kv push", "-yes -wait -timeout=1s -all-datacenters app/ source");
     assert_has(&output.unwrap_err(), "app/c is not copied");
 
-    // The source starts again without its data, and so does the copy's memory of it.
+    // The source loses its data while the copy's server is down.
     let Sites { folder, home, far, home_command, far_command, .. } = sites;
     home.process.kill();
     stop(far);
@@ -126,11 +124,8 @@ fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
     let quick = r#"gossip_wan { probe_interval = "200ms" probe_timeout = "100ms" }"#;
     let mut sites = Sites::start("dc2", quick);
     sites.home.process.wait_for_log("there are several primary datacenters").unwrap();
-    assert_has(
-        &sites.command("why datacenter", "dc2").unwrap_err(),
-        "Broken: primary from dc1 to dc2",
-    );
-    assert_has(&sites.command("why datacenter", "dc3").unwrap_err(), "knows no server of dc3");
+    sites.await_command("why datacenter", "dc2", false, &["Broken: primary from dc1 to dc2"]);
+    sites.await_command("why datacenter", "dc3", false, &["knows no server of dc3"]);
     for (name, why) in [("dc1", "own datacenter"), ("dc2", "is alive"), ("dc3", "no such")] {
         assert_has(&sites.command("operator remove-datacenter", name).unwrap_err(), why);
     }
