@@ -35,7 +35,7 @@ pub struct LostKeys(usize);
 
 /// The commands that make the copy equal to the source: one push with a random id, unless the
 /// difference is too large. `view` is older than the source's rows. While their origin is unknown,
-/// nothing is deleted.
+/// nothing is deleted. If a command fails, the later ones must be dropped.
 ///
 /// # Errors
 /// If they would delete keys for a new cluster, or for an empty source that was never copied.
@@ -44,7 +44,8 @@ pub fn plan(view: &View, source: SourceKeys<'_>, id: u64) -> Result<Vec<Command>
     let mut edits = difference(&Vec::from_iter(view.kv().under(prefix).cloned()), rows);
     edits.retain(|edit| !edit.is_delete || !origin.cluster.is_empty());
     let key = Key::from(format!("{ORIGINS}{datacenter}/{prefix}origin").as_str());
-    let is_known = view.kv().get(&key).map(|row| row.value() == origin.cluster.as_bytes());
+    let known = view.kv().get(&key);
+    let is_known = known.map(|row| row.value() == origin.cluster.as_bytes());
     // A cluster that was restored from a backup may have a new id.
     let is_trusted = is_known.map_or(!rows.is_empty(), |it| it || origin.start_index > 1);
     let deletions = edits.iter().filter(|edit| edit.is_delete).count();
@@ -55,7 +56,9 @@ pub fn plan(view: &View, source: SourceKeys<'_>, id: u64) -> Result<Vec<Command>
     let record = is_new.then(|| KvSet { key, value: origin.cluster.clone().into(), flags: 0 });
     let pushes = split(edits).into_iter();
     let pushes = pushes.flat_map(|edits| super::commands(id, prefix.clone(), edits, None));
-    let record = record.map(|set| Command::Kv(KvCommand::Set(set)));
+    // A server that lags behind must not replace a record that it has not seen.
+    let index = known.map_or(Index(0), |row| row.modify_index);
+    let record = record.map(|set| Command::Kv(KvCommand::Cas(set, index)));
     Ok(record.into_iter().chain(pushes.map(Command::Push)).collect())
 }
 

@@ -147,8 +147,10 @@ impl KeyCopy<'_> {
         for command in commands {
             let write = Write { note: note.clone(), ..Write::of_server() };
             let outcome = self.server.propose(command, write).await;
-            if let Outcome::Refused(why) = outcome.map_err(KeyCopyError::Here)? {
-                return Err(KeyCopyError::Refused(why));
+            match outcome.map_err(KeyCopyError::Here)? {
+                Outcome::Refused(why) => return Err(KeyCopyError::Refused(why)),
+                Outcome::Flag(false) => break,
+                _ => {}
             }
         }
         Ok(())
