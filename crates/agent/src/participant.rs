@@ -14,7 +14,7 @@ use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_http::api::parts::{AgentParts, Membership, Security};
 use tribune_http::endpoints::operator::autopilot::first_settings;
 use tribune_login::Logins;
-use tribune_pool::{LanPool, own_cluster, self_registration};
+use tribune_pool::{own_cluster, self_registration};
 use tribune_runtime::client_agent::{
     ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
 };
@@ -30,7 +30,6 @@ use tribune_runtime::server::{
 };
 use tribune_runtime::tls::built_in::{self, Lifetimes};
 use tribune_runtime::{Cluster, PortAccess, RpcConfig};
-use tribune_tls::AgentTls;
 use tribune_tls::auto_encrypt::AutoEncrypt;
 
 use crate::readiness::Starting;
@@ -68,9 +67,7 @@ impl Participant {
         parts: &AgentParts,
     ) -> Result<Participant, Failure> {
         if !config.role.server {
-            return ClientPart::start(config, metrics, &parts.membership, &parts.security)
-                .await
-                .map(Participant::Client);
+            return ClientPart::start(config, metrics, parts).await.map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
         let (server, mut control) = start_server(settings, dir).await?;
@@ -102,7 +99,7 @@ impl Participant {
             is_server: config.role.server,
             node: config.node.name.clone(),
             server_wait: config.role.rpc_hold_timeout,
-            access: port_access(config, &parts.membership.lan, &parts.security.tls),
+            access: port_access(config, parts),
             resolver: parts.security.access.resolver.clone(),
             ending: parts.lifecycle.ending.clone(),
         });
@@ -191,15 +188,16 @@ impl ClientPart {
     async fn start(
         config: &RuntimeConfig,
         metrics: Registry,
-        Membership { node_id, lan: pool, .. }: &Membership,
-        Security { access, tls, .. }: &Security,
+        parts: &AgentParts,
     ) -> Result<ClientPart, Failure> {
+        let Membership { node_id, lan: pool, .. } = &parts.membership;
+        let Security { access, tls, .. } = &parts.security;
         let listener = match config.role.is_keeper {
             true => Some(open_server_port(config).await?),
             false => None,
         };
         let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
-        let port = port_access(config, pool, tls);
+        let port = port_access(config, parts);
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
@@ -256,10 +254,16 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
     Ok(listener.map_err(cannot_listen(&address, "server"))?)
 }
 
-fn port_access(config: &RuntimeConfig, pool: &LanPool, tls: &AgentTls) -> Arc<PortAccess> {
+fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
+    let (pool, tls) = (&parts.membership.lan, &parts.security.tls);
     let without_gossip = || watch::channel(GossipKey::new(config.encrypt.expose()).into()).1;
     let keyring = pool.keys().map_or_else(without_gossip, |keys| keys.keyring.subscribe());
-    PortAccess::new(keyring, tls.port.subscribe(), pool.watch(), &config.node.datacenter)
+    let access =
+        PortAccess::new(keyring, tls.port.subscribe(), pool.watch(), &config.node.datacenter);
+    if let Some(keys) = parts.membership.wan.keys() {
+        access.wan_keyring.get_or_init(|| keys.keyring.subscribe());
+    }
+    access
 }
 
 /// The server stopped itself, so that nothing is lost.
@@ -301,7 +305,7 @@ async fn server_config(
     parts: &AgentParts,
 ) -> Result<ServerConfig, Failure> {
     let Membership { lan: pool, wan: wan_pool, .. } = &parts.membership;
-    let Security { access, tls, .. } = &parts.security;
+    let access = &parts.security.access;
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
     let primary = &config.node.primary_datacenter;
     let forms_alone = config.dev || config.role.bootstrap;
@@ -315,7 +319,7 @@ async fn server_config(
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lan: pool.handle().cloned(),
-            wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, pool, tls))),
+            wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, parts))),
             federation: Default::default(),
             datacenters: Default::default(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
@@ -331,7 +335,7 @@ async fn server_config(
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
             datacenter: config.node.datacenter.clone(),
-            access: port_access(config, pool, tls),
+            access: port_access(config, parts),
         },
         bootstrap_expect: if forms_alone { 1 } else { config.role.bootstrap_expect },
         raft_multiplier: config.role.raft_multiplier,

@@ -60,7 +60,12 @@ pub enum RestoreError {
 
 impl CheckedArchive {
     /// Reads an archive; of its rows, those in the scope. This blocks.
-    pub fn read(input: &mut dyn Read, mut scope: RestoreScope, folder: &Path) -> io::Result<Self> {
+    pub fn read(
+        input: &mut dyn Read,
+        mut scope: RestoreScope,
+        folder: &Path,
+        datacenter: &str,
+    ) -> io::Result<Self> {
         let unwritable = |error: io::Error| {
             let folder = folder.display();
             io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
@@ -68,7 +73,7 @@ impl CheckedArchive {
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
         let (mut has_acl, mut level, mut unusable) = (false, None, 0);
-        let mut acl = AclTables::default();
+        let (mut acl, mut origin) = (AclTables::default(), String::new());
         let contents = tribune_archive::read(input, &mut |row| {
             match (&scope, &row) {
                 (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
@@ -76,6 +81,12 @@ impl CheckedArchive {
                 (RestoreScope::Acl(_), row) if row.is_acl() => {}
                 (RestoreScope::All(_), _) => {}
                 _ => return Ok(()),
+            }
+            if let Row::Node(node) = &row
+                && !node.datacenter.is_empty()
+                && origin != datacenter
+            {
+                origin = node.datacenter.to_lowercase();
             }
             has_acl |= row.is_secret();
             level = level.max(match row {
@@ -99,6 +110,7 @@ impl CheckedArchive {
             rows = Box::new(rows.chain(file));
         }
         let mut report = contents.report;
+        report.other_datacenter = Some(origin).filter(|it| !it.is_empty() && it != datacenter);
         if unusable > 0 {
             let what = "ACL auth methods among these cannot be used to log in: see the agent's log";
             report.taken.insert(what.to_owned(), unusable);

@@ -187,7 +187,9 @@ impl Responder {
                     Response::Execute(request) => {
                         let request =
                             Execute { client: request.client.or(Some(client)), ..*request };
-                        let result = timeout_at(until, self.execute(&origin, request)).await;
+                        let result =
+                            timeout_at(until, self.execute(&origin, request, remote.is_some()))
+                                .await;
                         executed = Some(result.unwrap_or(Err(ClusterError::NoLeader)));
                     }
                     Response::Missing(query) => {
@@ -237,6 +239,7 @@ impl Responder {
         &self,
         origin: &Origin,
         request: Execute,
+        is_remote: bool,
     ) -> Result<Arc<Execution>, ClusterError> {
         let cluster = match origin {
             Origin::One(cluster) => cluster,
@@ -254,7 +257,9 @@ impl Responder {
         };
         let mode = if config.dns.allow_stale { Consistency::Stale } else { Consistency::Default };
         let call = ServerCall::Execute(request.into(), mode);
-        match cluster.call(call, self.access.dns_token()).await {
+        let (ask, caller) = (|caller| cluster.call(call.clone(), caller), self.access.dns_token());
+        let outcome = if is_remote { or_anonymous(&caller, ask).await } else { ask(caller).await };
+        match outcome {
             Ok(CallOutcome::Executed(Ok(found))) => Ok(found.into()),
             // A server of an earlier version has no prepared queries.
             Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Arc::default()),

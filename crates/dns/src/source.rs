@@ -115,6 +115,7 @@ pub fn limit(most: u32) -> usize {
     usize::try_from(most).unwrap_or(usize::MAX)
 }
 
+/// Resolvers read a TTL with the highest bit as zero. Source: RFC 2181, section 8.
 pub fn seconds(ttl: Duration) -> u32 {
-    u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX)
+    i32::try_from(ttl.as_secs()).unwrap_or(i32::MAX).unsigned_abs()
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use serde::Deserialize;
 use tribune_state::cache::Cache;
-use tribune_state::catalog::{InstanceStatus, Locality};
+use tribune_state::catalog::{Consumer, InstanceStatus, Locality};
 use tribune_state::{Query, query};
 
 use super::request::{Edns, Request};
@@ -63,6 +63,11 @@ pub fn keep_nearest(
     source: &Source,
 ) -> Result<(), Box<Query>> {
     if !source.config.dns.prefers_zone || source.scope == Scope::Remote {
+        return Ok(());
+    }
+    // Only a panic threshold keeps failing instances, and the caller's zone may really be down.
+    let consumer = Consumer::Dns { only_passing: source.config.dns.only_passing };
+    if live.iter().any(|instance| consumer.excludes(&instance.status)) {
         return Ok(());
     }
     let address = remote_caller(request, source);

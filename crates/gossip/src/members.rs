@@ -14,7 +14,7 @@ use crate::broadcasts::Topic;
 use crate::config::is_name;
 use crate::effect::Effect;
 use crate::gossip::spread_user;
-use crate::member::{Member, MemberEvent, MemberStatus, NodeName};
+use crate::member::{Member, MemberEvent, MemberStatus, NodeDescription, NodeName};
 use crate::nodes::{Node, below};
 use crate::state::{Local, State};
 use crate::timers::Timer;
@@ -204,6 +204,18 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
         }
     };
     state.effects.push(Effect::Member(event, member));
+}
+
+/// Lists a member from before a restart as failed, unless it is known.
+pub(crate) fn recall(state: &mut State, description: NodeDescription) {
+    let name = description.name.clone();
+    if is_name(&name) && !state.members.listed.contains_key(&name) {
+        make_room(state);
+        let member = Member { description: description.into(), status: MemberStatus::Failed };
+        state.members.ended.insert(name.clone(), state.now);
+        state.members.listed.insert(name, ListedMember::new(member.clone(), 0));
+        state.effects.push(Effect::Member(MemberEvent::Updated, member));
+    }
 }
 
 /// A node has failed or left.

@@ -9,7 +9,7 @@ use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
 use crate::effect::{Effect, ExchangeId, JoinId, Notice};
 use crate::keyring::Keyring;
-use crate::member::{Member, NodeName};
+use crate::member::{Member, NodeDescription, NodeName};
 use crate::nodes::below;
 use crate::state::State;
 use crate::tags::Tags;
@@ -58,6 +58,8 @@ pub enum Input {
         name: String,
         prune: bool,
     },
+    /// Lists a member from before a restart as failed, until it is heard from.
+    Recall(NodeName, SocketAddr, Tags),
     /// Replaces the tags of this node.
     SetTags(Tags),
     /// Sends an event to all other members, of at most [`EVENT_BYTES_MAX`].
@@ -140,6 +142,11 @@ impl Pool {
             Input::Join(id, addresses) => exchanges::join(state, id, addresses),
             Input::Leave => leave::begin(state),
             Input::ForceLeave { name, prune } => force_leave(state, &name, prune),
+            Input::Recall(name, address, tags) => {
+                let description =
+                    NodeDescription { name, address, tags, ..state.local.description() };
+                members::recall(state, description);
+            }
             Input::SetTags(tags) => set_tags(state, tags),
             Input::SendEvent { name, payload } => messages::send_event(state, &name, &payload),
             Input::SetKeyring(keyring) => state.envelope.keyring = keyring,

@@ -403,7 +403,8 @@ impl LanPool {
             && gossip.leave().await.is_ok()
             && !self.rejoins_after_leave
         {
-            use_disk(self.data_dir.clone(), |dir| known_agents::write(dir, LAN, &[])).await;
+            use_disk(self.data_dir.clone(), |dir| known_agents::write::<SocketAddr>(dir, LAN, &[]))
+                .await;
         }
     }
 }

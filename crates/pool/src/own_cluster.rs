@@ -136,7 +136,7 @@ mod tests {
         let mut config = Arc::unwrap_or_clone(tribune_fixtures::config(""));
         config.role.data_dir = Some(path.clone());
         assert!(!joins_others(&config));
-        known_agents::write(&path, known_agents::LAN, &[([127, 0, 7, 1], 8301).into()]).unwrap();
+        known_agents::write(&path, known_agents::LAN, &["127.0.7.1:8301"]).unwrap();
         assert!(joins_others(&config));
         std::fs::remove_dir_all(path).unwrap();
     }

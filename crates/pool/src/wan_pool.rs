@@ -18,7 +18,7 @@ use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_runtime::gossip::agents::{PRIMARY, ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::keys::PoolKeys;
-use tribune_runtime::gossip::known_agents::{self, WAN};
+use tribune_runtime::gossip::known_agents::{self, KnownServer, WAN};
 use tribune_runtime::gossip::{
     AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, PoolHandle,
     TagRules, Tags, Timing,
@@ -89,7 +89,12 @@ impl WanPool {
             timing: timing(&config.join),
         };
         let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
-        Ok(WanPool { gossip: Some(Gossip::start(sockets, settings, key_file)?), data_dir })
+        let gossip = Gossip::start(sockets, settings, key_file)?;
+        let servers = use_disk(data_dir.clone(), known_agents::read_servers).await;
+        for server in servers.iter().flatten() {
+            gossip.handle.recall(server).await;
+        }
+        Ok(WanPool { gossip: Some(gossip), data_dir })
     }
 
     /// None without the pool.
@@ -130,13 +135,16 @@ impl WanPool {
             }
         };
         let rejoin = async {
+            // The file of an earlier version has only addresses.
             let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
-            let earlier = Vec::from_iter(earlier.iter().flatten().map(ToString::to_string));
-            let mut pause = FIRST_PAUSE;
-            while !earlier.is_empty()
-                && !has_other(&gossip.watch().borrow())
-                && gossip.join(&earlier).await.is_ok()
-            {
+            let (earlier, mut pause) = (earlier.unwrap_or_default(), FIRST_PAUSE);
+            while !has_other(&gossip.watch().borrow()) {
+                let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
+                let addresses = known.iter().map(|server| &server.address).chain(&earlier);
+                let addresses = Vec::from_iter(addresses.map(SocketAddr::to_string));
+                if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
+                    break;
+                }
                 sleep(pause).await;
                 pause = interval.max(FIRST_PAUSE).min(pause * 2);
             }
@@ -148,18 +156,18 @@ impl WanPool {
     /// Keeps the servers of other datacenters on disk, for the next start.
     async fn record_servers(&self, gossip: &Gossip, datacenter: &str) {
         let (mut members, mut written) = (gossip.watch(), Vec::new());
+        members.mark_changed();
         while members.changed().await.is_ok() {
-            let mut others = members.borrow_and_update().clone();
-            others.retain(|_, member| member.tags.get("dc") != Some(datacenter));
-            let living = known_agents::others(&others, "");
-            // Failed servers may come back, unlike those that have left.
-            let may_return = others.values().any(|member| member.status == MemberStatus::Failed);
-            if living != written && !(living.is_empty() && may_return) {
-                written.clone_from(&living);
-                use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, WAN, &living))
-                    .await;
+            let servers = KnownServer::outside(&members.borrow_and_update(), datacenter);
+            if servers != written {
+                written.clone_from(&servers);
+                self.write(servers).await;
             }
         }
+    }
+
+    async fn write(&self, servers: Vec<KnownServer>) {
+        use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, WAN, &servers)).await;
     }
 
     /// Joins the server of another datacenter.
@@ -187,7 +195,7 @@ impl WanPool {
         if let Some(gossip) = &self.gossip {
             // It has left already if somebody else called this.
             let _ = gossip.leave().await;
-            use_disk(self.data_dir.clone(), |dir| known_agents::write(dir, WAN, &[])).await;
+            self.write(Vec::new()).await;
         }
     }
 }

@@ -108,10 +108,18 @@ impl Federation {
     /// # Errors
     /// If there is no such datacenter, or no server can say whether there is.
     pub async fn cluster(self: &Arc<Self>, name: &str) -> Result<Arc<dyn Cluster>, ClusterError> {
-        let name = name.to_lowercase();
-        if name == self.home() {
+        if name.to_lowercase() == self.home() {
             return Ok(self.config.home.clone());
         }
+        Ok(self.remote(name).await?)
+    }
+
+    /// The same for a datacenter other than this agent's own.
+    pub(crate) async fn remote(
+        self: &Arc<Self>,
+        name: &str,
+    ) -> Result<Arc<ClientAgent>, ClusterError> {
+        let name = name.to_lowercase();
         if let Some(link) = self.links().get_mut(&name)
             && !link.servers.borrow().servers.is_empty()
         {

@@ -23,6 +23,9 @@ pub struct RestoreReport {
     /// The backup of the data that the restore has replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<SavedBackup>,
+    /// The datacenter of the archive's nodes, if it is not the one that they are restored into.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub other_datacenter: Option<String>,
 }
 
 /// What a restore does to tokens. Each is given by its accessor and description.

@@ -35,6 +35,13 @@ pub struct DatacenterReport {
     pub incomplete: bool,
 }
 
+impl DatacenterReport {
+    /// The prefixes that it copies.
+    pub fn key_copies(&self) -> impl Iterator<Item = &Replication> {
+        self.replication.iter().filter(|copy| !copy.prefix.is_empty())
+    }
+}
+
 /// Data that a datacenter copies from another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

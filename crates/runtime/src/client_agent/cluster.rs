@@ -9,7 +9,7 @@ use tribune_agent_core::client_agent::RequestKind;
 use tribune_replica::ENTRY_BYTES_MAX;
 use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
+use tribune_state::{Caller, Command, Origin, Outcome, Query, Rights, Source};
 
 use super::ClientAgent;
 use super::link::{ServerLink, lock};
@@ -32,10 +32,11 @@ const WHY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The bytes of a request besides its command.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
-async fn write_command(
+pub(super) async fn write_command(
     link: &Arc<ServerLink>,
     command: Command,
     write: Write,
+    origin: Option<Origin>,
 ) -> Result<Outcome, ClusterError> {
     check_datacenter(write.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
     let priority = Priority::of_write(&command, write.source);
@@ -45,7 +46,10 @@ async fn write_command(
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
     };
-    let work = agent_message::encode(&AgentWork::Write(command, write));
+    let work = agent_message::encode(&match origin {
+        Some(origin) => AgentWork::WriteOf(origin, command, write),
+        None => AgentWork::Write(command, write),
+    });
     let (have, limit) = (work.len(), ENTRY_BYTES_MAX);
     if have > limit + REQUEST_FIXED_BYTES {
         return Err(ClusterError::TooLarge { have, limit });
@@ -136,7 +140,7 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
 impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
-            let send = |write| write_command(&self.link, command.clone(), write);
+            let send = |write| write_command(&self.link, command.clone(), write, None);
             let mut outcome = Err(ClusterError::UnknownRequest);
             if write.note.is_some() {
                 outcome = send(write.clone()).await;

@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 pub use tribune_agent_core::copies::{DownPolicy, RightsCache};
 use tribune_replica::clusters::OwnCluster;
+use tribune_state::{Command, Origin, Outcome};
 
 use self::keepers::Keeper;
 pub use self::keepers::KeeperConfig;
@@ -31,6 +32,7 @@ use self::reads::Reader;
 pub use self::servers::{PoolChanges, follow_pool};
 use self::store::CopyStore;
 pub use self::store::ViewsConfig;
+use crate::cluster::{Cluster as _, ClusterError, Write};
 use crate::entropy::random_u64;
 use crate::feed::Feeds;
 use crate::metrics::{ComputedGauge, Registry, count_as_f64};
@@ -146,6 +148,21 @@ impl ClientAgent {
     /// Servers that the pool lists for this agent's cluster, although they have other data.
     pub fn foreign_servers(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.link.dialer.foreign_server.subscribe()
+    }
+
+    /// Sends another agent's write under its origin, so that it is applied once even if that agent
+    /// repeats it at a second server.
+    pub(crate) async fn pass_on(
+        &self,
+        command: Command,
+        write: Write,
+        origin: Option<Origin>,
+    ) -> Result<Outcome, ClusterError> {
+        match cluster::write_command(&self.link, command.clone(), write.clone(), origin).await {
+            // The server has an earlier version.
+            Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
+            outcome => outcome,
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! What the parts of an agent that do not own a pool can do with it.
 
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tribune_gossip::{Input, Member, Members, NodeName, UserEvent};
+use tribune_gossip::{Input, Member, Members, NodeName, Tags, UserEvent};
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
 use tribune_state::coordinate::Coordinate;
 
 use super::driver::Request;
+use super::known_agents::KnownServer;
 
 /// A pool, as long as this agent is in it.
 #[derive(Clone, Debug)]
@@ -40,6 +41,14 @@ impl PoolHandle {
     /// The last agent that could not be joined, and why.
     pub fn join_failure(&self) -> Option<(String, String)> {
         self.join_failure.borrow().clone()
+    }
+
+    /// Lists a server from before a restart as failed, until it answers.
+    pub async fn recall(&self, server: &KnownServer) {
+        if let Ok(tags) = Tags::new(&server.tags) {
+            let input = Input::Recall(server.name.as_str().into(), server.address, tags);
+            self.send(|answer| Request::Step(input, answer)).await;
+        }
     }
 
     pub(crate) async fn force_leave(&self, name: &str, prune: bool) -> Option<()> {

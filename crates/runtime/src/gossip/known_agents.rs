@@ -1,12 +1,16 @@
 //! The agents that were last in the pool, on disk. After a restart an agent joins them again, even
 //! if its configuration names none.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tribune_gossip::{Member, MemberStatus, Members};
+use tribune_replica::agents;
 use tribune_storage::{DiskError, read_file, replace_file};
 
-use super::{MemberStatus, Members, agents};
 use crate::disk::FileDisk;
 
 /// The files of the agents of this datacenter, and of the servers of the others.
@@ -14,6 +18,29 @@ pub const LAN: &str = "known-agents.json";
 pub const WAN: &str = "known-wan-servers.json";
 /// One that answers is enough to join. An address has at most 64 bytes in the file.
 const AGENTS_MAX: usize = 64;
+
+/// A server of another datacenter. With it, a datacenter that is down stays listed after a restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownServer {
+    pub(super) name: String,
+    pub address: SocketAddr,
+    pub(super) tags: BTreeMap<String, String>,
+}
+
+impl KnownServer {
+    /// The members of the WAN pool that are outside a datacenter, and have not left.
+    pub fn outside(members: &Members, datacenter: &str) -> Vec<KnownServer> {
+        let is_kept = |member: &&Member| {
+            member.status != MemberStatus::Left && member.tags.get("dc") != Some(datacenter)
+        };
+        let known = |member: &Member| KnownServer {
+            name: member.name.to_string(),
+            address: member.address,
+            tags: member.tags.iter().map(|(name, value)| (name.into(), value.into())).collect(),
+        };
+        members.values().filter(is_kept).map(known).collect()
+    }
+}
 
 /// The other agents of the pool that answer, servers first, at most 64.
 pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
@@ -33,15 +60,24 @@ pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
 /// # Errors
 /// If the disk fails.
 pub fn read(data_dir: &Path, file: &str) -> Result<Vec<SocketAddr>, DiskError> {
+    read_list(data_dir, file)
+}
+
+/// The same for the servers of other datacenters.
+pub fn read_servers(data_dir: &Path) -> Result<Vec<KnownServer>, DiskError> {
+    read_list(data_dir, WAN)
+}
+
+fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec<T>, DiskError> {
     let bytes = read_file(&FileDisk::open_existing(data_dir)?, file)?;
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
-/// Replaces the addresses in a data directory.
+/// Replaces a list in a data directory.
 ///
 /// # Errors
-/// If they cannot be written. The earlier ones then remain.
-pub fn write(data_dir: &Path, file: &str, agents: &[SocketAddr]) -> Result<(), DiskError> {
+/// If it cannot be written. The earlier one then remains.
+pub fn write<T: Serialize>(data_dir: &Path, file: &str, agents: &[T]) -> Result<(), DiskError> {
     let text = serde_json::to_vec(agents).unwrap_or_default();
     replace_file(&mut FileDisk::open_existing(data_dir)?, file, &text)
 }

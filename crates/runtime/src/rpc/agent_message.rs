@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribune_replica::requests::{ClusterError, Consistency, Write};
 use tribune_replica::{MessageError, Signal, SignalOutcome};
 use tribune_state::feed::Seal;
-use tribune_state::{Caller, Command, Outcome};
+use tribune_state::{Caller, Command, Origin, Outcome};
 
 use crate::cluster::Status;
 use crate::export::ExportHead;
@@ -91,6 +91,8 @@ pub(crate) enum AgentWork {
         /// True for a keeper: sign the instances of the service too.
         wants_seals: bool,
     },
+    /// The write of another agent, which a secondary datacenter passes on to the primary.
+    WriteOf(Origin, Command, Write),
 }
 
 /// A step of a backup.

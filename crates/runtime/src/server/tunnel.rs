@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::calls::CallSettings;
 use crate::rpc::agent_message::{self, Greeting, Hop, Welcome};
-use crate::rpc::{CLIENT_AGENTS, OpenConnection, Stream, frame, greet};
+use crate::rpc::{OpenConnection, Stream, frame, greet};
 
 /// Less than the agent waits, so that it learns the cause.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(2_500);
@@ -48,7 +48,7 @@ async fn open(
     named
         .find(|it| it.servers.iter().any(|server| server.address == address))
         .ok_or_else(unknown)?;
-    let mut open = access.dial_in(Some(&greeting.datacenter), address, CLIENT_AGENTS).await?;
+    let mut open = access.dial_in(&greeting.datacenter, address).await?;
     let refusal = greet(&mut open.stream, greeting, Some(Hop::FromServer)).await?;
     refusal.map_or(Ok(open), |why| Err(io::Error::other(why)))
 }

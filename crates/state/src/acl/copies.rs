@@ -14,6 +14,8 @@ use crate::{Index, View};
 const BATCH_BYTES: usize = 256 << 10;
 /// An error names so many rows.
 const NAMED_ROWS: usize = 10;
+/// Stands for a secret that the replication token may not see.
+const HIDDEN: &str = "<hidden>";
 
 /// The settings of a secondary's server, and its time.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +53,9 @@ pub fn plan(
     primary: &[AclRow],
     rules: CopyRules<'_>,
 ) -> Result<Vec<AclCommand>, CopyError> {
-    let (tables, wanted) = (view.acl(), primary.iter().filter(|row| is_global(row)));
+    let tables = view.acl();
+    let is_wanted = |row: &&AclRow| rules.has_all_tokens || !replaces_copy(tables, row);
+    let wanted = primary.iter().filter(|row| is_global(row)).filter(is_wanted);
     let key = |row: &AclRow| (row.kind(), row.id.to_lowercase());
     let keys = BTreeSet::from_iter(wanted.clone().map(key));
     let is_initial = |row: &AclRow| {
@@ -75,7 +79,7 @@ pub fn plan(
             match held {
                 None if !rules.has_all_tokens => continue,
                 Some(held) if held.is_local => continue,
-                _ if token.secret.expose() != "<hidden>" => {}
+                _ if token.secret.expose() != HIDDEN => {}
                 Some(held) if !rules.has_all_tokens => token.secret = held.secret.clone(),
                 _ => return Err(CopyError::HiddenSecrets),
             }
@@ -93,6 +97,14 @@ pub fn plan(
         commands.push(AclCommand::Copy(Vec::new()));
     }
     Ok(commands)
+}
+
+/// True for a new token with the accessor of a deleted one, whose secret it must not inherit.
+fn replaces_copy(tables: &AclTables, row: &AclRow) -> bool {
+    let held = tables.get(AclKind::Token, &row.id).and_then(|held| held.token());
+    row.token().zip(held).is_some_and(|(new, held)| {
+        row.id != ANONYMOUS_ID && new.secret.expose() == HIDDEN && new.created_ms != held.created_ms
+    })
 }
 
 fn own_rows(gone: &[&AclRow]) -> CopyError {
@@ -252,6 +264,27 @@ mod tests {
         write(&mut primary, 1, AclCommand::Delete(AclKind::Token, id(1)));
         copy(&primary, &mut secondary, rules).unwrap();
         assert!(!has_it(&secondary));
+    }
+
+    #[test]
+    fn a_token_with_a_reused_accessor_does_not_inherit_the_old_secret() {
+        let (mut primary, mut secondary) = (datacenter(1), datacenter(2));
+        write(&mut primary, 1, AclCommand::Create(token(1, false)));
+        copy(&primary, &mut secondary, ALL).unwrap();
+        let plan_without_secrets = |primary: &Store| {
+            let mut rows = rows(primary);
+            for row in &mut rows {
+                if let Details::Token(token) = &mut row.details {
+                    token.secret = HIDDEN.into();
+                }
+            }
+            plan(&secondary.view(), &rows, CopyRules { has_all_tokens: false, ..ALL }).unwrap()
+        };
+        assert_eq!(plan_without_secrets(&primary), []);
+        write(&mut primary, 5, AclCommand::Delete(AclKind::Token, id(1)));
+        write(&mut primary, 5, AclCommand::Create(token(1, false)));
+        let deletion = AclCommand::Copy(vec![CopyChange::Delete(AclKind::Token, id(1))]);
+        assert_eq!(plan_without_secrets(&primary), [deletion]);
     }
 
     proptest! {

@@ -62,13 +62,14 @@ impl Pattern {
     /// If it is invalid, or too large when compiled.
     pub fn new(text: &str) -> Result<Pattern, FilterError> {
         let depth = u32::try_from(FILTER_DEPTH_MAX).unwrap_or(u32::MAX);
-        let regex = RegexBuilder::new(text)
+        let source = with_ascii_classes(text);
+        let regex = RegexBuilder::new(&source)
             .size_limit(FILTER_REGEX_BYTES_MAX)
             .dfa_size_limit(FILTER_REGEX_BYTES_MAX)
             .nest_limit(depth)
             .build()
             .map_err(|error| refused(text, &error))?;
-        let parsed = ParserBuilder::new().nest_limit(depth).build().parse(text);
+        let parsed = ParserBuilder::new().nest_limit(depth).build().parse(&source);
         let elements = parsed.map_or(u64::MAX, |parsed| elements(&parsed));
         Ok(Pattern { regex, elements })
     }
@@ -85,6 +86,31 @@ impl Pattern {
         let Some(found) = self.regex.captures(text) else { return Vec::new() };
         found.iter().map(|group| group.map_or("", |it| it.as_str())).collect()
     }
+}
+
+/// In Go, `\d`, `\s` and `\w` match only ASCII. With all of Unicode, `\w{20}` would be too large.
+/// Source: Go's documentation of `regexp/syntax`, "Perl character classes".
+fn with_ascii_classes(text: &str) -> String {
+    let (mut source, mut characters) = (String::new(), text.chars());
+    while let Some(character) = characters.next() {
+        let escaped = if character == '\\' { characters.next() } else { None };
+        let class = match escaped {
+            Some('d' | 'D') => "0-9",
+            Some('s' | 'S') => r"\t\n\f\r\x20",
+            Some('w' | 'W') => "0-9A-Za-z_",
+            _ => {
+                source.push(character);
+                source.extend(escaped);
+                continue;
+            }
+        };
+        source.extend([
+            if escaped.is_some_and(char::is_uppercase) { "[^" } else { "[" },
+            class,
+            "]",
+        ]);
+    }
+    source
 }
 
 /// The most common mistakes have Go's texts. Source: recording random/catalog3.
@@ -135,6 +161,32 @@ mod tests {
             ("((a{10}){10}){10}", 1_000),
         ] {
             assert_eq!(Pattern::new(text).unwrap().elements, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn classes_are_those_of_go() {
+        for (expression, matched, other) in [
+            (r"^\w{1,63}$", "web_1", "wéb"),
+            (r"^[\w-.]+$", "a-b.c", "a/b"),
+            (r"^[^\d\s]\D\S\W$", "aééé", "1ééé"),
+            (r"^\\d$", r"\d", r"\1"),
+        ] {
+            let (pattern, budget) = (Pattern::new(expression).unwrap(), Budget::default());
+            let found = [matched, other].map(|text| pattern.is_match(text, &budget));
+            assert_eq!(found, [true, false], "{expression}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn ascii_classes_change_no_match_of_ascii(
+            expression in r"(\\[dDsSwW.\\]|\[\^?\\[dsW]a\]|[a1 .*+|^$]){0,6}",
+            text in r"[a1 .\\_-]{0,5}",
+        ) {
+            let ours = Pattern::new(&expression).ok().map(|it| it.regex.is_match(&text));
+            let plain = Regex::new(&expression).ok().map(|it| it.is_match(&text));
+            proptest::prop_assert_eq!(ours, plain);
         }
     }
 

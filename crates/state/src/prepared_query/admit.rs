@@ -12,6 +12,9 @@ use crate::acl::{Access, Denial, Rights};
 use crate::outcome::{Outcome, Refusal};
 use crate::store::Tables;
 
+/// A watch of a query holds one blocking query for each target.
+const FAILOVER_TARGETS_MAX: usize = 64;
+
 /// Returns the outcome of a write if it ends here. A change needs the permission for both names.
 pub(crate) fn admit(
     tables: &Tables,
@@ -68,6 +71,8 @@ fn validate_service(query: &ServiceQuery) -> Result<(), String> {
         format!("Bad NearestN '{nearest}', must be >= 0")
     } else if !targets.is_empty() && (nearest > 0 || has_list) {
         "Failover has either Targets, or NearestN and Datacenters".to_owned()
+    } else if targets.len() > FAILOVER_TARGETS_MAX {
+        format!("Failover has more than {FAILOVER_TARGETS_MAX} Targets")
     } else if !query.peer.is_empty() || targets.iter().any(|target| !target.peer.is_empty()) {
         "Tribune has no cluster peering: name a Datacenter in place of a Peer".to_owned()
     } else if !query.sameness_group.is_empty() {

@@ -75,6 +75,7 @@ fn a_bad_definition_is_refused_with_its_cause() {
         (template(&uuid::Uuid::nil().to_string(), "web"), "aliases an existing query ID"),
         (json!({ "Name": "a", "Token": "<hidden>" }), "send the token itself"),
         (failover(json!({ "NearestN": 1, "Targets": [{}] })), "either Targets"),
+        (failover(json!({ "Targets": vec![json!({}); 65] })), "more than 64 Targets"),
         (failover(json!({ "Targets": [{ "Peer": "p" }] })), "no cluster peering"),
     ] {
         let why = create(store, definition).unwrap_err();

@@ -56,7 +56,10 @@ async fn estimate(
     let known =
         known.map_err(|error| Failure::text(format!("Error getting coordinates: {error}")))?;
     let find = |name: &str| {
-        let found = known.iter().find(|(known, _)| known == name).map(|(_, coord)| coord);
+        let found = known
+            .iter()
+            .find(|(known, _)| known.eq_ignore_ascii_case(name))
+            .map(|(_, coord)| coord);
         found.ok_or_else(|| Failure::text(format!("Could not find a coordinate for node {name:?}")))
     };
     let (from, to) = (find(first)?, find(&second)?);

@@ -16,6 +16,9 @@ const NODE: &str = r#"{"Node": "printer", "Address": "10.0.0.9", "NodeMeta": {"f
     "Service": {"Service": "print", "Port": 631, "Tags": ["colour"], "Meta": {"paper": "a4"}},
     "Check": {"Name": "ink", "Status": "warning", "ServiceID": "print",
         "Definition": {"TCP": "10.0.0.9:631", "Interval": "10s"}}}"#;
+const QUERY: &str = r#"{"Name": "any-", "DNS": {"TTL": "10s"},
+    "Template": {"Type": "name_prefix_match", "Regexp": "-(.*)"},
+    "Service": {"Service": "${match(1)}", "Tags": ["colour"], "Failover": {"NearestN": 2}}}"#;
 
 /// Takes the package from the mirror that this machine uses.
 pub fn prepare(folder: &Path) -> Result<()> {
@@ -54,6 +57,8 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     let (first, second, third) = (tribune()?, tribune()?, tribune()?);
     let token = acl::create_token(&first, "consul-template")?;
     acl::put(&first, "/v1/catalog/register", NODE)?;
+    let management = [acl::header(acl::MANAGEMENT)];
+    http::request(first.http, "POST", "/v1/query", &management, Some(QUERY))?.good()?;
     let session = acl::put(&first, "/v1/session/create", r#"{"Node": "printer", "Checks": []}"#)?;
     let session: Value = serde_json::from_str(&session)?;
     acl::put(
@@ -88,7 +93,7 @@ pub fn attempt(stage: &Stage) -> Result<String> {
         let found = rights(agent, &token).context(name)?;
         ensure!(found == wanted, "{name}: {found} instead of {wanted}");
     }
-    Ok("keys, locks, the catalog, tokens and policies are equal there and back".to_owned())
+    Ok("keys, locks, the catalog, queries, tokens and policies are equal there and back".to_owned())
 }
 
 /// A token and its policy. The token must read only what the policy allows.
@@ -105,12 +110,16 @@ fn rights(agent: &Agent, secret: &str) -> Result<Value> {
 fn content(agent: &Agent) -> Result<Value> {
     let get = |path| acl::get(agent, path);
     let (health, sessions) = (get("/v1/health/service/print")?, get("/v1/session/list")?);
+    let (queries, executed) = (get("/v1/query")?, get("/v1/query/any-print/execute")?);
     let pick = |row: &Value, names: &str| names.split(' ').map(|name| row[name].clone()).collect();
-    let rows: [Value; 4] = [
+    let rows: [Value; 7] = [
         pick(&health[0]["Node"], "Node Address Datacenter Meta"),
         pick(&health[0]["Service"], "ID Service Port Tags Meta Weights"),
         pick(&health[0]["Checks"][0], "CheckID Status ServiceID Definition"),
         pick(&sessions[0], "ID Node LockDelay Behavior"),
+        pick(&queries[0], "ID Name Template DNS"),
+        pick(&queries[0]["Service"]["Failover"], "NearestN"),
+        pick(&executed["Nodes"][0]["Service"], "ID"),
     ];
     Ok(json!([rows, get("/v1/kv/?recurse")?]))
 }

@@ -97,7 +97,8 @@ async fn read_archive(
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     let folder = data_dir.unwrap_or_else(std::env::temp_dir);
     let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
-    let read = move || Ok((CheckedArchive::read(&mut body, scope, &folder)?, permit));
+    let datacenter = api.config.node.datacenter.clone();
+    let read = move || Ok((CheckedArchive::read(&mut body, scope, &folder, &datacenter)?, permit));
     spawn_blocking(read).await.map_err(io::Error::from)?
 }
 

@@ -107,12 +107,10 @@ impl Dialer {
         remote: &Remote,
         address: SocketAddr,
     ) -> io::Result<OpenConnection> {
-        let datacenter = Some(self.greeting.datacenter.as_str());
+        let datacenter = &self.greeting.datacenter;
         let (mut open, hop) = match &remote.through {
             Some(home) => (self.dial_current_server(&**home).await, Hop::To(address)),
-            None => {
-                (self.access.dial_in(datacenter, address, CLIENT_AGENTS).await?, Hop::FromServer)
-            }
+            None => (self.access.dial_in(datacenter, address).await?, Hop::FromServer),
         };
         let refusal = greet(&mut open.stream, &self.greeting, Some(hop)).await?;
         refusal.map_or(Ok(open), |why| Err(io::Error::other(why)))

@@ -416,3 +416,20 @@ async fn a_query_that_comes_again_is_answered_from_memory_and_kept_up_to_date() 
     }
     assert!(known("2"), "also without a server");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_two_servers_pass_on_is_applied_once() {
+    let listener = listener();
+    let address = listener.local_addr().unwrap();
+    let server = TestServer::start(listener).await;
+    let [first, second] = [(); 2].map(|()| start_with("dc1", &[address], LONG_WAIT));
+    let origin = Some(Origin { process: 7, sequence: 1, answered: 0 });
+    for (link, text, origin) in
+        [(&first, "old", origin), (&first, "new", None), (&second, "old", origin)]
+    {
+        let outcome = link.agent.pass_on(put("a", text), Write::default(), origin).await;
+        assert_eq!(outcome, Ok(Outcome::Flag(true)));
+    }
+    assert_eq!(read(&first.agent, "a", Consistency::Default).await, Ok(Some("new".into())));
+    server.stop().await;
+}

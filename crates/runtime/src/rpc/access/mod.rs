@@ -43,6 +43,8 @@ pub(crate) const PROTOCOL: u8 = 0xA7;
 pub(crate) const CLIENT_AGENTS: u8 = 4;
 /// The purpose of a connection on which a client agent asks for its certificate.
 pub(crate) const CERTIFICATES: u8 = 6;
+/// Stands for `CLIENT_AGENTS` in proofs with a key of the WAN pool.
+const WITH_WAN_KEY: u8 = 7;
 /// The second byte of a connection that begins with proofs. The purpose follows it.
 const PROOFS: u8 = 5;
 /// Stands in place of the acceptor's random number, with that of a fault as the last byte.
@@ -60,6 +62,8 @@ const REPORTED_MAX: usize = 256;
 #[debug("PortAccess")]
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
+    /// On a server. Two datacenters share it even if only one has rotated its key.
+    pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
     tls: watch::Receiver<Arc<PortTls>>,
     /// On a server: its newest state, which has the roots of the built-in CA.
     pub(crate) state: OnceLock<Box<dyn Fn() -> Arc<View> + Send + Sync>>,
@@ -142,6 +146,7 @@ impl PortAccess {
     ) -> Arc<PortAccess> {
         Arc::new(PortAccess {
             keyring,
+            wan_keyring: OnceLock::new(),
             tls,
             state: OnceLock::new(),
             certificate_refused: Notify::new(),
@@ -162,11 +167,24 @@ impl PortAccess {
         address: impl ToSocketAddrs,
         purpose: u8,
     ) -> io::Result<OpenConnection> {
-        self.dial_in(None, address, purpose).await
+        self.open(None, address, purpose).await
     }
 
-    /// The same for a server of another datacenter, whose certificate has another name.
+    /// The same for requests to another datacenter, whose certificates have another name.
     pub(crate) async fn dial_in(
+        &self,
+        datacenter: &str,
+        address: impl ToSocketAddrs + Copy,
+    ) -> io::Result<OpenConnection> {
+        match self.open(Some(datacenter), address, CLIENT_AGENTS).await {
+            Err(error) if error.get_ref().is_some_and(|why| why.is::<OtherKey>()) => {
+                self.open(Some(datacenter), address, WITH_WAN_KEY).await.or(Err(error))
+            }
+            result => result,
+        }
+    }
+
+    async fn open(
         &self,
         datacenter: Option<&str>,
         address: impl ToSocketAddrs,
@@ -237,7 +255,7 @@ impl PortAccess {
         }
         let proof = read_number(stream).await?;
         let own_claim = Claim { purpose, is_dialler: true, dialler, acceptor };
-        let own_proof = own_claim.prove(&self.keyring.borrow());
+        let own_proof = own_claim.prove(&self.keys_for(purpose));
         // Also with another key, so that the server can report it too.
         frame::write(stream, own_proof.as_ref()).await?;
         self.verify(&Claim { is_dialler: false, ..own_claim }, &proof, address.ip()).map(|()| true)
@@ -254,7 +272,7 @@ impl PortAccess {
         let mut stream = self.accept_tls(&tls, socket, ends.peer).await?;
         let (purpose, dialler) = read_purpose(&mut stream).await?;
         let wish = match purpose {
-            CLIENT_AGENTS => Purpose::Requests,
+            CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
             CERTIFICATES => Purpose::Certificate,
             _ => Purpose::Servers,
         };
@@ -273,13 +291,14 @@ impl PortAccess {
         match dialler {
             Some(dialler) => {
                 let claim = Claim { purpose, is_dialler: false, dialler, acceptor: random_bytes() };
-                let proof = claim.prove(&self.keyring.borrow());
+                let proof = claim.prove(&self.keys_for(purpose));
                 frame::write(&mut stream, &[&claim.acceptor[..], proof.as_ref()].concat()).await?;
                 let proof = read_number(&mut stream).await?;
                 self.verify(&Claim { is_dialler: true, ..claim }, &proof, ends.peer)?;
             }
             None => self.admit_old(purpose, ends)?,
         }
+        let purpose = if purpose == WITH_WAN_KEY { CLIENT_AGENTS } else { purpose };
         let session = Session::new(&stream, changes, Some((wish, role)));
         Ok(OpenConnection { stream, purpose, is_proven: dialler.is_some(), session })
     }
@@ -326,11 +345,18 @@ impl PortAccess {
 
     /// Checks the proof of the agent at an address.
     fn verify(&self, claim: &Claim, proof: &[u8], address: IpAddr) -> io::Result<()> {
-        if claim.is_proven(&self.keyring.borrow(), proof) {
+        if claim.is_proven(&self.keys_for(claim.purpose), proof) {
             return Ok(());
         }
         self.report(address, REFUSAL, &OtherKey.to_string());
         Err(io::Error::new(ErrorKind::PermissionDenied, OtherKey))
+    }
+
+    /// A WAN pool without a key must not open the port of a datacenter that has one.
+    fn keys_for(&self, purpose: u8) -> watch::Ref<'_, Keyring> {
+        let wan = self.wan_keyring.get().filter(|_| purpose == WITH_WAN_KEY);
+        let wan = wan.map(watch::Receiver::borrow).filter(|keys| !keys.accepts_plain_text());
+        wan.unwrap_or_else(|| self.keyring.borrow())
     }
 
     /// Logs a refusal, but not each time. Returns its error.

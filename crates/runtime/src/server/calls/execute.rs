@@ -47,6 +47,11 @@ pub(super) async fn execute(
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
         Err(why) => return Ok(Err(why.clone())),
     };
+    // Only a snapshot of Consul brings such a query. The local service would be a wrong answer.
+    if !query.service.peer.is_empty() {
+        let why = "the query names a Peer, and Tribune has no cluster peering";
+        return Ok(Err(PreparedError::Invalid(why.to_owned())));
+    }
     query.service.connect |= request.connect;
     let caller = Caller::from(query.token.expose()).or(caller);
     let (service, read) =

@@ -183,15 +183,18 @@ impl AgentConnection {
             }
             Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
             Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
+            Ok(AgentWork::Write(command, write)) => {
+                let origin = Origin { process: self.agent.process, sequence: number, answered };
+                AgentWork::WriteOf(origin, command, write)
+            }
             Ok(work) => work,
         };
         let Some(memory) = self.agent.reserve(&work, bytes) else {
             return answering.fail(ClusterError::Overloaded).await;
         };
-        let origin = Origin { process: self.agent.process, sequence: number, answered };
         let remaining = Duration::from_millis(remaining_ms);
         let task = self.tasks.spawn(async move {
-            answering.run(work, origin, remaining, memory).await;
+            answering.run(work, remaining, memory).await;
             number
         });
         self.running.insert(number, task);
@@ -206,19 +209,14 @@ struct Answering {
 }
 
 impl Answering {
-    async fn run(
-        self,
-        work: AgentWork,
-        origin: Origin,
-        remaining: Duration,
-        memory: RequestMemory,
-    ) {
+    async fn run(self, work: AgentWork, remaining: Duration, memory: RequestMemory) {
         match work {
             AgentWork::Cancel
             | AgentWork::Status
             | AgentWork::WhyNoLeader
             | AgentWork::KnowsTokens
             | AgentWork::Follow { .. }
+            | AgentWork::Write(..)
             | AgentWork::Signal(_)
             | AgentWork::Export(..) => {}
             AgentWork::Login(login) => {
@@ -231,7 +229,7 @@ impl Answering {
             }
             AgentWork::Read(read) => self.read(read, Source::Http, remaining, memory).await,
             AgentWork::OwnRead(read) => self.read(read, Source::Agent, remaining, memory).await,
-            AgentWork::Write(command, mut write) => {
+            AgentWork::WriteOf(origin, command, mut write) => {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
                 let write = self.write(command, write, origin, memory);

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tribune_state::acl::AgentTokens;
 use tribune_state::push::copies::{self, LostKeys, SourceKeys, difference};
 use tribune_state::{Caller, Command, Index, Key, Outcome, Refusal, Source, query};
@@ -18,7 +19,9 @@ use tribune_state::{Caller, Command, Index, Key, Outcome, Refusal, Source, query
 use super::{CopyReport, SourceError};
 use crate::cluster::{Cluster, ClusterError, Read, Wait, Write, WriteNote};
 use crate::entropy::random_u64;
+use crate::federation::{ALL_WAIT_MAX, Federation};
 use crate::server::Server;
+use crate::server_call::{CallOutcome, ServerCall};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a round that had nothing to write.
@@ -33,6 +36,11 @@ const LEADER_LAG_MS_MAX: u64 = 3_000;
 enum KeyCopyError {
     #[error("acl.tokens.replication cannot read all keys of the prefix")]
     Filtered,
+    #[error(
+        "datacenter {0} copies these keys from this one, so writes would get lost. Let \
+         kv_replication name the same owner everywhere"
+    )]
+    Circle(String),
     #[error(transparent)]
     Source(SourceError),
     #[error(transparent)]
@@ -91,10 +99,11 @@ impl KeyCopy<'_> {
         let (here, prefix): (&dyn Cluster, _) = (self.server, self.prefix.clone());
         let list = || query::kv_list(prefix.clone());
         let own = |wait| Read { wait, source: Source::Agent, ..Read::stale(&Caller::Server) };
-        let mut last = None::<(Index, Vec<_>)>;
+        let (mut last, mut knows_owner) = (None::<(Index, Vec<_>)>, false);
         loop {
-            let federation = self.server.profile.calls.federation();
-            let source = federation.ok_or(ClusterError::Stopping)?.cluster(self.source).await?;
+            let federation =
+                self.server.profile.calls.federation().ok_or(ClusterError::Stopping)?;
+            let source = federation.cluster(self.source).await?;
             let token = self.tokens.borrow_and_update().replication.clone();
             let before = self.server.view();
             let held = here.read(list(), own(None)).await.map_err(KeyCopyError::Here)?;
@@ -123,6 +132,7 @@ impl KeyCopy<'_> {
             if rows.shared().answer().is_filtered {
                 return Err(KeyCopyError::Filtered);
             }
+            knows_owner = knows_owner || self.find_owner(&federation, &token).await?;
             let (began, origin) = (Instant::now(), &origin.of(&rows));
             let keys = SourceKeys { datacenter: self.source, prefix: &prefix, rows: &rows, origin };
             let (commands, took) = (copies::plan(&before, keys, random_u64())?, began.elapsed());
@@ -139,6 +149,36 @@ impl KeyCopy<'_> {
             // A large prefix that changes all the time leaves this thread to others.
             sleep(4 * took).await;
         }
+    }
+
+    /// Follows the sources of the source, and fails if they lead back here. False if one is silent.
+    /// Once is enough: whoever closes a circle later finds it then.
+    async fn find_owner(
+        &self,
+        federation: &Arc<Federation>,
+        token: &Caller,
+    ) -> Result<bool, KeyCopyError> {
+        let mut open = vec![(self.source.to_owned(), self.prefix.to_string())];
+        let mut seen = open.clone();
+        while let Some((name, prefix)) = open.pop() {
+            let call = ServerCall::Report(prefix.clone());
+            let ask = async { federation.cluster(&name).await?.call(call, token.clone()).await };
+            let Ok(Ok(CallOutcome::Report(report))) = timeout(ALL_WAIT_MAX, ask).await else {
+                return Ok(false);
+            };
+            for copy in report.key_copies() {
+                if copy.source == federation.home() {
+                    return Err(KeyCopyError::Circle(name));
+                }
+                // Of two prefixes that overlap, the longer one has the keys that they share.
+                let next = (copy.source.clone(), copy.prefix.as_str().max(&prefix).to_owned());
+                if !seen.contains(&next) {
+                    seen.push(next.clone());
+                    open.push(next);
+                }
+            }
+        }
+        Ok(true)
     }
 
     async fn store(&self, commands: Vec<Command>) -> Result<(), KeyCopyError> {

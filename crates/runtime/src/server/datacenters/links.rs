@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest, Replication};
+use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
 use tribune_state::Caller;
 
 use super::Home;
@@ -17,7 +17,7 @@ use crate::cluster::{ClusterError, Consistency};
 use crate::entropy::random_u64;
 use crate::federation::{Datacenter, WanServer};
 use crate::rpc::agent_message::{self, AgentWork, Greeting, Hop, Reply};
-use crate::rpc::{CLIENT_AGENTS, OpenConnection, OtherKey, PortAccess, ask_once, greet};
+use crate::rpc::{OpenConnection, OtherKey, PortAccess, ask_once, greet};
 use crate::server_call::{CallOutcome, ServerCall};
 
 /// The time for a connection with TLS and proofs.
@@ -117,7 +117,7 @@ async fn test_peer(
     peer: &WanServer,
 ) -> Vec<LinkTest> {
     let ends = format!("{} to {} at {}", node(server), peer.node, peer.address);
-    let dial = in_time(access.dial_in(Some(way.to), peer.address, CLIENT_AGENTS));
+    let dial = in_time(access.dial_in(way.to, peer.address));
     let (gossip, dialled) = tokio::join!(test_gossip(server, way, peer), dial);
     let stage = |link: Link| match &dialled {
         Ok(open) if link == Link::Tls && open.stream.certificates().is_none() => {
@@ -178,8 +178,7 @@ async fn ask_server(
     home: &str,
     address: &str,
 ) -> io::Result<Vec<LinkTest>> {
-    let OpenConnection { mut stream, .. } =
-        access.dial_in(Some(way.from), address, CLIENT_AGENTS).await?;
+    let OpenConnection { mut stream, .. } = access.dial_in(way.from, address).await?;
     let (process, datacenter) = (random_u64(), way.from.to_owned());
     let greeting = Greeting { process, node: format!("a server of {home}"), datacenter };
     let hop = (way.from != home).then_some(Hop::FromServer);
@@ -240,18 +239,6 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
             out.result(Link::Token, LinkState::Broken, why)
         }
     });
-    let is_mutual = |copy: &&Replication| {
-        let overlaps = |other: &Replication| {
-            other.prefix.starts_with(&copy.prefix) || copy.prefix.starts_with(&other.prefix)
-        };
-        let mut others =
-            report.replication.iter().filter(|it| it.source == out.from && !it.prefix.is_empty());
-        copy.source == out.to && !copy.prefix.is_empty() && others.any(overlaps)
-    };
-    tests.extend(own.replication.iter().filter(is_mutual).map(|copy| {
-        let why = format!("each copies {} from the other, so writes get lost", copy.prefix);
-        out.result(Link::Replication, LinkState::Broken, why)
-    }));
     [tests, copy_results(back, &report)].concat()
 }
 

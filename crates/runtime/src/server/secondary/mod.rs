@@ -15,6 +15,7 @@ use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclTables, AgentTokens, 
 use tribune_state::{Caller, Command, Origin, Outcome, Query, Refusal, query};
 
 use super::Server;
+use crate::client_agent::ClientAgent;
 use crate::cluster::{Cluster, ClusterError, Read, Write};
 use crate::server_call::ReplicationStatus;
 
@@ -118,7 +119,7 @@ impl Secondary {
             }
             _ if !view.has_acl_copies() => {}
             Command::Acl(change) if copies::is_for_primary(view.acl(), change) => {
-                return self.pass_on(server, change.clone(), write).await;
+                return self.pass_on(server, change.clone(), write, origin).await;
             }
             Command::Acl(AclCommand::Create(row))
                 if row.token().is_some() && !self.has_all_tokens =>
@@ -137,9 +138,10 @@ impl Secondary {
         server: &Server,
         change: AclCommand,
         write: Write,
+        origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
         let command = Command::Acl(change.clone());
-        let send = async { self.cluster(server).await?.propose(command, write).await };
+        let send = async { self.link(server).await?.pass_on(command, write, origin).await };
         let outcome = match send.await {
             Err(
                 why @ (ClusterError::NoLeader
@@ -168,8 +170,12 @@ impl Secondary {
     }
 
     async fn cluster(&self, server: &Server) -> Result<Arc<dyn Cluster>, ClusterError> {
+        Ok(self.link(server).await?)
+    }
+
+    async fn link(&self, server: &Server) -> Result<Arc<ClientAgent>, ClusterError> {
         let federation = server.profile.calls.federation();
-        federation.ok_or(ClusterError::NoPathToDatacenter)?.cluster(&self.primary).await
+        federation.ok_or(ClusterError::NoPathToDatacenter)?.remote(&self.primary).await
     }
 }
 

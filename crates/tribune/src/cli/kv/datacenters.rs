@@ -12,11 +12,41 @@ use tribune_api::operator::datacenter::{DatacenterStatus, Replication};
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
 
 use super::applied::{self, conclude, settle};
-use super::requests::Requests;
+use super::requests::{Requests, failure};
 use crate::cli::base::{Console, Failure, Parsed};
 use crate::cli::operator::datacenters::LIST_ROUTE;
 
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Refuses a push that cannot reach any other datacenter, before it is written.
+pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(), Failure> {
+    let (own, others) = list(flags, home, prefix)?;
+    let own = own.and_then(|own| own.report).unwrap_or_default();
+    if let Some(copy) = own.key_copies().find(|copy| prefix.starts_with(&copy.prefix)) {
+        let Replication { prefix, source, .. } = copy;
+        return Err(failure(format!("{prefix} is copied from {source}: use -datacenter={source}")));
+    }
+    let lacks_copy = |it: &DatacenterStatus| {
+        it.report.as_ref().is_some_and(|it| !it.incomplete && it.key_copies().next().is_none())
+    };
+    if !others.is_empty() && others.iter().all(lacks_copy) {
+        return Err(failure(format!("No datacenter copies {prefix}: add it to kv_replication")));
+    }
+    Ok(())
+}
+
+/// The datacenter of the push, and the others.
+fn list(
+    flags: &Parsed,
+    home: &Requests,
+    prefix: &str,
+) -> Result<(Option<DatacenterStatus>, Vec<DatacenterStatus>), Failure> {
+    let mut all: Vec<DatacenterStatus> =
+        home.get((LIST_ROUTE, ""), &vec![("prefix", prefix.to_owned())])?;
+    let name = flags.given("datacenter");
+    let own = all.iter().position(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name)));
+    Ok((own.map(|own| all.remove(own)), all))
+}
 
 pub(super) fn wait(
     console: &mut Console,
@@ -28,17 +58,13 @@ pub(super) fn wait(
     let (began, timeout) = (Instant::now(), applied::timeout(flags)?);
     let mut all = settle(console, home, prefix, written, timeout)?;
     let datacenters = loop {
-        let all: Vec<DatacenterStatus> =
-            home.get((LIST_ROUTE, ""), &vec![("prefix", prefix.to_owned())])?;
-        if began.elapsed() >= timeout || all.iter().all(|it| it.report.is_some()) {
-            break all;
+        let (_, others) = list(flags, home, prefix)?;
+        if began.elapsed() >= timeout || others.iter().all(|it| it.report.is_some()) {
+            break others;
         }
         sleep(applied::PAUSE_MAX);
     };
-    let own = flags.given("datacenter").or(datacenters.first().map(|it| it.name.as_str()));
-    for datacenter in
-        datacenters.iter().filter(|it| own.is_none_or(|own| !it.name.eq_ignore_ascii_case(own)))
-    {
+    for datacenter in &datacenters {
         let name = &datacenter.name;
         let there = Requests::new(console, &flags.with("datacenter", name))?;
         match wait_for_one(console, (home, &there), datacenter, prefix, began + timeout) {
@@ -70,12 +96,12 @@ fn wait_for_one(
     if report.incomplete {
         return Err(Failure::text("the token cannot read these keys there"));
     }
+    if report.key_copies().next().is_none() {
+        console.line(&format!("{} does not copy {prefix}", datacenter.name));
+    }
     let mut all = Applied::default();
-    for Replication { prefix: copied, error, .. } in &report.replication {
+    for Replication { prefix: copied, error, .. } in report.key_copies() {
         let shared = prefix.max(copied.as_str());
-        if copied.is_empty() {
-            continue;
-        }
         loop {
             let is_late = Instant::now() >= until;
             let (copy, source) = match there.list(shared) {

@@ -115,6 +115,9 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (files, hidden) = folder::read(root).map_err(refused)?;
     let values = values(flags, root, files).map_err(refused)?;
     let requests = Requests::new(console, flags)?;
+    if flags.bool("all-datacenters") {
+        datacenters::check(flags, &requests, &prefix)?;
+    }
     let (keys, index) = read_keys(&requests, &prefix)?;
     left_out(console, "Hidden", hidden);
     let deletes = flags.bool("delete");

@@ -111,6 +111,13 @@ pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryCh
         );
     }
     if let Some(primary) = plan.primary.as_ref().filter(|_| change.has_new_token) {
+        if change.has_old_servers {
+            text += &format!(
+                "New client agents now get local tokens. For DNS to reach other datacenters, add \
+                 this to clients/agent.hcl:\n  acl {{ tokens {{ dns = \"{}\" }} }}\n",
+                plan.dns_token
+            );
+        }
         text += &format!(
             "\nThe servers copy all tokens from {name}. Create their token there, with your \
              management token:\n  {program} acl token create -policy-name=global-management \

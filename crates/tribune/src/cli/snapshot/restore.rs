@@ -87,6 +87,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     // Scripts read the standard output, and those that call it `consul` get Consul's.
     if !console.is_consul() {
+        warn_of_origin(console, &report);
         console.eprint(&report.tokens.as_ref().map(tokens_text).unwrap_or_default());
         if let Some(SavedBackup { node, path }) = &report.previous {
             let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
@@ -141,7 +142,8 @@ fn ask_cluster(
     file: File,
 ) -> Result<(), Failure> {
     let (client, file) = (console.client(flags)?, tokio::fs::File::from_std(file));
-    match runtime()?.block_on(raw::restore(&client, "/v1/dry-run/snapshot", params, file)) {
+    let report = runtime()?.block_on(raw::restore(&client, "/v1/dry-run/snapshot", params, file));
+    match report.inspect(|report| warn_of_origin(console, report)) {
         Ok(report) => match report.tokens.as_ref().map(tokens_text).filter(|it| !it.is_empty()) {
             Some(text) => console.print(&format!("\n{text}")),
             None if report.tokens.is_some() => {
@@ -156,6 +158,12 @@ fn ask_cluster(
         Err(why) => return Err(Failure::text(format!("The restore would fail: {why}"))),
     }
     Ok(())
+}
+
+fn warn_of_origin(console: &mut Console, report: &RestoreReport) {
+    if let Some(name) = &report.other_datacenter {
+        console.error(&format!("Warning: this snapshot is from another datacenter, {name:?}"));
+    }
 }
 
 fn tokens_text(changes: &TokenChanges) -> String {

@@ -150,6 +150,10 @@ fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
 
     let at = format!("-http-addr={client} -token=root -datacenter=dc2 saved");
     run(sites.folder.path(), &format!("snapshot save {at}"));
+    for (words, warns) in [("-dry-run saved", true), ("-dry-run -datacenter=dc2 saved", false)] {
+        let output = sites.command("snapshot restore", words).unwrap();
+        assert_eq!(output.contains(r#"another datacenter, "dc2""#), warns, "{output}");
+    }
     eventually(client, "root", "DELETE", "/v1/kv/a?dc=dc2", "");
     run(sites.folder.path(), &format!("snapshot restore {at}"));
     assert_eq!(send(far, "root", "GET", "/v1/kv/a?raw", "").unwrap().text(), "changed");

@@ -36,6 +36,17 @@ fn one_answer_from_all_datacenters_names_the_silent_ones() {
     sites.await_command("catalog nodes", "-service=db -datacenter=*", false, &parts);
     sites.await_lookup("db.service.all.consul A", &["192.0.2.1", "unanswered=dc2"]);
     sites.await_lookup("unknown.service.all.consul A", &["SERVFAIL"]);
+
+    stop(sites.home);
+    let home = sites.home_command.start().unwrap();
+    await_text(home.http, "root", path, "192.0.2.1");
+    assert_has(
+        send(home.http, "root", "GET", path, "")
+            .unwrap()
+            .header("X-Tribune-Unanswered-Datacenters")
+            .unwrap(),
+        "dc2",
+    );
 }
 
 #[test]
@@ -86,6 +97,10 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
                 && !files.path().join("app").join(other).exists()
         );
     }
+    for (words, why) in [("other/", "No datacenter copies"), ("-datacenter=dc2 app/", "from dc1")] {
+        let words = format!("-dry-run -wait -all-datacenters {words} source");
+        sites.await_command("kv push", &words, false, &[why]);
+    }
     eventually(far, "root", "PUT", "/v1/kv/app/b", "a local change");
     await_text(far, "root", "/v1/kv/app/b", r#""Yg==""#);
     await_text(far, "root", "/v1/kv/app/b?history", "copied from datacenter dc1");
@@ -117,6 +132,53 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
     let far = far_command.start().unwrap();
     await_text(far.http, "root", "/v1/operator/datacenters", "lacks 1 of the keys");
     send(far.http, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
+}
+
+#[test]
+fn a_circle_of_copies_is_refused_and_loses_no_key() {
+    let copy =
+        |prefix, source| format!(r#"{SECONDARY} kv_replication = {{ "{prefix}" = "{source}" }}"#);
+    let Sites { folder: _folder, home, far, home_command, .. } =
+        Sites::start("dc2", &copy("app/", "dc1"));
+    stop(home);
+    let home = home_command.config(&copy("app/part/", "dc2")).start().unwrap();
+    eventually(home.http, "root", "PUT", "/v1/kv/app/part/a", "");
+    await_text(far.http, "root", "/v1/operator/datacenters", "dc2 copies these keys from this one");
+    send(home.http, "root", "GET", "/v1/kv/app/part/a", "").unwrap().good().unwrap();
+}
+
+#[test]
+fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_other() {
+    let sites = Sites::start("dc2", "");
+    let (client, manager) = (sites.client.http, r#"{"Policies":[{"Name":"global-management"}]}"#);
+    let token = eventually(client, "root", "PUT", "/v1/acl/token", manager);
+    let secret = token["SecretID"].as_str().unwrap();
+    sites.register("dc2", 1, json!({}));
+    let query = r#"{"Name":"q","Service":{"Service":"db"}}"#;
+    eventually(client, "root", "POST", "/v1/query?dc=dc2", query);
+    eventually(
+        client,
+        "root",
+        "PUT",
+        "/v1/agent/token/dns",
+        &json!({ "Token": secret }).to_string(),
+    );
+    sites.await_lookup("q.query.dc2.consul A", &["NXDOMAIN"]);
+
+    for (method, key) in [("POST", NEW_KEY), ("PUT", NEW_KEY), ("DELETE", OLD_KEY)] {
+        eventually(
+            client,
+            secret,
+            method,
+            "/v1/operator/keyring",
+            &json!({ "Key": key }).to_string(),
+        );
+    }
+    stop(sites.far);
+    let far = sites.far_command.start().unwrap();
+    await_text(far.http, "root", "/v1/operator/keyring?local-only=true", OLD_KEY);
+    eventually(client, "root", "PUT", "/v1/kv/a?dc=dc2", "");
+    eventually(far.http, "root", "PUT", "/v1/kv/a?dc=dc1", "");
 }
 
 #[test]
@@ -190,7 +252,8 @@ fn balancers_and_the_feed_use_the_wan_addresses_of_another_datacenter() {
 
 #[test]
 fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
-    let config = r#"dns_config { prefer_zone = true } locality { region = "eu" zone = "a" }"#;
+    let config = r#"dns_config { prefer_zone = true udp_answer_limit = 4 }
+        locality { region = "eu" zone = "a" }"#;
     let (data, server) = (temp_dir(), AgentCommand::dev(program_path()));
     let command =
         AgentCommand::client(program_path(), "client", data.path(), std::slice::from_ref(&server));
@@ -227,8 +290,8 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     set(3, "b", "c", "critical");
     expect(&[4, 5]);
     set(4, "far", "c", "critical");
-    expect(&[2]);
+    expect(&[2, 3, 4, 5]);
     assert_has(&agent.get("/v1/agent/why/service/db").unwrap(), "1 of 4 instances pass");
     set(2, "a", "_node_maintenance", "critical");
-    expect(&[3]);
+    expect(&[3, 4, 5]);
 }
