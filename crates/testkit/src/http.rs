@@ -57,6 +57,16 @@ impl Connection {
         Ok(Self(BufReader::new(stream)))
     }
 
+    /// For costly requests. An agent runs them at a low priority, so on a busy machine a second of
+    /// work can take a minute.
+    ///
+    /// # Errors The server does not listen.
+    pub fn open_for_long_work(to: SocketAddr) -> Result<Self> {
+        let connection = Self::open(to)?;
+        connection.0.get_ref().set_read_timeout(Some(10 * READ_TIMEOUT))?;
+        Ok(connection)
+    }
+
     /// Sends a request and reads its answer.
     ///
     /// # Errors The connection ended before the whole answer arrived.

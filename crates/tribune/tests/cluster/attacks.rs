@@ -137,7 +137,7 @@ fn reads(tree: &str, count: usize, write: Option<usize>) -> String {
 fn a_transaction_that_reads_a_large_tree_again_and_again_is_refused() {
     let prepare = |address| fill(address, 40, 500_000);
     survives("transactions", prepare, |address| {
-        let mut client = Connection::open(address).expect("a connection");
+        let mut client = Connection::open_for_long_work(address).expect("a connection");
         for body in [reads("t/", 128, None), reads("t/", 127, Some(0))] {
             let Answer { status, body, .. } =
                 client.send("PUT", "/v1/txn", body.as_bytes()).expect("told");
@@ -151,7 +151,7 @@ fn a_transaction_that_reads_a_large_tree_again_and_again_is_refused() {
         std::thread::scope(|scope| {
             for n in 0..size(32, 4) {
                 scope.spawn(move || {
-                    let mut client = Connection::open(address).expect("a connection");
+                    let mut client = Connection::open_for_long_work(address).expect("a connection");
                     let body = reads(tree, count, (n % 2 == 0).then_some(n));
                     let txn = client.send("PUT", "/v1/txn", body.as_bytes());
                     let list = client.send("GET", &format!("/v1/kv/{tree}?recurse"), b"");
@@ -192,7 +192,7 @@ fn costly_expressions_do_not_delay_other_clients() {
         std::thread::scope(|scope| {
             for (method, path) in [("GET", &filter), ("GET", &filter), ("PUT", &event)] {
                 scope.spawn(move || {
-                    let mut client = Connection::open(address).expect("a connection");
+                    let mut client = Connection::open_for_long_work(address).expect("a connection");
                     for _ in 0..repeat {
                         let Answer { status, body, .. } =
                             client.send(method, path, b"").expect("an answer");
@@ -289,7 +289,7 @@ fn stalled_uploads_do_not_block_others() {
 fn a_restart_needs_no_memory_for_reads_in_transactions() {
     let prepare = |address| fill(address, size(1_000, 200), 1);
     survives("reads-in-the-log", prepare, |address| {
-        let mut client = Connection::open(address).expect("a connection");
+        let mut client = Connection::open_for_long_work(address).expect("a connection");
         for n in 0..size(500, 100) {
             put(&mut client, "/v1/txn", reads("t/", 127, Some(n)).as_bytes());
         }
