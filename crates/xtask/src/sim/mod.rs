@@ -124,10 +124,11 @@ fn cargo(tree: &Tree, verb: &str) -> Command {
     cargo
 }
 
-/// The simulator spends a sixth of its time in malloc, unless that keeps what is freed.
+/// Lets malloc keep what is freed, in huge pages. Leave `tcache_count` alone: `free` searches that
+/// cache for double frees, and a large one made some runs four times slower.
 /// Source: the glibc manual, "Memory Allocation Tunables".
 const ALLOCATOR: [(&str, &str); 1] = [(
     "GLIBC_TUNABLES",
-    "glibc.malloc.tcache_count=4096:glibc.malloc.trim_threshold=268435456:\
+    "glibc.malloc.trim_threshold=268435456:\
      glibc.malloc.mmap_threshold=33554432:glibc.malloc.hugetlb=1",
 )];
