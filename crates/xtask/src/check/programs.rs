@@ -51,7 +51,7 @@ impl<'a> TestProgram<'a> {
                 filters: selection.get(package.name.as_str())?,
             })
         };
-        let mut complaints = BTreeSet::new();
+        let (mut complaints, mut waiting, mut has_binary) = (BTreeSet::new(), Vec::new(), false);
         for line in BufReader::new(cargo.stdout.take().context("no output")?).lines() {
             let message: Value = serde_json::from_str(&line?)?;
             // A library and its tests report the same.
@@ -60,7 +60,11 @@ impl<'a> TestProgram<'a> {
             {
                 eprint!("{text}");
             }
-            selected(&message).into_iter().for_each(&mut ready);
+            // Cargo may finish the cluster tests before the binary that they start.
+            has_binary |=
+                message["target"]["name"] == "tribune" && message["profile"]["test"] == false;
+            waiting.extend(selected(&message));
+            waiting.extract_if(.., |it| has_binary || it.name != "cluster").for_each(&mut ready);
         }
         ensure!(cargo.wait()?.success() && complaints.is_empty(), "see the messages above");
         Ok(())
