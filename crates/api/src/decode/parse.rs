@@ -218,13 +218,28 @@ impl<T: Tree> Parser<'_, T> {
     fn string(&mut self) -> Result<String, ParseError> {
         let mut bytes = Vec::new();
         loop {
+            bytes.extend_from_slice(self.plain_bytes());
             match self.next()? {
-                b'"' => return Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                b'"' => break,
                 b'\\' => self.escape(&mut bytes)?,
-                found @ 0..=0x1f => return Err(unexpected(found, "in string literal")),
-                byte => bytes.push(byte),
+                found => return Err(unexpected(found, "in string literal")),
             }
         }
+        let text = String::from_utf8(bytes);
+        Ok(text.unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned()))
+    }
+
+    /// Takes the bytes up to the next quote, backslash or control character.
+    fn plain_bytes(&mut self) -> &[u8] {
+        let start = self.at;
+        let mut rest = self.text.get(start..).unwrap_or_default();
+        while let [byte, after @ ..] = rest
+            && !matches!(byte, b'"' | b'\\' | 0..=0x1f)
+        {
+            rest = after;
+            self.at += 1;
+        }
+        self.text.get(start..self.at).unwrap_or_default()
     }
 
     fn escape(&mut self, bytes: &mut Vec<u8>) -> Result<(), ParseError> {
