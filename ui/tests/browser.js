@@ -43,6 +43,15 @@ export async function open(browser, agent, path = '', { token, context, ...optio
   });
   if (token) await page.addInitScript((secret) => sessionStorage.setItem('token', secret), token);
   page.visit = (next) => page.goto(`${agent.url}/ui/${next}`);
+  // As a link does, without loading the scripts again. The missing page removes the last one.
+  page.navigate = async (next) => {
+    for (const path of ['dc1/missing', next])
+      await page.evaluate((address) => {
+        history.pushState(null, '', address);
+        dispatchEvent(new PopStateEvent('popstate'));
+        return new Promise(requestAnimationFrame);
+      }, `/ui/${path}`);
+  };
   page.sees = (text) =>
     page
       .locator('main, dialog, .message')
@@ -59,7 +68,7 @@ export async function open(browser, agent, path = '', { token, context, ...optio
 
 /** Fails if the page has had an error, is wider than the window, or has a serious finding of axe. */
 export async function assertSound(page) {
-  await page.evaluate(axe.source);
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
   const { violations } = await page.evaluate(() =>
     window.axe.run({
       runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'],

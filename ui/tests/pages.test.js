@@ -62,7 +62,7 @@ for (const hasAcl of [false, true]) {
       const viewport = { width: { 0: 900, 1: 390 }[services] ?? 1400, height: 900 };
       const page = await open(browser, agent, '', { token: agent.token, colorScheme, viewport });
       for (const [path, text] of pages(services, hasAcl)) {
-        await page.visit(path);
+        await (services === 1 ? page.visit(path) : page.navigate(path));
         await page.sees(text);
         await assertSound(page);
       }

@@ -3,7 +3,7 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL parameters", "Agent HTTP API".
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod initial;
 pub mod missing;

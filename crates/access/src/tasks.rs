@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tribune_config::RuntimeConfig;
 use tribune_runtime::clock::wall_ms;
 use tribune_runtime::cluster::{ClusterError, Signal, Write};
+use tribune_runtime::task::spawn_blocking;
 use tribune_runtime::{Cluster, Local};
 use tribune_state::acl::{AclCommand, UsageReport};
 use tribune_state::{Command, Index, Outcome};

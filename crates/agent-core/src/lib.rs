@@ -8,7 +8,7 @@
 //! never change; a probe result for an earlier registration is dropped.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod access;
 mod anti_entropy;

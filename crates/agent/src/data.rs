@@ -5,7 +5,6 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tribune_config::RuntimeConfig;
@@ -15,6 +14,7 @@ use tribune_runtime::disk::LockError;
 use tribune_runtime::server::{
     DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
 };
+use tribune_runtime::task::spawn_blocking;
 
 /// How often the agent looks for its data directory.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);

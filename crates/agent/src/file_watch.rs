@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tribune_config::{AgentArgs, RuntimeConfig};
+use tribune_runtime::task::spawn_blocking;
 
 /// A change is complete when nothing else has changed for this time: editors and tools write a file
 /// in several steps, and several files one after the other.
@@ -69,7 +70,7 @@ impl FileWatch {
 /// If a file system hangs, only this waits.
 async fn scan(files: &ConfigFiles) -> FileStamps {
     let files = files.clone();
-    tokio::task::spawn_blocking(move || files.stamps()).await.unwrap_or_default()
+    spawn_blocking(move || files.stamps()).await.unwrap_or_default()
 }
 
 /// Where the configuration of an agent comes from.

@@ -1,7 +1,7 @@
 //! Starts, reloads and stops an agent. It connects the crates that do the work, and runs the
 //! watches, `sync` blocks and load balancers, which are clients of its API.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod coordinate;
 mod data;

@@ -18,7 +18,7 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, UnixSockets};
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_http::wire::{Server, ServerLimits};
+use tribune_http::wire::ServerLimits;
 use tribune_http::{ApiHandle, Listener, Tls};
 use tribune_runtime::tls::OwnCertificate;
 use tribune_tls::https;
@@ -68,8 +68,7 @@ impl Listeners {
             addresses.chain(network.https.iter().map(|address| (address, true)))
         {
             let listener = listeners.bind(address, is_https, config).await?;
-            let server = Server::new(handle.clone(), limits.clone(), shutdown.clone());
-            tasks.spawn(server.run(listener));
+            tasks.spawn(handle.clone().serve(listener, limits.clone(), shutdown.clone()));
         }
         Ok(listeners)
     }

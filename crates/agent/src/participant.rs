@@ -28,6 +28,7 @@ use tribune_runtime::server::secondary::Secondary;
 use tribune_runtime::server::{
     self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
 };
+use tribune_runtime::task::boxed;
 use tribune_runtime::tls::built_in::{self, Lifetimes};
 use tribune_runtime::{Cluster, PortAccess, RpcConfig};
 use tribune_tls::auto_encrypt::AutoEncrypt;
@@ -79,7 +80,7 @@ impl Participant {
         let (cluster, disk) = (server.watch_cluster(), server.watch_disk());
         let read = |tag: &ClusterTag| (*tag, None, 0);
         let pool = parts.membership.lan.clone();
-        tasks.spawn(own_cluster::publish(pool, config.clone(), cluster, disk, read));
+        tasks.spawn(boxed(own_cluster::publish(pool, config.clone(), cluster, disk, read)));
         Ok(Participant::Server(Box::new(ServerPart { server, control, tasks, shutdown })))
     }
 
@@ -137,13 +138,13 @@ impl Participant {
     pub fn sync_after_loss(&mut self, local: Local) {
         if let Participant::Client(client) = self {
             let agent = client.agent.clone();
-            client.tasks.spawn(async move {
+            client.tasks.spawn(boxed(async move {
                 loop {
                     agent.server_returned().await;
                     // The log has the error.
                     let _ = local.request(Request::SyncNow).await;
                 }
-            });
+            }));
         }
     }
 
@@ -225,24 +226,24 @@ impl ClientPart {
         let (agent, run) = ClientAgent::start(settings, servers.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
-        tasks.spawn(pool.clone().refresh(agent.foreign_servers()));
+        tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
         if tribune_access::has_auto_encrypt(config) {
             let (config, node_id) = (config.clone(), node_id.clone());
             let (agent, access, own) = (agent.clone(), access.clone(), tls.automatic.clone());
-            tasks.spawn(AutoEncrypt { config, node_id, agent, port, access, own }.run());
+            tasks.spawn(boxed(AutoEncrypt { config, node_id, agent, port, access, own }.run()));
         }
         let (_, disk) = watch::channel(DiskHealth::Good);
         let read = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
-        tasks.spawn(own_cluster::publish(pool.clone(), config.clone(), servers, disk, read));
+        tasks.spawn(boxed(own_cluster::publish(pool.clone(), config.clone(), servers, disk, read)));
         let changes = PoolChanges {
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
             found: pool.found(),
             datacenter: datacenter.clone(),
         };
-        tasks.spawn(follow_pool(changes, list));
+        tasks.spawn(boxed(follow_pool(changes, list)));
         Ok(ClientPart { agent, tasks })
     }
 }

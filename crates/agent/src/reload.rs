@@ -15,6 +15,7 @@ use tribune_host::listeners::ENDING_TIME_OPTIONAL;
 use tribune_http::ApiHandle;
 use tribune_runtime::Local;
 use tribune_runtime::cluster::{ClusterLimits, LimitMode};
+use tribune_runtime::task::spawn_blocking;
 
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
@@ -71,7 +72,7 @@ impl Reloader {
         let (args, running) = (self.args.clone(), self.loaded.clone());
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
         let read = move || tribune_config::reload(&args, &Machine, &running);
-        let Reloaded { loaded, need_restart } = tokio::task::spawn_blocking(read).await??;
+        let Reloaded { loaded, need_restart } = spawn_blocking(read).await??;
         let config = &loaded.config;
         let watchings = watches::of(config)?;
         let (api, tls) = (self.handle.api(), self.listeners.prepare(config)?);

@@ -32,6 +32,7 @@ use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::datacenters::keys;
 use tribune_runtime::server::secondary::replication;
 use tribune_runtime::server::{DataDir, Identity, Server};
+use tribune_runtime::task::{Task, boxed};
 use tribune_telemetry::{Collector, Telemetry};
 use tribune_tls::AgentTls;
 
@@ -105,7 +106,7 @@ async fn serve(
 ) -> Result<(), Failure> {
     let config = loaded.config.clone();
     rlimit::raise();
-    let _extends = AbortOnDropHandle::new(tokio::spawn(sd_notify::extend_start()));
+    let _extends = AbortOnDropHandle::new(tokio::spawn(boxed(sd_notify::extend_start())));
     warn_of_settings(&loaded);
     let _pid = config.role.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut signals = Signals::listen()?;
@@ -138,7 +139,7 @@ async fn serve(
         let dns = threads.dns.handle();
         if let Some(dir) = dir {
             let ending = agent.shutdown.clone();
-            agent.tasks.spawn(data::watch(dir.monitor(), config.role.server, ending));
+            agent.tasks.spawn(boxed(data::watch(dir.monitor(), config.role.server, ending)));
         }
         let read = (args, loaded, files);
         let reloader = agent.open(read, parts, &data.identity, &mut participant, dns).await?;
@@ -260,10 +261,9 @@ impl Agent {
             Some(local.clone()),
             parts,
         );
-        tasks.spawn(event::receive(api.clone(), shutdown.clone()));
+        tasks.spawn(boxed(event::receive(api.clone(), shutdown.clone())));
         let handle = Arc::new(ApiHandle::new(api));
-        let current = handle.clone();
-        spawn_until(shutdown, tasks, tribune_http::relay::serve(move || current.api()));
+        spawn_until(shutdown, tasks, handle.clone().serve_relayed());
         if !config.role.disable_coordinates {
             spawn_until(shutdown, tasks, coordinate::report(handle.api()));
         }
@@ -281,7 +281,7 @@ impl Agent {
         if let Some(replica) = participant.replica() {
             run_on_server(replica, &handle, shutdown, tasks);
         }
-        tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
+        tasks.spawn(boxed(telemetry.run(Collector::all(&config.telemetry), shutdown.clone())));
         let (all, dns) = ((cluster, federation), (dns_threads, tasks));
         let dns = tribune_dns::open(config.clone(), all, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());
@@ -370,7 +370,7 @@ fn run_on_server(
     spawn_until(shutdown, tasks, copy_keys(server.clone(), handle.clone()));
     spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
     if let Some(path) = api.config.role.data_dir.clone().filter(|_| !api.config.dev) {
-        tasks.spawn(data::mark_log(server.clone(), path, shutdown.clone()));
+        tasks.spawn(boxed(data::mark_log(server.clone(), path, shutdown.clone())));
     }
 
     gauges::register_state(registry, api.config.clone(), move || server.view());
@@ -418,8 +418,11 @@ fn banner(config: &RuntimeConfig, identity: &Identity) {
 fn spawn_until(
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
-    work: impl Future + Send + 'static,
+    work: impl Future<Output = ()> + Send + 'static,
 ) {
-    let work = shutdown.clone().run_until_cancelled_owned(work);
-    tasks.spawn(async { _ = work.await });
+    tasks.spawn(until(shutdown.clone(), boxed(work)));
+}
+
+fn until(shutdown: CancellationToken, work: Task) -> Task {
+    boxed(async { _ = shutdown.run_until_cancelled_owned(work).await })
 }

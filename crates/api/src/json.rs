@@ -7,9 +7,10 @@ use std::io;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use memchr::memchr2;
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
+use serde_json::ser::Formatter;
 
 /// Whether output is indented.
 ///
@@ -31,58 +32,63 @@ const INDENT: &[u8] = b"    ";
 /// instead of half a document; every type of this crate can be.
 pub fn to_json<T: Serialize + ?Sized>(value: &T, layout: Layout) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
-    let written = match layout {
-        Layout::Compact => write(value, &mut out, CompactFormatter),
-        Layout::Pretty => {
-            write(value, &mut out, PrettyFormatter::with_indent(INDENT)).map(|()| out.push(b'\n'))
-        }
-    };
-    match written {
-        Ok(()) => out,
-        Err(error) => error.to_string().into_bytes(),
+    let mut serializer = serde_json::Serializer::with_formatter(&mut out, GoFormatter);
+    match (value.serialize(&mut serializer), layout) {
+        (Ok(()), Layout::Compact) => out,
+        (Ok(()), Layout::Pretty) => indent(&out),
+        (Err(error), _) => error.to_string().into_bytes(),
     }
 }
 
-fn write<T: Serialize + ?Sized, F: Formatter>(
-    value: &T,
-    out: &mut Vec<u8>,
-    inner: F,
-) -> serde_json::Result<()> {
-    let mut serializer = serde_json::Serializer::with_formatter(out, GoFormatter { inner });
-    value.serialize(&mut serializer)
-}
-
-struct GoFormatter<F> {
-    inner: F,
-}
-
-/// Methods that only the layout decides: the inner formatter runs them.
-macro_rules! forward_to_inner {
-    ($($method:ident($($first:ident)?)),*) => {$(
-        fn $method<W: ?Sized + io::Write>(
-            &mut self,
-            writer: &mut W
-            $(, $first: bool)?
-        ) -> io::Result<()> {
-            self.inner.$method(writer $(, $first)?)
+/// Lays out compact JSON. A second formatter would compile the encoder of each type twice.
+fn indent(mut rest: &[u8]) -> Vec<u8> {
+    let (mut out, mut depth) = (Vec::with_capacity(rest.len() + 256), 0_usize);
+    let new_line = |out: &mut Vec<u8>, depth| {
+        out.push(b'\n');
+        (0..depth).for_each(|_| out.extend_from_slice(INDENT));
+    };
+    while let Some((token, after)) = rest.split_at_checked(token_bytes(rest)) {
+        if let b"]" | b"}" = token {
+            depth = depth.saturating_sub(1);
+            new_line(&mut out, depth);
         }
-    )*};
+        out.extend_from_slice(token);
+        match token {
+            b"[" | b"{" => {
+                depth += 1;
+                new_line(&mut out, depth);
+            }
+            b"," => new_line(&mut out, depth),
+            b":" => out.push(b' '),
+            _ => {}
+        }
+        rest = after;
+    }
+    out.push(b'\n');
+    out
 }
 
-impl<F: Formatter> Formatter for GoFormatter<F> {
-    forward_to_inner!(
-        begin_array(),
-        end_array(),
-        begin_array_value(first),
-        end_array_value(),
-        begin_object(),
-        end_object(),
-        begin_object_key(first),
-        end_object_key(),
-        begin_object_value(),
-        end_object_value()
-    );
+/// The size of the string, empty list or empty object at the start; otherwise 1.
+fn token_bytes(json: &[u8]) -> usize {
+    match json {
+        [b'[', b']', ..] | [b'{', b'}', ..] => 2,
+        [b'"', ..] => {
+            let mut end = 1;
+            while let Some(at) = json.get(end..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
+                if json.get(end + at) == Some(&b'"') {
+                    return end + at + 1;
+                }
+                end += at + 2;
+            }
+            json.len()
+        }
+        _ => 1,
+    }
+}
 
+struct GoFormatter;
+
+impl Formatter for GoFormatter {
     fn write_f64<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: f64) -> io::Result<()> {
         let size = value.abs();
         if size != 0.0 && !(EXPONENT_BELOW..EXPONENT_FROM).contains(&size) {
@@ -155,7 +161,8 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// Converts a value to another type by the names of its fields; fields unknown to `T` are dropped.
 pub fn recode<T: Default + DeserializeOwned>(value: &impl Serialize) -> T {
-    serde_json::to_value(value).and_then(serde_json::from_value).unwrap_or_default()
+    // Through bytes, since `Value` needs a second encoder and decoder for every nested type.
+    serde_json::to_vec(value).and_then(|json| serde_json::from_slice(&json)).unwrap_or_default()
 }
 
 /// Bytes that JSON holds as base64; no bytes are `null`.
@@ -253,6 +260,16 @@ mod tests {
             let written = to_json(&json!({ "k": text }), layout);
             let read: serde_json::Value = serde_json::from_slice(&written).unwrap();
             prop_assert_eq!(read, json!({ "k": text }));
+        }
+
+        #[test]
+        fn the_layout_is_that_of_serde_json(text in r#"[a"\\\[\]{},: ]{0,12}"#) {
+            let value = json!({ &text: [text, [], {}, [[-1.5]], { "b": null }], "c": true });
+            let formatter = serde_json::ser::PrettyFormatter::with_indent(INDENT);
+            let mut expected = serde_json::Serializer::with_formatter(Vec::new(), formatter);
+            value.serialize(&mut expected).unwrap();
+            let found = to_json(&value, Layout::Pretty);
+            prop_assert_eq!(found.trim_ascii_end(), expected.into_inner());
         }
 
         #[test]

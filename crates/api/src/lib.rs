@@ -6,7 +6,7 @@
 //! Invariant: nothing here reads a clock, a file or a socket.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod acl;
 pub mod agent;

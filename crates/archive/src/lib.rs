@@ -4,7 +4,7 @@
 //! Invariant: any bytes give rows or an error, within bounded memory. Rows count only after the
 //! whole archive was read without an error, since its checksums are at the end.
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod consul;
 mod container;

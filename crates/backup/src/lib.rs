@@ -1,7 +1,7 @@
 //! Backups and restores: between archives and the cluster. `tribune-archive` knows the files, and
 //! the state knows what a restore changes.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod destination;
 pub mod previous;

@@ -14,6 +14,7 @@ use tribune_runtime::Cluster;
 use tribune_runtime::cluster::ClusterError;
 use tribune_runtime::server::BackupRequest;
 use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_runtime::task::boxed;
 use tribune_state::Caller;
 
 use super::restore::RestoreError;
@@ -36,7 +37,7 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
         ..config.backup.clone()
     };
     let (sender, mut requests) = mpsc::channel::<BackupRequest>(1);
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         let (mut last_id, mut outcome) = (None, CallOutcome::Pending);
         while let Some((id, server, reply)) = requests.recv().await {
             if last_id.replace(id) != Some(id) {
@@ -55,7 +56,7 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
             }
             let _ = reply.send(outcome.clone());
         }
-    });
+    }));
     Some(sender)
 }
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tribune_api::operator::backup::RestoreReport;
 use tribune_runtime::Cluster;
 use tribune_runtime::cluster::{ClusterError, Read as ReadOptions, Write};
 use tribune_runtime::entropy::random_u64;
+use tribune_runtime::task::spawn_blocking;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
 use tribune_state::level::{LEVEL_HISTORY, LEVEL_QUERIES, Level};

@@ -8,6 +8,7 @@ use tribune_agent_core::Request;
 use tribune_pool::LanPool;
 use tribune_runtime::Local;
 use tribune_runtime::entropy::random_u64;
+use tribune_runtime::task::boxed;
 
 /// It has no payload, unlike the events of users.
 pub const EVENT: &str = "tribune:restored";
@@ -26,9 +27,9 @@ pub fn begin(pool: &LanPool, local: Option<Local>) {
     let Some(local) = local else { return };
     let agents = pool.watch().borrow().len().max(1) as u64;
     let delay = DELAY + Duration::from_millis(random_u64() % (agents * SPREAD_MS_PER_AGENT));
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         tokio::time::sleep(delay).await;
         // The log has the error.
         let _ = local.request(Request::SyncNow).await;
-    });
+    }));
 }

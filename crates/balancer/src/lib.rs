@@ -5,7 +5,7 @@
 //! clock, socket or randomness of its own; `proxy` carries requests. Without the feature `proxy`,
 //! the crate only decides, for programs that send their requests themselves.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod latency;
 #[cfg(feature = "proxy")]

@@ -3,7 +3,7 @@
 //! share one resolver and one set of TLS settings.
 //! Source: Consul 2.1 documentation, "Define health checks"; transcripts/agent/runs.txt.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod dial;
 mod docker;

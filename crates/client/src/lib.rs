@@ -7,7 +7,7 @@
 //! install a provider or enable the feature `ring`.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 // Programs keep these types in their own, and derive `Debug` for those.
 #![warn(missing_debug_implementations)]
 

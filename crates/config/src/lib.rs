@@ -8,7 +8,7 @@
 //! Later sources override earlier ones: defaults, those of `-dev`, flags that hold lists, files in
 //! the order of the command line, other flags, `-hcl` fragments.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod build;
 mod definitions;

@@ -4,7 +4,7 @@
 //! about other domains go to recursors (`forward`); the agent refuses them if it has none.
 //! Source: Consul 2.1 documentation, "DNS usage overview"; recordings dns/*.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod all_datacenters;
 mod forward;

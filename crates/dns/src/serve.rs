@@ -24,6 +24,7 @@ use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_runtime::entropy::random_u64;
 use tribune_runtime::metrics::Registry;
+use tribune_runtime::task::{Task, boxed};
 use tribune_runtime::{Cluster, Federation};
 
 use super::record_sets::RecordSets;
@@ -80,16 +81,18 @@ pub async fn bind(address: SocketAddr) -> io::Result<(Arc<AnsweringSocket>, TcpL
 }
 
 /// Answers until the shutdown; the seed decides the order of instances.
-pub async fn serve(
+pub fn serve(
     responder: Responder,
     (udp, tcp): (Arc<AnsweringSocket>, TcpListener),
     seed: u64,
     shutdown: CancellationToken,
-) {
-    let work = async {
-        tokio::join!(serve_udp(&udp, &responder, seed), serve_tcp(&tcp, &responder, seed))
-    };
-    shutdown.run_until_cancelled(work).await;
+) -> Task {
+    boxed(async move {
+        let work = async {
+            tokio::join!(serve_udp(&udp, &responder, seed), serve_tcp(&tcp, &responder, seed))
+        };
+        shutdown.run_until_cancelled(work).await;
+    })
 }
 
 async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u64) {
@@ -118,11 +121,11 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
                     let shuffler = Shuffler::new(shuffler.next());
                     let request =
                         UnansweredRequest { bytes, transport, client, response, shuffler };
-                    unanswered.spawn(async move {
+                    unanswered.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             socket.send(&[(bytes, path)]).await;
                         }
-                    });
+                    }));
                 }
             }
         }
@@ -145,9 +148,9 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
                     let (client, shuffler) = (client.ip(), Shuffler::new(seeds.next()));
                     let slot = responder.connections.take(client, CancellationToken::new());
                     let serving = serve_connection(stream, client, responder.clone(), shuffler);
-                    connections.spawn(async move {
+                    connections.spawn(boxed(async move {
                         slot.ended.run_until_cancelled(serving).await;
-                    });
+                    }));
                 }
                 Err(error) => {
                     warn!(%error, "cannot accept DNS connections over TCP: the agent will retry");
@@ -193,11 +196,11 @@ async fn serve_connection(
                     let shuffler = Shuffler::new(shuffler.next());
                     let request =
                         UnansweredRequest { bytes, transport, client, response, shuffler };
-                    unanswered.spawn(async move {
+                    unanswered.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
                             let _ = answers.send(bytes).await;
                         }
-                    });
+                    }));
                 }
             }
         }

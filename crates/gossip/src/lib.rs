@@ -8,7 +8,7 @@
 //! Invariant: bytes of another pool change nothing.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod broadcasts;
 mod config;

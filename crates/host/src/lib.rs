@@ -4,7 +4,7 @@
 //!
 //! Source: the manual page proc(5); transcripts/agent/node.txt for the names.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod client_slots;
 mod cpu;

@@ -3,7 +3,7 @@
 //! answer. `wire/` handles bytes, connections and paths.
 //! Invariant: every request to a /v1 route passes `dispatch`, which applies the shared rules.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod access;
 pub mod api;

@@ -9,6 +9,7 @@ use hyper::{Request, Response, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use tribune_runtime::task::{Task, boxed};
 
 use crate::wire::memory::Transfer;
 use crate::wire::reply::ReplyBody;
@@ -25,15 +26,19 @@ pub async fn serve<T>(
     page: impl Fn(&Uri) -> Reply + Send + Sync + 'static,
     end: impl Future<Output = T>,
 ) -> T {
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let limits = ServerLimits { header_bytes_max: HEADER_BYTES_MAX, connections };
     let shutdown = CancellationToken::new();
-    let server = Server::new(Arc::new(Pages(Box::new(page))), limits, shutdown.clone());
+    let server = run(listener, Pages(Box::new(page)), shutdown.clone());
     let end = async {
         let _cancels = shutdown.drop_guard();
         end.await
     };
-    tokio::join!(server.run(Listener::Tcp(listener, None)), end).1
+    tokio::join!(server, end).1
+}
+
+fn run(listener: TcpListener, pages: Pages, shutdown: CancellationToken) -> Task {
+    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let limits = ServerLimits { header_bytes_max: HEADER_BYTES_MAX, connections };
+    boxed(Server::new(Arc::new(pages), limits, shutdown).run(Listener::Tcp(listener, None)))
 }
 
 struct Pages(Box<dyn Fn(&Uri) -> Reply + Send + Sync>);

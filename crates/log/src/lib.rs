@@ -5,7 +5,7 @@
 //!
 //! Source: Consul 2.1 documentation, "Log parameters" and `agent/monitor`; transcripts/agent/node.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod audit;
 mod file;

@@ -4,7 +4,7 @@
 //! Invariant: no credential, and no free text of a provider, appears in an error.
 //! Source: Consul 2.1 documentation, "ACL auth methods"; recording acl/login.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod binding;
 mod fetch;

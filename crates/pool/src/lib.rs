@@ -3,7 +3,7 @@
 //!
 //! With `ports.serf_lan = -1` the pool has only this agent.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod joining;
 pub mod own_cluster;
@@ -36,6 +36,7 @@ use tribune_runtime::gossip::{
     Timing, UserEvent, agents, known_agents,
 };
 use tribune_runtime::server::Identity;
+use tribune_runtime::task::spawn_blocking;
 
 use crate::joining::{RETRY_DELAY_MIN, join_one, keep_joining_agent};
 
@@ -452,7 +453,7 @@ async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
     let dir = data_dir?;
     // Without this, an agent whose directory was removed would make a new one.
     let work = move || dir.is_dir().then(|| work(&dir));
-    let done = tokio::task::spawn_blocking(work).await.ok()??;
+    let done = spawn_blocking(work).await.ok()??;
     done.inspect_err(|error| {
         tracing::warn!(
             %error,

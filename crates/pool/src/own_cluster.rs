@@ -15,6 +15,7 @@ use tribune_runtime::gossip::clusters::{ClusterId, ClusterTag};
 use tribune_runtime::gossip::own_cluster::{self, RememberedCluster};
 use tribune_runtime::gossip::{DiskHealth, known_agents};
 use tribune_runtime::server::{self, Identity};
+use tribune_runtime::task::spawn_blocking;
 
 use crate::LanPool;
 
@@ -100,7 +101,7 @@ pub async fn publish<T>(
         if let (Some(known), Some(dir)) = (known, data_dir(&config).map(Path::to_owned))
             && written.replace(known) != Some(known)
         {
-            let written = tokio::task::spawn_blocking(move || own_cluster::write(&dir, &known));
+            let written = spawn_blocking(move || own_cluster::write(&dir, &known));
             if let Ok(Err(error)) = written.await {
                 tracing::warn!(
                     %error,

@@ -120,7 +120,7 @@ mod tests {
             ("a.old", Alive, "2", None),
         ];
         for (port, (name, status, version, place)) in (1..).zip(servers) {
-            let (dc, port) = (&name[2..], format!("{port}"));
+            let (dc, port) = (name.split_at(2).1, format!("{port}"));
             let tags = [("role", "consul"), ("dc", dc), ("port", &port), (PORT_VERSION, version)];
             let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned()));
             let (address, tags) = (([10, 0, 0, 1], 8302).into(), Tags::new(&tags.into()).unwrap());

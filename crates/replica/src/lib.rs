@@ -7,7 +7,7 @@
 //! Invariant: a batch is published before any of its writes is answered.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod agents;
 mod apply;

@@ -12,6 +12,7 @@ use tribune_state::View;
 
 use crate::background;
 use crate::cluster::ClusterError;
+use crate::task::boxed;
 
 /// The most backups of a server at a time. Each keeps the rows that were replaced since its start.
 pub(crate) const EXPORTS_MAX: usize = 8;
@@ -64,11 +65,11 @@ impl Export {
         let bytes = bytes.await.map_err(|_| ClusterError::Stopping)?;
         // The thread cannot keep the time limit: timers end with their runtime.
         let (sender, mut parts) = mpsc::channel(1);
-        tokio::spawn(async move {
+        tokio::spawn(boxed(async move {
             while let Some(part) = encoded.recv().await
                 && sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await.is_ok()
             {}
-        });
+        }));
         let parts = stream::poll_fn(move |context| parts.poll_recv(context)).boxed();
         Ok(Export { head: ExportHead { index, term, bytes }, parts })
     }

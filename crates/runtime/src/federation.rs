@@ -25,6 +25,7 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::metrics::Registry;
 use crate::rpc::PortAccess;
 use crate::server_call::{CallOutcome, ServerCall};
+use crate::task::boxed;
 
 pub struct FederationConfig {
     /// This agent's own datacenter.
@@ -171,7 +172,7 @@ impl Federation {
         let (servers, list) = watch::channel(OwnCluster::default());
         let (agent, run) = ClientAgent::start_remote(settings, list, remote);
         let follow = follow(Arc::downgrade(self), name);
-        let task = tokio::spawn(async { _ = tokio::join!(run, follow) });
+        let task = tokio::spawn(boxed(async { _ = tokio::join!(run, follow) }));
         let (agent, used_at) = (Arc::new(agent), Instant::now());
         Link { agent, servers, used_at, _task: AbortOnDropHandle::new(task) }
     }

@@ -2,7 +2,7 @@
 //!
 //! It makes no decision that the core can make, because the simulator cannot test it.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod background;
 pub mod client_agent;
@@ -21,6 +21,7 @@ mod rpc;
 pub mod server;
 pub mod server_call;
 pub mod shared;
+pub mod task;
 #[cfg(test)]
 mod test_log;
 pub mod tls;

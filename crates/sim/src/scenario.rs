@@ -12,7 +12,7 @@ use crate::workload::WorldName;
 use crate::workload::WorldName::{Datacenter, Pool, Restore, Server};
 
 /// The default leaves every choice to the seed.
-#[derive(Clone, Copy, Debug, Default, clap::Args)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, clap::Args)]
 pub struct Scenario {
     /// How many servers each cluster has, from 1 to 5
     #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..=5))]

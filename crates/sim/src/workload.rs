@@ -38,7 +38,7 @@ pub const WORLDS: [WorldName; 8] = [
 ];
 
 /// The size of one world.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Scale {
     /// The simulated time.
     pub duration: Duration,

@@ -17,6 +17,7 @@ use crate::{acl, catalog, coordinate, kv, session, txn};
 
 /// One write. Variants are appended, never reordered: their numbers are in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum Command {
     /// A key/value write.
     Kv(kv::KvCommand),
@@ -43,6 +44,8 @@ pub enum Command {
     /// Stores or deletes a prepared query.
     Prepared(PreparedCommand),
 }
+
+crate::codec::compile_once!(Command);
 
 /// Whether a cluster of this level may write a command; leaders check it before they propose.
 ///

@@ -8,7 +8,7 @@
 //! or IO.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod acl;
 pub mod backup;

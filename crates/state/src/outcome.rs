@@ -9,6 +9,7 @@ use crate::txn::TxnOutcome;
 /// The result of one applied command. Variants are appended, never reordered: snapshots and other
 /// servers have their numbers.
 #[derive(Clone, Debug, PartialEq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum Outcome {
     Done,
     /// A conditional write: whether its condition held.
@@ -27,6 +28,8 @@ pub enum Outcome {
         keys: u64,
     },
 }
+
+crate::codec::compile_once!(Outcome);
 
 /// Why a command was refused. Variants are appended, never reordered. A released text is never
 /// reworded: servers of different versions compare the hashes of refusals.

@@ -4,7 +4,7 @@
 //! Invariant: no key names a file outside its folder.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod apart;
 mod block;

@@ -4,7 +4,7 @@
 //! Source: Consul 2.1 documentation, "Agent telemetry" and "Telemetry parameters";
 //! transcripts/agent/node.txt, transcripts/agent/metrics.txt.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod filter;
 mod prometheus;

@@ -198,7 +198,9 @@ mod tests {
             let mut fields = line.split_once(':').unwrap().1.split('|');
             numbers.push(fields.next().unwrap().parse().unwrap());
             assert_eq!(fields.next(), Some("ms"));
-            let rate = fields.next().map_or(1.0, |rate| rate[1..].parse::<f64>().unwrap());
+            let rate = fields
+                .next()
+                .map_or(1.0, |rate| rate.strip_prefix('@').unwrap().parse::<f64>().unwrap());
             count += 1.0 / rate;
         }
         (count, numbers)

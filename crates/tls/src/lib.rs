@@ -1,7 +1,7 @@
 //! The certificates of the running agent: it reads their files, gets and renews those that servers
 //! sign, and warns before any of them ends.
 
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod auto_encrypt;
 pub mod expiry;

@@ -6,7 +6,7 @@
 //! Source: Consul 2.1 documentation, "Watches"; transcripts/cli/watch.txt for texts and values.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod exec;
 mod run;

@@ -25,6 +25,7 @@ use tribune_host::Failure;
 pub use tribune_host::listeners::ENDING_TIME_MAX;
 use tribune_host::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_http::ApiHandle;
+use tribune_runtime::task::{boxed, spawn_blocking};
 use tribune_state::acl::AgentTokens;
 use tribune_watch::{Fetched, Plan, Runner};
 
@@ -169,7 +170,7 @@ impl LoadBalancers {
         ending.extend(end(self.running));
         let wait = move || ending.into_iter().for_each(|ending| drop(ending.join()));
         // It fails only if the runtime ends.
-        let _ = tokio::task::spawn_blocking(wait).await;
+        let _ = spawn_blocking(wait).await;
     }
 }
 
@@ -234,12 +235,12 @@ impl Ready {
         let (mut follower, mut expiry) = (JoinSet::new(), JoinSet::new());
         // An agent warns of all its certificates itself.
         if tokens.is_none() {
-            expiry.spawn(tribune_tls::expiry::warn_in_log(tribune_tls::expiry::of_balancer(
-                &settings,
+            expiry.spawn(boxed(tribune_tls::expiry::warn_in_log(
+                tribune_tls::expiry::of_balancer(&settings),
             )));
         }
         let tokens = tokens.unwrap_or_else(|| watch::channel(AgentTokens::default()).1);
-        follower.spawn(follow_all(settings.clone(), services, tokens, fetch));
+        follower.spawn(boxed(follow_all(settings.clone(), services, tokens, fetch)));
         Ok(Ready { settings, files, rules, follower, expiry })
     }
 }
@@ -328,12 +329,12 @@ async fn follow_all<F>(
                 let runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
                 let (tokens, fetch) = (tokens.clone(), fetch.clone());
                 let datacenter = settings.datacenter.clone();
-                followers.spawn(async move {
+                followers.spawn(boxed(async move {
                     tokio::select! {
                         () = instances.unused() => {}
                         () = follow(runner, tokens, fetch, &instances, &datacenter) => {}
                     }
-                });
+                }));
             }
             Err(error) => {
                 let service = instances.service();

@@ -10,6 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tribune_api::push::SyncStatus;
 use tribune_http::ApiHandle;
 use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
+use tribune_runtime::task::boxed;
 use tribune_sync::{Block, SyncSettings};
 
 use crate::watches;
@@ -69,7 +70,7 @@ impl Syncs {
                     reports.iter().for_each(|reports| reports.set_block(block.status()));
                 }
             });
-            let task = tokio::spawn(run.map(drop::<Option<()>>));
+            let task = tokio::spawn(boxed(run.map(drop::<Option<()>>)));
             self.running.push((settings.clone(), AbortOnDropHandle::new(task)));
         }
     }

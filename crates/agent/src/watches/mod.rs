@@ -18,6 +18,7 @@ use tribune_client::Error;
 use tribune_config::RuntimeConfig;
 use tribune_http::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_runtime::local::Prober;
+use tribune_runtime::task::boxed;
 use tribune_watch::{Fetched, PlanError, Runner, Watching};
 
 /// The running watches. Dropping this ends them.
@@ -39,7 +40,7 @@ impl Watches {
         self.running.shutdown().await;
         for watching in watchings {
             let (handle, prober) = (self.handle.clone(), self.prober.clone());
-            self.running.spawn(run(watching, handle, prober));
+            self.running.spawn(boxed(run(watching, handle, prober)));
         }
     }
 }
@@ -79,7 +80,7 @@ pub async fn fetch(
         call.params.push("cached", String::new());
     }
 
-    let reply = tribune_http::answer(&handle.api(), path, call).await;
+    let reply = handle.answer(path, call).await;
     let index = reply.headers.get(INDEX).and_then(|value| value.to_str().ok());
     let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
     let is_filtered = reply.headers.contains_key(FILTERED);

@@ -153,14 +153,12 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
             Value::Object(entries) => entries,
             _ => return self.mismatch(&path::go_type::<V::Value>()),
         };
-        let entries = entries.into_iter().map(|(key, value)| {
-            let at = ValuePath::Entry { within: &self.at, key: key.clone() };
-            (key, GoValue { value, unknown: self.unknown, at })
-        });
-        let read = visitor.visit_map(MapDeserializer::new(entries));
+        let read = visitor.visit_map(entries_of(entries, self.unknown, &self.at));
         read.map_err(|error: DecodeError| error.at(&self.at))
     }
 
+    // Later crates then use the decoders of earlier ones, instead of compiling their own.
+    #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         of: &'static str,
@@ -174,10 +172,62 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
             Value::Object(given) => match_fields(given, fields, unknown)?,
             _ => return self.mismatch(of),
         };
-        visitor.visit_map(MapDeserializer::new(matched.into_iter().map(|(name, value)| {
-            let at = ValuePath::Field { within: &self.at, of, name };
-            (name, GoValue { value, unknown, at })
-        })))
+        let (fields, next) = (matched.into_iter(), None);
+        visitor.visit_map(Fields { fields, next, unknown, of, within: &self.at })
+    }
+}
+
+/// Not generic over the visitor, so it compiles once.
+fn entries_of<'de>(
+    entries: serde_json::Map<String, Value>,
+    unknown: Unknown,
+    within: &ValuePath<'_>,
+) -> impl de::MapAccess<'de, Error = DecodeError> {
+    MapDeserializer::new(entries.into_iter().map(move |(key, value)| {
+        (key.clone(), GoValue { value, unknown, at: ValuePath::Entry { within, key } })
+    }))
+}
+
+/// The fields of an object.
+struct Fields<'p> {
+    fields: std::vec::IntoIter<(&'static str, Value)>,
+    /// The field whose name was read last.
+    next: Option<(&'static str, Value)>,
+    unknown: Unknown,
+    of: &'static str,
+    within: &'p ValuePath<'p>,
+}
+
+impl<'p> Fields<'p> {
+    fn name(&mut self) -> Option<&'static str> {
+        self.next = self.fields.next();
+        self.next.as_ref().map(|(name, _)| *name)
+    }
+
+    fn value(&mut self) -> GoValue<'p> {
+        let (name, value) = self.next.take().unwrap_or_default();
+        let at = ValuePath::Field { within: self.within, of: self.of, name };
+        GoValue { value, unknown: self.unknown, at }
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Fields<'_> {
+    type Error = DecodeError;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, DecodeError> {
+        let Some(name) = self.name() else { return Ok(None) };
+        seed.deserialize(name.into_deserializer()).map(Some)
+    }
+
+    #[inline(never)]
+    fn next_value_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<T::Value, DecodeError> {
+        seed.deserialize(self.value())
     }
 }
 

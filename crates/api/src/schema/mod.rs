@@ -175,6 +175,7 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         Ok(read)
     }
 
+    #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         name: &'static str,

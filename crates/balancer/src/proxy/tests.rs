@@ -198,7 +198,7 @@ fn a_slow_request_is_not_carried_out_twice() {
     let response_timeout = Duration::from_millis(300).into();
     let settings = LoadBalancer { response_timeout, ..LoadBalancer::default() };
     let world = World::start(settings, &[hangs, answers]);
-    let statuses: Vec<_> = (0..4).map(|_| world.get()[9..12].to_owned()).collect();
+    let statuses: Vec<_> = (0..4).map(|_| world.get().get(9..12).unwrap().to_owned()).collect();
     assert_eq!(statuses, ["504", "200", "504", "200"]);
 }
 
@@ -357,7 +357,7 @@ fn a_client_whose_upload_is_refused_gets_the_answer() {
         let head = read_head(&mut stream).unwrap();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
         stream.read_exact(&mut vec![0; length.unwrap().parse().unwrap()]).unwrap();
-        head[9..12].to_owned()
+        head.get(9..12).unwrap().to_owned()
     };
     for behaviour in [reads_on, closes, reads_no_more] {
         let world = World::start(LoadBalancer::default(), &[behaviour]);
@@ -384,7 +384,7 @@ fn a_client_whose_head_is_refused_gets_the_answer_after_its_upload() {
         stream.write_all((head + "\r\n\r\n").as_bytes()).unwrap();
         stream.write_all(&body).unwrap_or_else(|error| panic!("{name}: {error}"));
         let head = read_head(&mut BufReader::new(stream)).unwrap();
-        assert_eq!(&head[9..12], status, "{name}");
+        assert_eq!(head.get(9..12).unwrap(), status, "{name}");
     }
 }
 

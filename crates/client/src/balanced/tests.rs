@@ -33,7 +33,8 @@ impl Catalog {
             let mut row = CheckServiceNode::default();
             (row.node.node, row.node.address) = (node.to_owned(), node.to_owned());
             (row.service.id, row.service.port) = ("web".to_owned(), 80);
-            row.node.locality = Some(Locality { region: "r".into(), zone: node[..1].into() });
+            row.node.locality =
+                Some(Locality { region: "r".into(), zone: node.split_at(1).0.into() });
             row.checks.push(tribune_api::health::HealthCheck {
                 status: status.to_owned(),
                 ..Default::default()

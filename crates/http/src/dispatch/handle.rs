@@ -6,12 +6,14 @@ use arc_swap::ArcSwap;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tribune_config::RuntimeConfig;
+use tribune_runtime::task::{BoxFuture, Task, boxed};
 
-use crate::Api;
 use crate::wire::memory::Transfer;
 use crate::wire::reply::ReplyBody;
 use crate::wire::{HangUp, Service};
+use crate::{Api, Call, Listener, Reply, Server, ServerLimits, relay};
 
 /// The API that all listeners serve. A request keeps the API with which it began.
 pub struct ApiHandle {
@@ -39,6 +41,26 @@ impl ApiHandle {
     pub fn replace(&self, api: Api) {
         self.config.send_replace(api.config.clone());
         self.api.store(Arc::new(api));
+    }
+
+    /// Answers the requests of a listener until the shutdown.
+    pub fn serve(
+        self: Arc<Self>,
+        listener: Listener,
+        limits: ServerLimits,
+        shutdown: CancellationToken,
+    ) -> Task {
+        boxed(Server::new(self, limits, shutdown).run(listener))
+    }
+
+    /// Answers a request from within the process.
+    pub fn answer<'a>(&'a self, path: &'a str, call: Call) -> BoxFuture<'a, Reply> {
+        Box::pin(async move { super::answer(&self.api(), path, call).await })
+    }
+
+    /// Carries out what other agents ask of this one.
+    pub fn serve_relayed(self: Arc<Self>) -> Task {
+        boxed(relay::serve(move || self.api()))
     }
 }
 

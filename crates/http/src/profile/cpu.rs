@@ -11,8 +11,8 @@ use std::{io, ptr};
 
 use nix::libc;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
+use tribune_runtime::task::spawn_blocking;
 
 use super::{Name, Profile};
 

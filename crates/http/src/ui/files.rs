@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
+use tribune_runtime::task::spawn_blocking;
 
 use crate::HttpError;
 
@@ -42,7 +43,7 @@ pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, B
             .map(|(_, bytes)| Bytes::from_static(bytes))
     } else {
         let (dir, file) = (PathBuf::from(dir), path.to_owned());
-        let read = tokio::task::spawn_blocking(move || read(&dir, &file)).await;
+        let read = spawn_blocking(move || read(&dir, &file)).await;
         let failed = |why| HttpError::internal(format!("cannot read {path:?} of the UI: {why}"));
         read.map_err(io::Error::other).flatten().map_err(failed)?
     };

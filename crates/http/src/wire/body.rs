@@ -15,6 +15,7 @@ use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
+use tribune_runtime::task::boxed;
 
 use super::memory::{MemoryBudget, Transfer, held};
 use crate::HttpError;
@@ -223,11 +224,11 @@ impl IncomingBody {
         if is_short && timeout(UNWANTED_TIME_MAX, self.ends_soon()).await == Ok(true) {
             return true;
         }
-        lingering.spawn(async move {
+        lingering.spawn(boxed(async move {
             let rest = async { while let Some(Ok(_)) = self.frame().await {} };
             // A client that still sends after this does not read.
             let _ = timeout(LINGER_TIME_MAX, rest).await;
-        });
+        }));
         false
     }
 

@@ -12,6 +12,7 @@ use tribune_state::{Body, Caller, Index, Query};
 
 use super::reads::Reader;
 use crate::cluster::{ClusterError, Consistency, Memory, Read, Wait};
+use crate::task::boxed;
 
 pub(super) struct AgentMemory {
     reader: Arc<Reader>,
@@ -38,7 +39,8 @@ impl Memory for AgentMemory {
             Some(MemoryCopy::Followed(body, _)) => Some(Body::clone(&body)),
             None => {
                 let key = || (query.clone(), self.caller.clone());
-                let spawn = |max| link.runtime.spawn(follow(self.reader.clone(), key(), max));
+                let spawn =
+                    |max| link.runtime.spawn(boxed(follow(self.reader.clone(), key(), max)));
                 let start = |max| AbortOnDropHandle::new(spawn(max));
                 store.step(|it, moment| it.dns.note_miss(&mut it.copies, moment.now, key(), start));
                 None

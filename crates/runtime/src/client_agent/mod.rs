@@ -38,6 +38,7 @@ use crate::feed::Feeds;
 use crate::metrics::{ComputedGauge, Registry, count_as_f64};
 use crate::rpc::PortAccess;
 use crate::rpc::agent_message::Greeting;
+use crate::task::{BoxFuture, Task, boxed};
 use crate::tls::built_in::CertificateRequest;
 
 /// The configuration of a client agent.
@@ -70,7 +71,7 @@ impl ClientAgent {
     pub fn start(
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
-    ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
+    ) -> (ClientAgent, Task) {
         ClientAgent::start_link(config, own_cluster, None)
     }
 
@@ -79,7 +80,7 @@ impl ClientAgent {
         config: ClientAgentConfig,
         servers: watch::Receiver<OwnCluster>,
         remote: Remote,
-    ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
+    ) -> (ClientAgent, Task) {
         ClientAgent::start_link(config, servers, Some(remote))
     }
 
@@ -87,7 +88,7 @@ impl ClientAgent {
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
         remote: Option<Remote>,
-    ) -> (ClientAgent, impl Future<Output = ()> + Send + 'static) {
+    ) -> (ClientAgent, Task) {
         let ClientAgentConfig { datacenter, node, server_wait, access, metrics, rights, views } =
             config;
         let greeting = Greeting { process: random_u64(), node, datacenter };
@@ -98,7 +99,7 @@ impl ClientAgent {
         let reader = Arc::new(Reader { link: link.clone(), store: store.clone(), keepers, ending });
         register_gauges(&reader, &metrics);
         let agent = ClientAgent { link: link.clone(), store: store.clone(), reader, feeds };
-        (agent, async move { tokio::join!(link.run(), store.maintain()).0 })
+        (agent, boxed(async move { tokio::join!(link.run(), store.maintain()).0 }))
     }
 
     /// Ends all waiting queries, and lets no other wait. To be called before the agent stops.
@@ -113,25 +114,27 @@ impl ClientAgent {
     }
 
     /// Takes part in the keepers of the pool, as long as the future is polled.
-    pub fn follow_keepers(&self, config: KeeperConfig) -> impl Future<Output = ()> + use<> {
+    pub fn follow_keepers(&self, config: KeeperConfig) -> Task {
         let agent = self.clone();
-        async move { keepers::run(&agent, &agent.store, &agent.reader.keepers, config).await }
+        boxed(
+            async move { keepers::run(&agent, &agent.store, &agent.reader.keepers, config).await },
+        )
     }
 
     /// Saves its views for the next start.
-    pub async fn save_views(&self) {
-        self.store.save().await;
+    pub fn save_views(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.store.save())
     }
 
     /// Asks one server after the other for a certificate, once there are any.
     ///
     /// # Errors
     /// Why none gives one.
-    pub async fn request_certificate(
-        &self,
-        request: &CertificateRequest,
-    ) -> Result<String, NoCertificate> {
-        self.link.dialer.request_certificate(request).await
+    pub fn request_certificate<'a>(
+        &'a self,
+        request: &'a CertificateRequest,
+    ) -> BoxFuture<'a, Result<String, NoCertificate>> {
+        Box::pin(self.link.dialer.request_certificate(request))
     }
 
     /// Waits until a server was reachable for the first time.

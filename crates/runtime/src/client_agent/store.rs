@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::copies::{Copies, DnsMemory, Moment, RightsCache, RightsStep};
@@ -26,6 +25,7 @@ use crate::clock::wall_ms;
 use crate::cluster::{ClusterError, Consistency};
 use crate::disk::private_file;
 use crate::shared::{CountedAnswer, SharedAnswer};
+use crate::task::{boxed, spawn_blocking};
 
 const FILE: &str = "views.bin";
 /// A keeper has the rows of a service twice.
@@ -110,7 +110,8 @@ impl CopyStore {
         for effect in state.copies.views.take_effects() {
             match effect {
                 ViewEffect::Start(id) => {
-                    let task = self.link.runtime.spawn(view_stream::run(self.clone(), id.clone()));
+                    let task =
+                        self.link.runtime.spawn(boxed(view_stream::run(self.clone(), id.clone())));
                     state.streams.insert(id, AbortOnDropHandle::new(task));
                 }
                 ViewEffect::Stop(id) => drop(state.streams.remove(&id)),
@@ -177,7 +178,9 @@ impl CopyStore {
             RightsStep::Refuse(why) => Err(why.into()),
             RightsStep::UseAndRenew(rights) => {
                 let (store, caller) = (self.clone(), caller.clone());
-                self.link.runtime.spawn(async move { store.renew(&caller, consistency).await });
+                self.link
+                    .runtime
+                    .spawn(boxed(async move { store.renew(&caller, consistency).await }));
                 Ok(rights)
             }
             RightsStep::AskServer { wait_max, outdated } => {

@@ -21,6 +21,7 @@ use self::direct::DirectReaders;
 pub(crate) use self::direct::SendNow;
 use crate::cluster::{Cluster, ClusterError, Read, Wait};
 use crate::shared::{Rows, SharedAnswer};
+use crate::task::boxed;
 
 /// The position of a quiet feed is at most this old. Views do not need that.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
@@ -115,7 +116,8 @@ impl FeedReader {
                 let (sender, latest) =
                     watch::channel(Latest { batch: Ok(None), quiet: (position, position) });
                 let direct = Arc::<DirectReaders>::default();
-                let task = tokio::spawn(follow(source.clone(), sender, direct.clone(), position));
+                let task =
+                    tokio::spawn(boxed(follow(source.clone(), sender, direct.clone(), position)));
                 let _task = AbortOnDropHandle::new(task);
                 let group = Arc::new(Group { source, latest, direct, _task });
                 feeds.lock().insert(key, Arc::downgrade(&group));

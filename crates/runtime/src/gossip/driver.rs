@@ -17,6 +17,7 @@ use tribune_replica::datacenters::PoolCoordinates;
 
 use super::log::Log;
 use super::{Members, streams};
+use crate::task::boxed;
 
 /// What the rest of the agent wants from the pool.
 #[derive(Debug)]
@@ -116,7 +117,7 @@ impl Driver {
     ) {
         let (sender, mut stream_requests) = mpsc::channel(streams::CONNECTIONS_MAX);
         let mut server = JoinSet::new();
-        server.spawn(streams::serve(listener, sender));
+        server.spawn(boxed(streams::serve(listener, sender)));
         let mut buffer = vec![0; PACKET_BYTES_MAX];
         while !self.has_left {
             let deadline = self.began + self.pool.next_deadline();
@@ -215,9 +216,9 @@ impl Driver {
             }
             Effect::OpenStream { id, to, request, time_max } => {
                 let from = self.own_ip;
-                self.exchanges.spawn(async move {
+                self.exchanges.spawn(boxed(async move {
                     Input::Reply(id, streams::exchange(from, to, &request, time_max).await)
-                });
+                }));
             }
             Effect::Member(event, member) => {
                 self.log.member(event, &member);

@@ -11,7 +11,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use tribune_gossip::{
     Asker, GossipKey, Input, KEY_QUERY_TIME_MAX, KEYS_MAX, KeyAction, KeyAnswer, KeyError,
@@ -22,6 +21,7 @@ use tribune_state::Secret;
 use super::driver::Request;
 use crate::disk::private_file;
 pub use crate::server_call::{KeyringRequest, PoolReport};
+use crate::task::spawn_blocking;
 
 /// The most nodes that a report names.
 const NAMED_MAX: usize = 100;

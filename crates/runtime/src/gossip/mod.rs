@@ -37,6 +37,7 @@ use self::driver::{Driver, Published, Request};
 pub use self::handle::PoolHandle;
 use self::keys::PoolKeys;
 use crate::entropy::random_bytes;
+use crate::task::{BoxFuture, boxed};
 
 /// This agent's part in the pool. It ends when this is dropped. The others then see this agent as
 /// failed, unless [`Gossip::leave`] was called before.
@@ -120,7 +121,7 @@ impl Gossip {
         let knows_pool = watch::Sender::new(false);
         let keys = PoolKeys { requests: requests.clone(), members: members.clone(), keyring };
         let (key_requests, own_key_requests) = mpsc::channel(REQUESTS_MAX);
-        runtime.spawn(keys::serve(keys.clone(), key_file, own_key_requests));
+        runtime.spawn(boxed(keys::serve(keys.clone(), key_file, own_key_requests)));
         let keyring = keys.keyring.subscribe();
         let name = pool.name().clone();
         let driver = {
@@ -183,20 +184,22 @@ impl Gossip {
     ///
     /// # Errors
     /// If this agent has left the pool.
-    pub async fn join(&self, agents: &[String]) -> Result<JoinResult, Stopped> {
-        let (mut addresses, mut failures) = (Vec::new(), Vec::new());
-        for agent in agents {
-            match resolve(agent, self.port).await {
-                Ok(found) => addresses.extend(found),
-                Err(error) => failures.push((agent.clone(), error.to_string())),
+    pub fn join<'a>(&'a self, agents: &'a [String]) -> BoxFuture<'a, Result<JoinResult, Stopped>> {
+        Box::pin(async move {
+            let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+            for agent in agents {
+                match resolve(agent, self.port).await {
+                    Ok(found) => addresses.extend(found),
+                    Err(error) => failures.push((agent.clone(), error.to_string())),
+                }
             }
-        }
-        let mut result = self.send(|answer| Request::Join(addresses, answer)).await?;
-        result.failures.splice(..0, failures);
-        if let Some(failure) = result.failures.first() {
-            self.handle.join_failure.send_replace(Some(failure.clone()));
-        }
-        Ok(result)
+            let mut result = self.send(|answer| Request::Join(addresses, answer)).await?;
+            result.failures.splice(..0, failures);
+            if let Some(failure) = result.failures.first() {
+                self.handle.join_failure.send_replace(Some(failure.clone()));
+            }
+            Ok(result)
+        })
     }
 
     /// Leaves the pool: the others see this agent as left, not as failed. It takes a few seconds.

@@ -15,6 +15,7 @@ use tracing::debug;
 use tribune_gossip::{MessageEnd, STREAM_BYTES_MAX};
 
 use super::driver::StreamRequest;
+use crate::task::boxed;
 
 /// The most connections that other agents have at a time. Further ones wait until one ends.
 pub(super) const CONNECTIONS_MAX: usize = 128;
@@ -58,7 +59,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
             Ok((stream, from)) => {
                 *open.entry(from.ip()).or_default() += 1;
                 let (requests, inbox) = (requests.clone(), inbox.clone());
-                connections.spawn(async move {
+                connections.spawn(boxed(async move {
                     let work = receive(stream, from, &requests, &inbox);
                     let result = timeout(CONNECTION_TIME_MAX, work).await;
                     if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -66,7 +67,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
                     }
                     drop(slot);
                     from.ip()
-                });
+                }));
             }
             Err(error) => {
                 debug!(%error, "cannot accept a gossip connection");

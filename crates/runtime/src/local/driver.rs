@@ -24,6 +24,7 @@ use super::follow::NodeWatches;
 use super::{CatalogAccess, LocalRows, Message, Prober, RemovedService, log};
 use crate::cluster::{Cluster, ClusterError, Read, Write};
 use crate::disk::FileDisk;
+use crate::task::boxed;
 
 /// The agent's core, and what its effects need.
 pub(super) struct Driver {
@@ -158,7 +159,7 @@ impl Driver {
         let (check, generation) = (request.check.clone(), request.generation);
         let requested = Instant::now();
         let work = self.prober.probe(request);
-        self.running.spawn(async move {
+        self.running.spawn(boxed(async move {
             let began = Instant::now();
             let found = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| ProbeOutcome {
                 status: CheckStatus::Critical,
@@ -172,12 +173,12 @@ impl Driver {
                 waited: began.saturating_duration_since(requested),
                 took: began.elapsed(),
             }))
-        });
+        }));
     }
 
     fn propose(&mut self, command: Command) {
         let (cluster, caller) = (self.cluster.clone(), self.core.caller_of_write());
-        self.running.spawn(async move {
+        self.running.spawn(boxed(async move {
             let write = Write { caller, ..Source::Agent.into() };
             let result = match cluster.propose(command, write).await {
                 Ok(Outcome::Refused(refusal)) => {
@@ -201,7 +202,7 @@ impl Driver {
                 }
             };
             Input::Proposed(result)
-        });
+        }));
     }
 
     fn persist(&mut self, save: Save) {
@@ -226,7 +227,7 @@ impl Driver {
         let cluster = self.cluster.clone();
         let read = Read { source: Source::Agent, ..Read::stale(&self.core.caller_of_node()) };
         let query = query::node_info(self.core.node_name().clone());
-        self.running.spawn(async move {
+        self.running.spawn(boxed(async move {
             match cluster.read(query, read).await {
                 Ok(answer) => Input::Catalog(Box::new(snapshot(&answer))),
                 // Services may have tokens that work.
@@ -240,7 +241,7 @@ impl Driver {
                     Input::CatalogUnavailable
                 }
             }
-        });
+        }));
     }
 
     /// Saves what is not on disk yet. Cancels writes to the catalog: the next start compares with

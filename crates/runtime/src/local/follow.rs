@@ -12,6 +12,7 @@ use tribune_state::ids::{CheckId, NodeName};
 use tribune_state::{Caller, Index, Source, query};
 
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Wait};
+use crate::task::boxed;
 
 /// A read ends after this time even if nothing has changed.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -35,10 +36,10 @@ impl NodeWatches {
         waiting.push((follow.check, follow.generation));
         if waiting.len() == 1 {
             let cluster = cluster.clone();
-            self.tasks.spawn(async move {
+            self.tasks.spawn(boxed(async move {
                 let found = read_node(cluster.as_ref(), &target).await;
                 (target, found.map_err(|error| error.to_string()))
-            });
+            }));
         }
     }
 

@@ -33,6 +33,7 @@ use self::follow::NodeWatches;
 use crate::clock::wall_ms;
 use crate::cluster::Cluster;
 use crate::disk::FileDisk;
+use crate::task::boxed;
 
 /// Runs probes. The crate `agent` implements it.
 pub trait Prober: Send + Sync + 'static {
@@ -128,7 +129,7 @@ impl Local {
             answers: BTreeMap::new(),
             requests: 0,
         };
-        tasks.spawn(driver.run(inbox, access, shutdown));
+        tasks.spawn(boxed(driver.run(inbox, access, shutdown)));
         Ok(Local { messages, published })
     }
 

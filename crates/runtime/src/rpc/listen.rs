@@ -21,6 +21,7 @@ use super::snapshot::{SNAPSHOTS, SnapshotCopies};
 use super::stream::set_options;
 use super::{CERTIFICATES, CLIENT_AGENTS, OpenConnection, Session, Stream};
 use crate::metrics::{Counter, Registry};
+use crate::task::boxed;
 use crate::tls::built_in::CertificateRequest;
 
 /// The most connections at a time: those of servers, and new ones. A further one is closed.
@@ -99,11 +100,11 @@ impl ServerPort {
                 continue;
             }
             let (port, turns) = (self.clone(), [of_address.clone(), handshakes.clone()]);
-            connections.spawn(async move {
+            connections.spawn(boxed(async move {
                 if let Err(error) = port.receive(socket, address, &turns).await {
                     tracing::debug!(%address, %error, "closed a connection to the server port");
                 }
-            });
+            }));
         }
     }
 

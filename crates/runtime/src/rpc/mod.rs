@@ -48,6 +48,7 @@ pub(crate) use self::stream::Stream;
 use crate::gossip::Members;
 use crate::metrics::Registry;
 use crate::server::jobs::JobSender;
+use crate::task::{boxed, spawn_blocking};
 
 /// The maximum bytes of the queries of other servers that wait for their answers.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
@@ -157,11 +158,11 @@ impl Connections {
         let bytes = u32::try_from(bytes + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
         let Ok(queued) = self.queries.clone().try_acquire_many_owned(bytes) else { return };
         let (peers, threads) = (self.peers.clone(), self.query_threads.clone());
-        self.peers.runtime.spawn(async move {
+        self.peers.runtime.spawn(boxed(async move {
             let _turn = threads.acquire().await;
-            let _ = tokio::task::spawn_blocking(move || peers.send(&[answer()])).await;
+            let _ = spawn_blocking(move || peers.send(&[answer()])).await;
             drop(queued);
-        });
+        }));
     }
 
     /// Introduces this server with this message on every new connection.
@@ -177,10 +178,10 @@ impl Connections {
         done: impl FnOnce(Result<FetchedSnapshot, FetchError>) + Send + 'static,
     ) {
         let (peers, snapshots) = (self.peers.clone(), self.snapshots.clone());
-        self.peers.runtime.spawn(async move {
+        self.peers.runtime.spawn(boxed(async move {
             let fetched = snapshots.fetch(snapshot, || peers.address_of(snapshot.from)).await;
-            let _ = tokio::task::spawn_blocking(move || done(fetched)).await;
-        });
+            let _ = spawn_blocking(move || done(fetched)).await;
+        }));
     }
 
     /// Keeps connections to these servers, and to those in the gossip pool. Ends all others.

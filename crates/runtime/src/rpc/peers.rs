@@ -17,6 +17,7 @@ use super::inbox::{Channel, Inbox};
 use super::outbox::Outbox;
 use super::{OpenConnection, PortAccess, frame};
 use crate::metrics::{Counter, Registry};
+use crate::task::boxed;
 
 pub(super) struct Peers {
     /// The Raft id of this server.
@@ -166,7 +167,7 @@ impl Peer {
         let dial = |channel, outbox: &Arc<Outbox>| {
             let (address, outbox) = (address.to_owned(), outbox.clone());
             let dialler = Dialler { peers: peers.clone(), id, address, channel, outbox };
-            AbortOnDropHandle::new(peers.runtime.spawn(dialler.run()))
+            AbortOnDropHandle::new(peers.runtime.spawn(boxed(dialler.run())))
         };
         let tasks = [dial(Channel::Consensus, &consensus), dial(Channel::Requests, &requests)];
         let (address, is_listed, is_found) = (address.to_owned(), false, false);

@@ -16,6 +16,7 @@ use super::inbox::Channel;
 use super::peers::Peers;
 use crate::gossip::{Members, agents};
 use crate::server::jobs::ReplicaJob;
+use crate::task::boxed;
 
 /// The shortest time between two updates. In a large pool, many members may change at a time.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,7 +43,8 @@ pub(super) async fn follow_pool(
         peers.keep_found(&servers);
         introductions.retain(|address, _| servers.contains(address));
         for address in servers {
-            let begin = || AbortOnDropHandle::new(tokio::spawn(meet(peers.clone(), address)));
+            let begin =
+                || AbortOnDropHandle::new(tokio::spawn(boxed(meet(peers.clone(), address))));
             introductions.entry(address).or_insert_with(begin);
         }
         sleep(UPDATE_INTERVAL).await;

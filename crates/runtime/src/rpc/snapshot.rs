@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::snapshot_file::read_part;
@@ -21,6 +20,7 @@ use tribune_storage::{Disk, SnapshotDownload, SnapshotError, SnapshotPart, Snaps
 use super::dial::{RETRY_DELAY_MAX, Retry, connect};
 use super::frame::{self, read_content, read_length};
 use super::{OpenConnection, PortAccess};
+use crate::task::spawn_blocking;
 
 /// The purpose of a connection that copies snapshots, where others have their channel.
 pub(super) const SNAPSHOTS: u8 = 3;

@@ -17,6 +17,7 @@ use super::client_agents::{AGENTS_MAX, AgentsMemory, serve_agent};
 use super::{Server, calls, tunnel};
 use crate::rpc::agent_message::{self, Greeting, Hop, Welcome};
 use crate::rpc::{ClientConnection, FirstMessage, ReportedAddresses, Session, frame};
+use crate::task::{Task, boxed};
 use crate::tls::{PeerRole, built_in};
 
 /// The most agents of other datacenters at one server. The rest of its places stay for its own.
@@ -28,7 +29,11 @@ pub struct ClientConnections(pub(super) mpsc::Receiver<ClientConnection>);
 
 impl ClientConnections {
     /// Serves the client agents until `shutdown`.
-    pub async fn serve(mut self, server: Server, shutdown: CancellationToken) {
+    pub fn serve(self, server: Server, shutdown: CancellationToken) -> Task {
+        boxed(self.accept(server, shutdown))
+    }
+
+    async fn accept(mut self, server: Server, shutdown: CancellationToken) {
         let (memory, open) = (AgentsMemory::new(), ConnectionCounts::default());
         let (mut agents, reports) = (JoinSet::new(), Reports::default());
         while let Some(Some(connection)) = shutdown.run_until_cancelled(self.0.recv()).await {
@@ -45,12 +50,12 @@ impl ClientConnections {
             let (server, memory, reports) = (server.clone(), memory.clone(), reports.clone());
             let visit = Visit { server, memory, reports, address };
             match place {
-                Ok(place) => drop(agents.spawn(async move {
+                Ok(place) => drop(agents.spawn(boxed(async move {
                     if let Err(error) = visit.serve(connection).await {
                         tracing::debug!(%address, %error, "lost the connection to a client agent");
                     }
                     drop(place);
-                })),
+                }))),
                 // A new connection takes these few bytes at once.
                 Err(why) => drop(visit.refuse(connection, why.into()).now_or_never()),
             }

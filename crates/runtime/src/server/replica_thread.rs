@@ -23,6 +23,7 @@ use crate::background;
 use crate::clock::{Clock, wall_ms};
 use crate::cluster::ClusterError;
 use crate::rpc::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
+use crate::task::boxed;
 
 /// The replica's thread.
 pub(crate) struct ReplicaThread<D> {
@@ -67,7 +68,7 @@ impl Requests {
         let answers = std::mem::take(&mut self.answers);
         let are_many = answers.len() > 1;
         let send = || answers.into_iter().for_each(|(client, result)| _ = client.send(result));
-        if are_many { drop(runtime.spawn(async { send() })) } else { send() }
+        if are_many { drop(runtime.spawn(boxed(async { send() }))) } else { send() }
     }
 }
 

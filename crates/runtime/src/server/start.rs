@@ -29,6 +29,7 @@ use super::replica_thread::{ReplicaThread, Requests};
 use super::shared::Shared;
 use crate::clock::{Clock, wall_ms};
 use crate::cluster::ClusterStatus as _;
+use crate::disk::FileDisk;
 use crate::entropy::random_u64;
 use crate::metrics::{ComputedGauge, Registry, ServerMetrics, count_as_f64};
 use crate::rpc::{AGENTS_WAITING_MAX, Connections, RpcConfig};
@@ -167,9 +168,9 @@ const SNAPSHOT_BYTES: u64 = 256 << 20;
 ///
 /// # Errors
 /// If the log cannot be opened, its data cannot be loaded, or a thread cannot be started.
-pub fn start<D: Disk + Clone + 'static>(
+pub fn start(
     config: ServerConfig,
-    disk: Option<D>,
+    disk: Option<FileDisk>,
 ) -> Result<(Server, ServerControl), ServerError> {
     let clock = Clock::start();
     let metrics = ServerMetrics::new(&config.metrics);

@@ -67,7 +67,7 @@ pub(crate) fn value(body: &Body) -> Option<String> {
 
 #[tokio::test]
 async fn a_client_can_read_its_own_write() {
-    let (server, stopped) = start::<FileDisk>(config(), None).expect("starts");
+    let (server, stopped) = start(config(), None).expect("starts");
     for n in 0..300 {
         let outcome = server.propose(put("a", &n.to_string()), Write::default()).await;
         assert_eq!(outcome, Ok(Outcome::Flag(true)));
@@ -93,7 +93,7 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
         (agent("node1", "consul", 41), agent("c1", "node", 42));
     let mut config = config();
     config.rpc.members = own_member.watch();
-    let (server, stopped) = start::<FileDisk>(config, None).expect("starts");
+    let (server, stopped) = start(config, None).expect("starts");
     client.join(&[address]).await.expect("joined");
     let await_health = async |expected: CheckStatus| {
         let health = || server.view().catalog().check(&"c1".into(), &SERF_HEALTH.into()).cloned();
@@ -110,7 +110,7 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
 
 #[tokio::test]
 async fn a_blocking_query_wakes_with_the_change() {
-    let (server, stopped) = start::<FileDisk>(config(), None).expect("starts");
+    let (server, stopped) = start(config(), None).expect("starts");
     server.propose(put("a", "1"), Write::default()).await.expect("written");
     let first = server.ask(get("a"), Read::default()).await.expect("answered");
     let index = first.answer().index;
@@ -133,7 +133,7 @@ async fn a_blocking_query_wakes_with_the_change() {
 
 #[tokio::test]
 async fn a_waiting_query_keeps_no_compiled_filter() {
-    let (server, stopped) = start::<FileDisk>(config(), None).expect("starts");
+    let (server, stopped) = start(config(), None).expect("starts");
     server.propose(put("a", "1"), Write::default()).await.expect("written");
     let filter = Filter::new("Node matches `^n`", &NODE).expect("a filter");
     let query = CatalogQuery { filter: Some(filter.clone()), ..Catalog::Nodes.into() };
@@ -152,7 +152,7 @@ async fn a_waiting_query_keeps_no_compiled_filter() {
 
 #[tokio::test]
 async fn another_datacenter_has_no_path() {
-    let (server, stopped) = start::<FileDisk>(config(), None).expect("starts");
+    let (server, stopped) = start(config(), None).expect("starts");
     let read = Read { datacenter: Some("nowhere".into()), ..Read::default() };
     let error = server.ask(get("a"), read).await.expect_err("refused");
     assert_eq!(error, ClusterError::NoPathToDatacenter);
@@ -163,7 +163,7 @@ async fn another_datacenter_has_no_path() {
 async fn requests_and_those_that_fail_are_counted() {
     let config = config();
     let registry = config.metrics.clone();
-    let (server, stopped) = start::<FileDisk>(config, None).expect("starts");
+    let (server, stopped) = start(config, None).expect("starts");
     server.propose(put("a", "1"), Write::default()).await.expect("written");
     server.ask(get("a"), Read::default()).await.expect("answered");
     let read = Read { datacenter: Some("nowhere".into()), ..Read::default() };

@@ -48,10 +48,16 @@ impl Stream {
 }
 
 impl Server {
-    /// A start: it has these entries, and no journal of them.
-    pub fn start(entries: &[Entry]) -> Server {
-        let mut store = Store::default();
-        entries.iter().for_each(|entry| drop(store.replay(entry)));
+    /// A start: it has these entries, and no journal of them. `replayed` keeps the state for the
+    /// next start, as a snapshot would.
+    pub fn start(entries: &[Entry], replayed: &mut Store) -> Server {
+        let done = usize::try_from(replayed.at().0).unwrap_or_default();
+        let rest = entries.get(done..).unwrap_or_else(|| {
+            *replayed = Store::default();
+            entries
+        });
+        rest.iter().for_each(|entry| drop(replayed.replay(entry)));
+        let store = replayed.clone();
         let mut access = LocalServer::new(store.view());
         access.acl = resolver();
         access.role.set(Role { caught_up: true, ..Role::default() });

@@ -9,7 +9,7 @@ use tribune_agent_core::copies::DownPolicy::{Allow, AsyncCache, Deny, ExtendCach
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{Confirmation, StreamId, ViewEffect};
 use tribune_state::feed::{FeedQuery, FeedTopic};
-use tribune_state::{Caller, ServiceName};
+use tribune_state::{Caller, ServiceName, Store};
 
 use super::agent::Agent;
 use super::history::{History, SERVICES, TOKENS, any_of, any_topic, bytes};
@@ -49,6 +49,8 @@ pub struct World {
     rng: Rng,
     queue: Queue<Event>,
     history: History,
+    /// The state with which the last server started.
+    replayed: Store,
     servers: Vec<Option<Server>>,
     agents: Vec<Agent>,
     readers: Vec<Reader>,
@@ -68,8 +70,11 @@ impl World {
             .chain([Event::Operation, Event::Fault])
             .for_each(|it| queue.after(Duration::ZERO, it));
         queue.after(scale.duration + CALM_TIME - Duration::from_secs(2), Event::RenewSeals);
+        let mut replayed = Store::default();
+        let start = |_| Some(Server::start(&history.entries, &mut replayed));
         World {
-            servers: (0..SERVERS).map(|_| Some(Server::start(&history.entries))).collect(),
+            servers: (0..SERVERS).map(start).collect(),
+            replayed,
             agents: (0..AGENTS).map(|number| any_agent(number, &mut rng)).collect(),
             readers: (0..READERS).map(|_| Reader::new(&mut rng)).collect(),
             streams: BTreeMap::new(),
@@ -118,7 +123,8 @@ impl World {
                 let lost = self.rng.place(5);
                 let entries =
                     self.history.entries.len().saturating_sub(lost).max(2 * TOKENS.len() + 1);
-                self.servers[number] = Some(Server::start(&self.history.entries[..entries]));
+                self.servers[number] =
+                    Some(Server::start(&self.history.entries[..entries], &mut self.replayed));
             }
             Event::RenewSeals => self.servers.iter_mut().flatten().for_each(Server::renew_seals),
             Event::Maintain(number) => {

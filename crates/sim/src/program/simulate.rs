@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribune_sim::run::{WorldResult, run};
 use tribune_sim::seeds::FailedSeed;
 use tribune_sim::stats::Stats;
-use tribune_sim::workload::WorldName;
+use tribune_sim::workload::{Scale, WorldName};
 use tribune_sim::{report, seeds};
 
 use super::parallel::run_all;
@@ -90,7 +90,7 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
     }
     let from = all.to.max(options.seed);
     let mut part = Part { world: world.name().to_owned(), from, to: from, ..Part::default() };
-    let known = stories(options, world);
+    let (known, done) = stories(options, world, scale);
     let enough = |part: &Part| {
         let simulated = all.stats.simulated + part.stats.simulated;
         let done = all.stats.acknowledged() + part.stats.acknowledged();
@@ -110,7 +110,10 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
         part.to += u64::from(!is_over);
         (!is_over).then_some(seed)
     };
-    run_all(next, |seed| run(world, seed, scale, None));
+    run_all(next, |seed| {
+        let earlier = done.iter().find(|finished| finished.seed == seed);
+        earlier.cloned().unwrap_or_else(|| run(world, seed, scale, None))
+    });
     part.real_seconds = started.elapsed().as_secs();
     if let Some(path) = &options.resume {
         append(path, &part)?;
@@ -132,9 +135,10 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
     Ok(all)
 }
 
-/// Runs the seeds that once failed, in addition to the requested hours and operations.
-fn stories(options: &Options, world: WorldName) -> Part {
-    let mut part = Part::default();
+/// Runs the seeds that once failed, in addition to the requested hours and operations. Also returns
+/// the worlds of this scale, which need not run again.
+fn stories(options: &Options, world: WorldName, scale: Scale) -> (Part, Vec<WorldResult>) {
+    let (mut part, mut of_scale) = (Part::default(), Vec::new());
     let mut stories = seeds::stories().into_iter().filter(|story| story.world == world);
     let next = |finished: Option<(FailedSeed, WorldResult)>| {
         if let Some((story, finished)) = finished {
@@ -143,6 +147,7 @@ fn stories(options: &Options, world: WorldName) -> Part {
                 tell(world, &finished, story.scale());
             }
             part.take(options, &finished);
+            of_scale.extend((story.scale() == scale).then_some(finished));
         }
         stories.next()
     };
@@ -150,7 +155,7 @@ fn stories(options: &Options, world: WorldName) -> Part {
         let finished = run(world, story.seed, story.scale(), None);
         (story, finished)
     });
-    part
+    (part, of_scale)
 }
 
 fn parts(path: &Path) -> Result<Vec<Part>> {

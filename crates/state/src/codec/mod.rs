@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::value::compile_once;
 pub use self::value::{append, encoded_bytes};
 use crate::acl::{AclIndexes, AclRow, Caller};
 use crate::backup::{self, BackupHistory, RestoreProgress, Row};

@@ -35,3 +35,24 @@ impl postcard::ser_flavors::Flavor for Appender<'_> {
         Ok(())
     }
 }
+
+/// Implements serde's traits for a large type with `#[serde(remote = "Self")]`. The functions are
+/// never inlined, so other crates call those of this one instead of compiling their own.
+macro_rules! compile_once {
+    ($name:ty) => {
+        impl serde::Serialize for $name {
+            #[inline(never)]
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                Self::serialize(self, to)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            #[inline(never)]
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                Self::deserialize(from)
+            }
+        }
+    };
+}
+pub(crate) use compile_once;

@@ -74,7 +74,7 @@ proptest! {
         let (rows, prefix): (Vec<_>, _) = (values.iter().map(row).collect(), Key::from("p/"));
         let mut folder: BTreeMap<String, usize> = BTreeMap::new();
         for key in values.keys() {
-            let name = key[2..].split_inclusive('/').next().unwrap_or_default();
+            let name = key.split_at(2).1.split_inclusive('/').next().unwrap_or_default();
             *folder.entry(format!("p/{name}")).or_default() += 1;
         }
         let has = |text: &String| text.to_lowercase().contains(&search.to_lowercase());

@@ -14,6 +14,12 @@ pub struct Package {
     pub name: String,
     pub manifest_path: PathBuf,
     dependencies: Vec<Dependency>,
+    targets: Vec<Target>,
+}
+
+#[derive(Deserialize)]
+struct Target {
+    src_path: PathBuf,
 }
 
 #[derive(Deserialize)]
@@ -27,6 +33,11 @@ impl Package {
         let text = workspace::output(cargo.args(["metadata", "--no-deps", "--format-version=1"]))?;
         let mut metadata: serde_json::Value = serde_json::from_str(&text)?;
         Ok(serde_json::from_value(metadata["packages"].take())?)
+    }
+
+    /// The first file of each target.
+    pub fn sources(&self) -> impl Iterator<Item = &PathBuf> {
+        self.targets.iter().map(|target| &target.src_path)
     }
 
     pub fn folder(&self) -> &Path {

@@ -2,6 +2,7 @@
 //! Invariant: it changes no file.
 
 mod affected;
+mod lints;
 mod programs;
 
 use std::process::{Command, Stdio};
@@ -13,6 +14,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 
 use self::affected::{Package, Selection};
+use self::lints::Lints;
 use self::programs::TestProgram;
 use crate::{parallel, steps, tidy, workspace};
 
@@ -35,7 +37,10 @@ pub fn run(options: &Options) -> Result<()> {
     println!("check: testing {}", Vec::from_iter(selection.keys().copied()).join(", "));
     let style: [fn() -> Result<()>; 2] = [steps::check_format, tidy::run];
     parallel::map(&style, 2, |check| check()).into_iter().collect::<Result<()>>()?;
-    let results = build_and_test(&packages, &selection, &files);
+    let names = affected::linted(&packages, &files);
+    let linted = packages.iter().filter(|package| names.contains(&&*package.name)).collect();
+    let lints = Lints::new(linted, workspace::target().join("linted"))?;
+    let results = build_and_test(&packages, &selection, &lints, &files);
     let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     let failed: Vec<_> = failed.iter().map(|error| format!("{error:#}")).collect();
     ensure!(failed.is_empty(), "{}", failed.join("; "));
@@ -52,6 +57,7 @@ pub fn run(options: &Options) -> Result<()> {
 fn build_and_test(
     packages: &[Package],
     selection: &Selection<'_>,
+    lints: &Lints<'_>,
     files: &[&str],
 ) -> Vec<Result<()>> {
     let (queue, queued) = mpsc::channel::<Job<'_>>();
@@ -61,7 +67,7 @@ fn build_and_test(
         let work = || std::iter::from_fn(next).map(|job| job.run()).collect::<Vec<_>>();
         let mut workers: Vec<_> = (0..parallel::cores()).map(|_| scope.spawn(work)).collect();
         let (mut later, mut has_examples) = (Vec::new(), false);
-        let built = TestProgram::build(packages, selection, |program| {
+        let built = TestProgram::build(packages, selection, lints, |program| {
             has_examples |= program.has_examples;
             if program.name == "cluster" {
                 later.extend(tests_pages(files).then(|| Job::IgnoredPages(program.clone())));
@@ -74,8 +80,8 @@ fn build_and_test(
         drop(queue);
         let mut results = vec![built.context("the build failed")];
         if results.iter().all(Result::is_ok) {
-            let linted = affected::linted(packages, files);
-            later.extend((!linted.is_empty()).then_some(Job::Clippy(linted)));
+            let missed = lints.missed(files);
+            later.extend((!missed.is_empty()).then_some(Job::Clippy(missed)));
             later.extend(has_examples.then_some(Job::Examples));
             results.extend(later.iter().rev().map(Job::run));
         } else {

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::affected::{Package, Selection};
+use super::lints::Lints;
 use crate::workspace;
 
 /// Some tests of one test program.
@@ -33,10 +34,12 @@ impl<'a> TestProgram<'a> {
     pub fn build(
         packages: &'a [Package],
         selection: &'a Selection<'_>,
+        lints: &Lints<'_>,
         mut ready: impl FnMut(Self),
     ) -> Result<()> {
         let mut cargo = workspace::cargo();
         cargo.args(["test", "--quiet", "--no-run", "--message-format=json"]);
+        lints.add_to(&mut cargo);
         let mut cargo = cargo.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
         let selected = |message: &Value| {
             let path =

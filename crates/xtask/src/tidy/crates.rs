@@ -74,9 +74,8 @@ fn dependencies(manifest: &Source, folder: &str) -> Vec<Complaint> {
 }
 
 const FORBID_UNSAFE: &str = "#![forbid(unsafe_code)]";
-/// Tests may index, since their input is known.
-const NO_INDEXING: &str =
-    "#![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::string_slice))]";
+/// clippy.toml lets tests index, since their input is known.
+const NO_INDEXING: &str = "#![deny(clippy::indexing_slicing, clippy::string_slice)]";
 /// Crates that read requests, packets, files, logs or answers. Exceptions are `storage`, which
 /// reads with checked calls, but indexes the pages of its disk in memory; `tribune`, which reads
 /// only arguments; and tools.
@@ -102,6 +101,7 @@ const CORE: &[(&str, &[&str])] = &[
     (
         "api",
         &[
+            "memchr",
             "serde",
             "serde_json",
             "base64",

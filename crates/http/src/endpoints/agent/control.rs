@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
+use tribune_runtime::task::boxed;
 use tribune_state::system::{LeaveReason, SystemInfo};
 
 use crate::endpoints::operator;
@@ -20,11 +21,11 @@ use crate::{Api, Call, HttpError, Reply, lookup};
 /// Leaves the cluster and the gossip pool, and stops the agent after the answer is sent.
 pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     // It goes on if the client disconnects: an agent must not run on after a half of this.
-    let leaving = tokio::spawn(async move {
+    let leaving = tokio::spawn(boxed(async move {
         api.cluster.leave().await;
         tokio::join!(api.membership.lan.leave(), api.membership.wan.leave());
         api.lifecycle.leave.cancel();
-    });
+    }));
     leaving.await.map_err(|error| HttpError::internal(error.to_string()))?;
     Ok(Reply::done())
 }

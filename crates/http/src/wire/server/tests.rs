@@ -280,7 +280,10 @@ async fn bodies_arrive_unchanged_in_any_two_parts() {
         for cut in 0..=sent.len() {
             let (mut stream, _ended) = piped(1 << 16);
             // The head follows another request, and the rest is sent after that request's answer.
-            stream.write_all(format!("{GET}{head}{}", &sent[..cut]).as_bytes()).await.unwrap();
+            stream
+                .write_all(format!("{GET}{head}{}", sent.split_at(cut).0).as_bytes())
+                .await
+                .unwrap();
             let mut answers = Vec::new();
             read_until(&mut stream, &mut answers, b"\r\n\r\n/a").await;
             stream.write_all(&sent.as_bytes()[cut..]).await.unwrap();

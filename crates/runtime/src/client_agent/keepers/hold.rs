@@ -20,6 +20,7 @@ use super::ask::Keepers;
 use super::pass::{self, SHORT_BYTES_MAX};
 use crate::cluster::{Cluster, Read, Wait};
 use crate::rpc::agent_message;
+use crate::task::boxed;
 
 /// The shortest time between two reads of the names of all services.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
@@ -100,11 +101,11 @@ impl Keeper {
                 continue;
             };
             let answered = timeout(ASKER_TIME_MAX, self.clone().answer(socket));
-            askers.spawn(async move {
+            askers.spawn(boxed(async move {
                 if let Err(error) = answered.await.map_err(io::Error::from).flatten() {
                     tracing::debug!(%address, %error, "this keeper did not answer an agent");
                 }
-            });
+            }));
         }
     }
 

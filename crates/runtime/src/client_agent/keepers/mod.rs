@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_replica::agents;
 use tribune_state::acl::AgentTokens;
@@ -29,6 +28,7 @@ use crate::clock::wall_ms;
 use crate::cluster::{Cluster, ClusterError};
 use crate::disk::private_file;
 use crate::gossip::Members;
+use crate::task::spawn_blocking;
 
 const FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;

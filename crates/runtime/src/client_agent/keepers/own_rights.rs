@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
-use tokio::task::spawn_blocking;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, TokenRules};
 
@@ -14,6 +13,7 @@ use super::super::store::CopyStore;
 use super::FILE_BYTES_MAX;
 use crate::cluster::Consistency;
 use crate::disk::private_file;
+use crate::task::spawn_blocking;
 
 const FILE: &str = "keeper-rights.bin";
 

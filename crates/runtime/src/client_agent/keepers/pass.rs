@@ -16,7 +16,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
-use tokio::task::spawn_blocking;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tribune_state::Caller;
 
@@ -25,6 +24,7 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::disk::private_file;
 use crate::rpc::{agent_message, frame};
 use crate::server_call::{CallOutcome, ServerCall};
+use crate::task::spawn_blocking;
 use crate::tls::LaterVerifier;
 use crate::tls::signatures::{Note, ServerKeys};
 

@@ -3,12 +3,12 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tokio::task::spawn_blocking;
 use tribune_state::codec::decode_answer;
 
 use crate::cluster::{ClusterError, Contact};
 use crate::rpc::agent_message::Reply;
 use crate::shared::SharedAnswer;
+use crate::task::spawn_blocking;
 
 /// A longer answer is decoded on a thread for blocking work.
 const LONG_ANSWER_BYTES: usize = 256 << 10;

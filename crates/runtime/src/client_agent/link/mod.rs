@@ -41,6 +41,7 @@ use crate::metrics::{Counter, Registry};
 use crate::rpc::agent_message::{self, AgentRead, AgentWork, Reply};
 use crate::rpc::{OpenConnection, Stream, frame};
 use crate::shared::Rows;
+use crate::task::boxed;
 
 pub struct ServerLink {
     clock: Clock,
@@ -139,7 +140,7 @@ impl ServerLink {
                 ServerEffect::Connect(id, address) => {
                     let (outgoing, frames) = mpsc::unbounded_channel();
                     let connection = self.clone().connect(id, address, frames);
-                    let task = AbortOnDropHandle::new(self.runtime.spawn(connection));
+                    let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(connection)));
                     let connection = Connection { outgoing, parts: BTreeMap::new(), _task: task };
                     state.connections.insert(id, connection);
                 }

@@ -19,7 +19,6 @@ use crate::cluster::{
     Cluster, ClusterError, ClusterLimits, ClusterStatus as _, Consistency, LimitMode, Read,
     Upkeep as _, Wait, Write,
 };
-use crate::disk::FileDisk;
 use crate::rpc::{CLIENT_AGENTS, PROTOCOL, access_with_old, agent_message, frame};
 use crate::server::tests::{config, get, put, value};
 use crate::server::{self, Server, ServerConfig, ServerControl};
@@ -52,7 +51,7 @@ impl TestServer {
     fn start_with(mut config: ServerConfig, listener: TcpListener) -> TestServer {
         config.rpc_address = listener.local_addr().expect("an address").to_string();
         config.rpc.listener = listener;
-        let (server, mut control) = server::start::<FileDisk>(config, None).expect("starts");
+        let (server, mut control) = server::start(config, None).expect("starts");
         let (agents, mut tasks) = (control.take_agents().expect("the first call"), JoinSet::new());
         tasks.spawn(agents.serve(server.clone(), CancellationToken::new()));
         TestServer { server, control, tasks }

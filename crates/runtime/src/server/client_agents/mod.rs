@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -39,6 +39,7 @@ use crate::rpc::agent_message::{
 };
 use crate::rpc::{Stream, frame};
 use crate::shared::SharedAnswer;
+use crate::task::spawn_blocking;
 
 /// The maximum number of client agents of one server. Others must use another one.
 pub(super) const AGENTS_MAX: usize = 8192;

@@ -22,6 +22,7 @@ use crate::entropy::random_u64;
 use crate::federation::{ALL_WAIT_MAX, Federation};
 use crate::server::Server;
 use crate::server_call::{CallOutcome, ServerCall};
+use crate::task::BoxFuture;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a round that had nothing to write.
@@ -58,19 +59,21 @@ impl From<ClusterError> for KeyCopyError {
 }
 
 /// Copies each prefix from its datacenter, until this is dropped.
-pub async fn run(
-    server: &Server,
-    sources: &BTreeMap<String, String>,
-    tokens: &watch::Receiver<AgentTokens>,
-) -> Infallible {
-    let others = sources.iter().filter(|(_, source)| **source != server.profile.datacenter);
-    let copies = others.map(|(prefix, source)| async move {
-        let report = CopyReport::new(&server.profile.calls.datacenters, prefix, source);
-        let prefix = prefix.as_str().into();
-        KeyCopy { server, prefix, source, tokens: tokens.clone(), report }.run().await
-    });
-    join_all(copies).await;
-    std::future::pending().await
+pub fn run<'a>(
+    server: &'a Server,
+    sources: &'a BTreeMap<String, String>,
+    tokens: &'a watch::Receiver<AgentTokens>,
+) -> BoxFuture<'a, Infallible> {
+    Box::pin(async move {
+        let others = sources.iter().filter(|(_, source)| **source != server.profile.datacenter);
+        let copies = others.map(|(prefix, source)| async move {
+            let report = CopyReport::new(&server.profile.calls.datacenters, prefix, source);
+            let prefix = prefix.as_str().into();
+            KeyCopy { server, prefix, source, tokens: tokens.clone(), report }.run().await
+        });
+        join_all(copies).await;
+        std::future::pending().await
+    })
 }
 
 struct KeyCopy<'a> {
