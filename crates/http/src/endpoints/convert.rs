@@ -8,6 +8,7 @@ use tribune_api::health::{HealthCheck, HealthCheckDefinition};
 use tribune_api::proxy::ConnectProxy;
 use tribune_api::session::{ServiceCheck, Session};
 use tribune_api::time::GoTime;
+use tribune_runtime::tls::key_id;
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::connect::PublicCaRoot;
 use tribune_state::ids::CheckId;
@@ -65,7 +66,8 @@ pub fn ca_root(row: &PublicCaRoot) -> wire_connect::CaRoot {
         id: row.id.clone(),
         name: row.name.clone(),
         serial_number: row.serial_number,
-        signing_key_id: row.signing_key_id.clone(),
+        // Earlier versions stored another hash of the key.
+        signing_key_id: key_id(&row.root_cert).unwrap_or_else(|| row.signing_key_id.clone()),
         external_trust_domain: String::new(),
         not_before: GoTime::from_unix_secs(row.not_before_s),
         not_after: GoTime::from_unix_secs(row.not_after_s),

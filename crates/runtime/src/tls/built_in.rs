@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair, PublicKeyData as _};
+use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
 use ring::digest;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, DnsName};
@@ -69,12 +69,11 @@ pub fn new_root(cluster_id: Uuid, valid_for: Duration) -> Result<CaRoot, Authori
     let der = CertificateDer::from_pem_slice(root.certificate.as_bytes()).ok();
     let read = der.and_then(|der| Some((CertificateInfo::parse(&der)?, der)));
     let (info, der) = read.ok_or(rcgen::Error::CouldNotParseCertificate)?;
-    let key_hash = digest::digest(&digest::SHA256, KeyPair::from_pem(&root.key)?.der_bytes());
     Ok(CaRoot {
         id: colons(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()),
         name: ROOT_NAME.to_owned(),
         serial_number: u64::from_str_radix(&info.serial.replace(':', ""), 16).unwrap_or_default(),
-        signing_key_id: colons(key_hash.as_ref()),
+        signing_key_id: super::key_id(&root.certificate).unwrap_or_default(),
         not_before_s: info.not_before_s,
         not_after_s: info.not_after_s,
         root_cert: root.certificate,
@@ -177,6 +176,10 @@ mod tests {
         let root = new_root(Uuid::from_u128(7), DAY).unwrap();
         assert_eq!(cluster_of(&root.root_cert), Some(Uuid::from_u128(7)));
         assert_eq!(root.id.len(), 20 * 3 - 1);
+        let der = CertificateDer::from_pem_slice(root.root_cert.as_bytes()).unwrap();
+        // The extension 2.5.29.14 with twenty bytes.
+        let extension = format!("55:1d:0e:04:16:04:14:{}:", root.signing_key_id);
+        assert!(colons(&der).contains(&extension), "{}", colons(&der));
         assert!(root.signing_key.expose().contains("PRIVATE KEY"));
         assert!(!format!("{root:?}").contains("PRIVATE KEY"));
         assert!((1..1 << 53).contains(&root.serial_number));

@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::x509::X509Name;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +49,16 @@ impl CertificateInfo {
     pub fn parse_pem(pem: &[u8]) -> Vec<CertificateInfo> {
         CertificateDer::pem_slice_iter(pem).map_while(|der| Self::parse(&der.ok()?)).collect()
     }
+}
+
+/// The subject key identifier of a certificate in PEM form, in hexadecimal pairs.
+pub fn key_id(pem: &str) -> Option<String> {
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+    certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(format!("{id:x}")),
+        _ => None,
+    })
 }
 
 fn common_name(name: &X509Name<'_>) -> String {

@@ -10,7 +10,7 @@ mod trial;
 mod verifiers;
 
 pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
-pub use self::certificate::{CertificateInfo, OwnCertificate, server_name};
+pub use self::certificate::{CertificateInfo, OwnCertificate, key_id, server_name};
 pub(crate) use self::fault::TlsFault;
 pub(crate) use self::port::{PeerRole, Purpose};
 pub use self::port::{PortTls, PortTlsSettings};

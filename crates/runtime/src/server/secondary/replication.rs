@@ -14,7 +14,6 @@ use super::Secondary;
 use crate::cluster::{ClusterError, Read, Wait, Write};
 use crate::server::Server;
 use crate::server::datacenters::{CopyReport, SourceError};
-use crate::task::Task;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Without a change in the primary, the copies are compared this often.
@@ -48,31 +47,29 @@ impl From<ClusterError> for ReplicationError {
 }
 
 /// Runs until it is dropped; in the primary datacenter it returns at once.
-pub fn run(server: Server) -> Task {
-    Box::pin(async move {
-        let Some(secondary) = server.profile.calls.secondary.clone() else { return };
-        if !server.shared.acl().settings.is_enabled {
-            return;
+pub async fn run(server: Server) {
+    let Some(secondary) = server.profile.calls.secondary.clone() else { return };
+    if !server.shared.acl().settings.is_enabled {
+        return;
+    }
+    let report = CopyReport::new(&server.profile.calls.datacenters, "", &secondary.primary);
+    loop {
+        let Err(error) = follow(&server, &secondary, &report).await;
+        let why = error.to_string();
+        {
+            let mut status = secondary.status();
+            (status.last_error_ms, status.error) = (server.shared.wall_ms(), why.clone());
         }
-        let report = CopyReport::new(&server.profile.calls.datacenters, "", &secondary.primary);
-        loop {
-            let Err(error) = follow(&server, &secondary, &report).await;
-            let why = error.to_string();
-            {
-                let mut status = secondary.status();
-                (status.last_error_ms, status.error) = (server.shared.wall_ms(), why.clone());
-            }
-            if report.set_failed(&why) {
-                let primary = &secondary.primary;
-                tracing::warn!(
-                    primary,
-                    why,
-                    "cannot copy tokens and policies from the primary datacenter: the server will retry"
-                );
-            }
-            sleep(RETRY_PAUSE).await;
+        if report.set_failed(&why) {
+            let primary = &secondary.primary;
+            tracing::warn!(
+                primary,
+                why,
+                "cannot copy tokens and policies from the primary datacenter: the server will retry"
+            );
         }
-    })
+        sleep(RETRY_PAUSE).await;
+    }
 }
 
 async fn follow(
