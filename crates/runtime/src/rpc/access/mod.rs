@@ -64,6 +64,8 @@ pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
     /// On a server. Two datacenters share it even if only one has rotated its key.
     pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
+    /// The datacenters that have needed that key. Both ends would log each attempt with the other.
+    wan_key_users: Mutex<BTreeSet<String>>,
     tls: watch::Receiver<Arc<PortTls>>,
     /// On a server: its newest state, which has the roots of the built-in CA.
     pub(crate) state: OnceLock<Box<dyn Fn() -> Arc<View> + Send + Sync>>,
@@ -84,6 +86,12 @@ pub struct PortAccess {
      the same key on all agents"
 )]
 pub(crate) struct OtherKey;
+
+impl OtherKey {
+    pub fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<OtherKey>())
+    }
+}
 
 /// The addresses that the log has named, with the reason and the time.
 #[derive(Debug, Default)]
@@ -147,6 +155,7 @@ impl PortAccess {
         Arc::new(PortAccess {
             keyring,
             wan_keyring: OnceLock::new(),
+            wan_key_users: Mutex::default(),
             tls,
             state: OnceLock::new(),
             certificate_refused: Notify::new(),
@@ -176,9 +185,20 @@ impl PortAccess {
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        match self.open(Some(datacenter), address, CLIENT_AGENTS).await {
-            Err(error) if error.get_ref().is_some_and(|why| why.is::<OtherKey>()) => {
-                self.open(Some(datacenter), address, WITH_WAN_KEY).await.or(Err(error))
+        let users = || self.wan_key_users.lock().unwrap_or_else(PoisonError::into_inner);
+        let (first, second) = match users().contains(datacenter) {
+            true => (WITH_WAN_KEY, CLIENT_AGENTS),
+            false => (CLIENT_AGENTS, WITH_WAN_KEY),
+        };
+        match self.open(Some(datacenter), address, first).await {
+            Err(error) if OtherKey::is_cause_of(&error) => {
+                let open = self.open(Some(datacenter), address, second).await.or(Err(error))?;
+                if second == CLIENT_AGENTS {
+                    users().remove(datacenter);
+                } else if users().insert(datacenter.to_owned()) {
+                    tracing::info!(datacenter, "connected with the gossip key of the WAN pool");
+                }
+                Ok(open)
             }
             result => result,
         }

@@ -214,6 +214,27 @@ async fn both_ends_refuse_another_key_and_say_so_once() {
     }
 }
 
+#[tokio::test]
+async fn a_datacenter_that_needs_the_key_of_the_wan_pool_refuses_only_one_connection() {
+    let [dialler, acceptor] = [b"0123456789abcdef", b"fedcba9876543210"].map(|key| {
+        let access = access(key, Members::new());
+        access.wan_keyring.get_or_init(|| watch::channel(GossipKey::new(&[7; 16]).into()).1);
+        access
+    });
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    for expected in [1, 0, 0] {
+        let mut refusals = 0;
+        let accept = async {
+            while acceptor.accept(listener.accept().await.unwrap().0).await.is_err() {
+                refusals += 1;
+            }
+        };
+        let dial = async { dialler.dial_in("dc2", listener.local_addr().unwrap()).await.unwrap() };
+        tokio::join!(dial, accept);
+        assert_eq!(refusals, expected);
+    }
+}
+
 fn ends(peer: IpAddr) -> Ends {
     Ends { peer, own: [127, 0, 6, 1].into() }
 }

@@ -160,7 +160,7 @@ async fn in_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::Result<T> 
 
 fn broken_stage(error: &io::Error) -> Link {
     match error.kind() {
-        _ if error.get_ref().is_some_and(|cause| cause.is::<OtherKey>()) => Link::Key,
+        _ if OtherKey::is_cause_of(error) => Link::Key,
         ErrorKind::PermissionDenied => Link::Tls,
         _ => Link::Port,
     }
