@@ -7,6 +7,7 @@ use tribune_api::health::HealthCheck;
 use tribune_api::prepared_query::PreparedQuery;
 use tribune_api::time::GoTime;
 use tribune_state::history::{Before, HistoryRow, Rule};
+use tribune_state::secret::HIDDEN;
 use tribune_state::session::{Behavior, SessionRow};
 use tribune_state::system::AutopilotRow;
 
@@ -41,12 +42,12 @@ pub fn to_json(row: &Row) -> Value {
         Row::Acl(row) => {
             let mut shown = Value::from(&**row);
             for secret in ["SecretID", "Config"] {
-                shown.get_mut(secret).into_iter().for_each(|value| *value = "<hidden>".into());
+                shown.get_mut(secret).into_iter().for_each(|value| *value = HIDDEN.into());
             }
             shown
         }
         Row::Prepared(row) => {
-            let token = if row.token.is_empty() { "" } else { "<hidden>" };
+            let token = if row.token.is_empty() { "" } else { HIDDEN };
             json!(PreparedQuery { token: token.into(), ..row.query() })
         }
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),

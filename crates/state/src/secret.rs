@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+/// Stands for a token that the caller may not see.
+pub const HIDDEN: &str = "<hidden>";
+
 /// Holds key material. It serialises as it is, since the log must keep it. No answer has
 /// one: it has [`HiddenText`] instead.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]

@@ -8,14 +8,13 @@ use std::collections::BTreeSet;
 use super::write::CopyChange;
 use super::{ANONYMOUS_ID, AclCommand, AclKind, AclRow, AclTables, Caller, Details, Grant};
 use crate::codec::encoded_bytes;
+use crate::secret::HIDDEN;
 use crate::{Index, View};
 
 /// One entry has rows of about this size at most, or one longer row.
 const BATCH_BYTES: usize = 256 << 10;
 /// An error names so many rows.
 const NAMED_ROWS: usize = 10;
-/// Stands for a secret that the replication token may not see.
-const HIDDEN: &str = "<hidden>";
 
 /// The settings of a secondary's server, and its time.
 #[derive(Clone, Copy, Debug)]

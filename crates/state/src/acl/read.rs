@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{AclKind, AclRow, AclTables, Details, Grant, Resource, Rights};
+use crate::secret::HIDDEN;
 use crate::{Body, Index};
 
 /// One read. Variants are appended, never reordered.
@@ -35,7 +36,7 @@ pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (
     let mut rows: Vec<AclRow> = rows.into_iter().map(|row| with_names(tables, row)).collect();
     for row in &mut rows {
         if let (Details::Token(token), false) = (&mut row.details, shows_secrets) {
-            token.secret = "<hidden>".into();
+            token.secret = HIDDEN.into();
         }
     }
     (tables.indexes.changed.get(kind).copied().unwrap_or_default(), Body::Acl(rows))

@@ -4,12 +4,12 @@
 use tribune_api::duration::GoDuration;
 use tribune_api::prepared_query::{PreparedQuery, ServiceQuery};
 
-use super::read::HIDDEN;
 use super::rows::QUERY_NAME_BYTES_MAX;
 use super::template;
 use super::write::{PreparedCommand, check_fits, replaced};
 use crate::acl::{Access, Denial, Rights};
 use crate::outcome::{Outcome, Refusal};
+use crate::secret::HIDDEN;
 use crate::store::Tables;
 
 /// A watch of a query holds one blocking query for each target.

@@ -8,9 +8,7 @@ use super::rows::{PreparedRow, PreparedTables};
 use super::template;
 use super::write::NOT_AN_ID;
 use crate::acl::{Access, Resource, Rights, RowFilter, is_uuid};
-
-/// Stands for a token that the caller may not see.
-pub(super) const HIDDEN: &str = "<hidden>";
+use crate::secret::HIDDEN;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
