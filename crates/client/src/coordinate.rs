@@ -34,7 +34,8 @@ impl Coordinates<'_> {
     }
 }
 
-/// The estimated round-trip time in seconds. None between points of different models.
+/// The estimated round-trip time in seconds. None between points of different models, and if it
+/// overflows.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -50,7 +51,7 @@ pub fn round_trip_s(from: &Coordinate, to: &Coordinate) -> Option<f64> {
     let squares = from.vec.iter().zip(&to.vec).map(|(a, b)| (a - b) * (a - b));
     let raw = squares.sum::<f64>().sqrt() + from.height + to.height;
     let adjusted = raw + from.adjustment + to.adjustment;
-    Some(if adjusted > 0.0 { adjusted } else { raw })
+    Some(if adjusted > 0.0 { adjusted } else { raw }).filter(|seconds| seconds.is_finite())
 }
 
 #[cfg(test)]
@@ -67,6 +68,7 @@ mod tests {
         assert!(near(round_trip_s(&adjusted(-0.001), &at(0.003, 0.004)), 0.006));
         // An adjustment that would make it negative does not count.
         assert!(near(round_trip_s(&adjusted(-1.0), &at(0.003, 0.004)), 0.007));
+        assert_eq!(round_trip_s(&at(1e308, 0.0), &at(0.0, 0.0)), None);
         assert_eq!(round_trip_s(&Coordinate::default(), &at(0.0, 0.0)), None);
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn execute(
     };
     // Only a snapshot of Consul brings such a query. The local service would be a wrong answer.
     if !query.service.peer.is_empty() {
-        let why = "the query names a Peer, and Tribune has no cluster peering";
+        let why = "Tribune has no cluster peering: remove Peer from the query";
         return Ok(Err(PreparedError::Invalid(why.to_owned())));
     }
     query.service.connect |= request.connect;

@@ -38,8 +38,8 @@ enum KeyCopyError {
     #[error("acl.tokens.replication cannot read all keys of the prefix")]
     Filtered,
     #[error(
-        "datacenter {0} copies these keys from this one, so writes would get lost. Let \
-         kv_replication name the same owner everywhere"
+        "copying has stopped, because datacenter {0} copies these keys from this one. Set the \
+         same source for the prefix in kv_replication on all servers"
     )]
     Circle(String),
     #[error(transparent)]

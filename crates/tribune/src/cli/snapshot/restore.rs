@@ -162,7 +162,10 @@ fn ask_cluster(
 
 fn warn_of_origin(console: &mut Console, report: &RestoreReport) {
     if let Some(name) = &report.other_datacenter {
-        console.error(&format!("Warning: this snapshot is from another datacenter, {name:?}"));
+        console.error(&format!(
+            "Warning: this snapshot is from another datacenter, {name:?}. To restore it there, \
+             use an agent of that datacenter"
+        ));
     }
 }
 
