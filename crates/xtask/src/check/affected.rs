@@ -143,6 +143,7 @@ mod tests {
 
     fn packages() -> Vec<Package> {
         let package = |(name, used): (&str, &str)| Package {
+            targets: Vec::new(),
             name: name.to_owned(),
             manifest_path: workspace::root()
                 .join(format!("crates/{}/Cargo.toml", name.trim_start_matches("tribune-"))),

@@ -14,6 +14,7 @@ use super::Secondary;
 use crate::cluster::{ClusterError, Read, Wait, Write};
 use crate::server::Server;
 use crate::server::datacenters::{CopyReport, SourceError};
+use crate::task::{Task, boxed};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Without a change in the primary, the copies are compared this often.
@@ -47,7 +48,11 @@ impl From<ClusterError> for ReplicationError {
 }
 
 /// Runs until it is dropped; in the primary datacenter it returns at once.
-pub async fn run(server: Server) {
+pub fn run(server: Server) -> Task {
+    boxed(keep_copying(server))
+}
+
+async fn keep_copying(server: Server) {
     let Some(secondary) = server.profile.calls.secondary.clone() else { return };
     if !server.shared.acl().settings.is_enabled {
         return;

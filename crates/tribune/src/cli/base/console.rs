@@ -8,8 +8,9 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
+use std::pin::Pin;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
 use tribune_client::Client;
 use tribune_client::api::visible;
 
@@ -196,7 +197,20 @@ impl Console {
 /// For a command that prints between its requests.
 pub(crate) fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_current_thread().enable_all().build();
-    built.map_err(|error| Failure::text(format!("cannot start: {error}")))
+    built.map(Runtime).map_err(|error| Failure::text(format!("cannot start: {error}")))
+}
+
+/// Hides the types of futures from tokio, which would compile its scheduler for each command.
+pub(crate) struct Runtime(tokio::runtime::Runtime);
+
+impl Runtime {
+    #[expect(clippy::expect_used, reason = "tokio returns only when the future is complete")]
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut result = None;
+        let work: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async { result = Some(work.await) });
+        self.0.block_on(work);
+        result.expect("the result of the future")
+    }
 }
 
 /// The whole content of a stream.

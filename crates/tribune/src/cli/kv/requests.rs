@@ -9,7 +9,7 @@ use tribune_api::push::{Rollout, RolloutState};
 use tribune_client::{Client, Write, raw};
 
 use super::{missing_key, one_word, without_slash};
-use crate::cli::base::console::runtime;
+use crate::cli::base::console::{Runtime, runtime};
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed};
 
 pub(super) const KV: &str = "/v1/kv/";
@@ -27,7 +27,7 @@ pub(super) type Params = Vec<(&'static str, String)>;
 
 pub(super) struct Requests {
     pub client: Client,
-    runtime: tokio::runtime::Runtime,
+    runtime: Runtime,
     may_pass: Cell<bool>,
 }
 

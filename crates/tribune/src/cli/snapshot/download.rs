@@ -3,12 +3,11 @@
 use std::io::{self, Cursor, Read};
 use std::time::Duration;
 
-use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use tribune_client::Download;
 
 use super::size;
-use crate::cli::base::console::runtime;
+use crate::cli::base::console::{Runtime, runtime};
 use crate::cli::base::signals::Signals;
 use crate::cli::base::{Console, Failure, Parsed};
 
