@@ -75,6 +75,7 @@ summary() {
     awk '$6 != 0 { print $1 }' "$results"/*.done | while read -r name; do
         echo "##### the end of $name, which failed"
         tail -n 80 "$results/$name.log"
+        grep -m 3 -A 2 ' panicked at ' "$results/$name.log"
     done
     echo
     grep -h '^warning: ' "$results"/*.log

@@ -117,8 +117,9 @@ async fn follow(
         }
         if server.shared.role().is_leader {
             store(server, commands).await?;
-        } else if !commands.is_empty() {
-            await_leader(server, secondary, &rows, commands).await?;
+        } else if !commands.is_empty() && !await_leader(server, secondary, &rows, commands).await? {
+            index = Index(0);
+            continue;
         }
         succeeded(server, secondary, indexes);
         report.set_current();
@@ -137,21 +138,27 @@ async fn store(server: &Server, commands: Vec<AclCommand>) -> Result<(), Replica
     Ok(())
 }
 
-/// Waits until the leader has made progress with these commands.
+/// Waits until the leader has made progress with these commands. False if this server becomes the
+/// leader first.
 async fn await_leader(
     server: &Server,
     secondary: &Secondary,
     rows: &[AclRow],
     commands: Vec<AclCommand>,
-) -> Result<(), ReplicationError> {
+) -> Result<bool, ReplicationError> {
     let until = Instant::now() + LEADER_WAIT_MAX;
-    while plan(server, secondary, &server.view(), rows).as_ref() == Ok(&commands) {
+    while !server.shared.role().is_leader {
+        let view = server.view();
+        // The built-in rows of a new datacenter change the plan too, but are not copies.
+        if view.has_acl_copies() && plan(server, secondary, &view, rows).as_ref() != Ok(&commands) {
+            return Ok(true);
+        }
         if Instant::now() >= until {
             return Err(ReplicationError::LeaderIdle);
         }
         sleep(DRIFT_INTERVAL).await;
     }
-    Ok(())
+    Ok(false)
 }
 
 fn succeeded(server: &Server, secondary: &Secondary, [tokens, roles, policies]: [u64; 3]) {
