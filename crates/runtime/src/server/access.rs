@@ -1,6 +1,9 @@
 //! Access control for what is neither a command nor a query: signals, backups, and the rows that a
 //! transaction returns.
 
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::RowFilter;
 use tribune_state::push::HeldReport;
@@ -34,6 +37,20 @@ pub(super) async fn rights(
     let rules = <dyn Cluster>::read(server, query::own_rules(), read).await?;
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
+
+/// False if the cluster stays below a level. A new one reaches it once all servers have joined.
+pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
+    let until = Instant::now() + LEVEL_WAIT_MAX;
+    while server.view().system().level < level {
+        if Instant::now() >= until {
+            return false;
+        }
+        sleep(LEVEL_WAIT_MAX / 100).await;
+    }
+    true
+}
+
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// False if the signal is for a session that does not exist.
 pub(super) async fn check_signal(

@@ -309,6 +309,7 @@ impl Server {
         if self.shared.view().servers().nth(1).is_none() {
             return;
         }
+        access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
         let Profile { raft_id, process, .. } = *self.profile;
         let reason = LeaveReason::Stopped { process };
         let command = Command::System(SystemCommand::Leave { raft_id, reason });
