@@ -55,7 +55,7 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
             register::ready_check(state, (**new).clone(), of, Origin::Request)
                 .map_or(Ok(()), |new| check(&new.id))
         }
-        Request::DeregisterService(id) => owner(id),
+        Request::DeregisterService(id) | Request::ProbeNow(id) => owner(id),
         Request::DeregisterCheck(id) | Request::UpdateTtl(TtlUpdate { check: id, .. }) => check(id),
         Request::Maintain { service, .. } => owner(&service.clone().unwrap_or_default()),
         Request::Declare(_) | Request::SyncNow | Request::Reload(_) => {

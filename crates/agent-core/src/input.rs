@@ -132,6 +132,8 @@ pub enum Request {
     SyncNow,
     /// Apply the settings that may change while the agent runs.
     Reload(ReloadedSettings),
+    /// This service has begun to listen: its failing checks need not wait for their next run.
+    ProbeNow(ServiceId),
 }
 
 /// The settings that may change while the agent runs.

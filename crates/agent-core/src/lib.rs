@@ -132,6 +132,16 @@ impl AgentCore {
         access::registrations(&self.state)
     }
 
+    /// The listeners that the proxy of a service opens for its checks.
+    pub fn exposed_paths(&self, service: &ServiceId) -> Vec<tribune_api::proxy::ExposePath> {
+        let checks = &self.state.checks;
+        checks
+            .of_service(service)
+            .iter()
+            .filter_map(|id| check::expose::path_of(checks.get(id)?))
+            .collect()
+    }
+
     /// To be called right before the step with a client's request.
     ///
     /// # Errors
@@ -223,6 +233,10 @@ impl AgentCore {
             Request::UpdateTtl(update) => ttl::on_update(state, update),
             Request::Maintain { service, enable, reason, token } => {
                 maintain::maintain(state, service, enable, reason, token)
+            }
+            Request::ProbeNow(service) => {
+                check::run::hurry(state, &service);
+                Ok(())
             }
             Request::SyncNow => {
                 anti_entropy::compare_soon(state);

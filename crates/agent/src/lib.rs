@@ -10,6 +10,7 @@ mod gauges;
 mod listeners;
 pub mod load_balancers;
 mod local_services;
+mod mesh;
 mod participant;
 mod readiness;
 mod reload;

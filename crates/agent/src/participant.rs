@@ -24,6 +24,7 @@ use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
 use tribune_runtime::gossip::{DiskHealth, GossipKey};
 use tribune_runtime::local::Local;
 use tribune_runtime::metrics::Registry;
+use tribune_runtime::server::mesh::MeshState;
 use tribune_runtime::server::secondary::Secondary;
 use tribune_runtime::server::{
     self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
@@ -323,6 +324,11 @@ async fn server_config(
             wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, parts))),
             federation: Default::default(),
             datacenters: Default::default(),
+            mesh: MeshState::new(match &*config.security.default_intention_policy {
+                "" => config.security.acl_enabled && config.security.acl_default_policy == "deny",
+                policy => policy == "deny",
+            })
+            .into(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
         },
         joins: own_cluster::joins_others(config),

@@ -30,6 +30,7 @@ use tribune_pool::{LanPool, own_cluster};
 use tribune_runtime::local::{CatalogAccess, Local};
 use tribune_runtime::metrics::Registry;
 use tribune_runtime::server::datacenters::keys;
+use tribune_runtime::server::mesh::copies;
 use tribune_runtime::server::secondary::replication;
 use tribune_runtime::server::{DataDir, Identity, Server};
 use tribune_runtime::task::{Task, boxed};
@@ -48,7 +49,7 @@ use crate::signals::{PidFile, Signals};
 use crate::sync::Syncs;
 use crate::threads::Threads;
 use crate::watches::Watches;
-use crate::{coordinate, data, gauges, local_services, rlimit, sd_notify, sync, watches};
+use crate::{coordinate, data, gauges, local_services, mesh, rlimit, sd_notify, sync, watches};
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
 #[expect(clippy::print_stderr, reason = "the error is for the operator")]
@@ -275,6 +276,9 @@ impl Agent {
         let listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
         spawn_until(shutdown, tasks, tribune_tls::expiry::warn(own_tls.clone(), pool.clone()));
         gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
+        if config.security.runs_sidecars {
+            tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
+        }
         if config.security.acl_enabled {
             run_with_acl(&handle, &local, shutdown, tasks);
         }
@@ -367,6 +371,10 @@ fn run_on_server(
     let deletion = tribune_access::initial::delete_when_stored(server.clone(), config, access);
     spawn_until(shutdown, tasks, deletion);
     spawn_until(shutdown, tasks, replication::run(server.clone()));
+    if api.config.security.connect_enabled {
+        spawn_until(shutdown, tasks, copies::run(server.clone()));
+    }
+    spawn_until(shutdown, tasks, mesh::bootstrap_entries(handle.clone()));
     spawn_until(shutdown, tasks, copy_keys(server.clone(), handle.clone()));
     spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
     if let Some(path) = api.config.role.data_dir.clone().filter(|_| !api.config.dev) {

@@ -52,6 +52,12 @@ pub fn to_json(row: &Row) -> Value {
         }
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
+        Row::Entry(row) => {
+            let mut shown = tribune_mesh::entry::shown(row);
+            shown.get_mut("PrivateKey").into_iter().for_each(|key| *key = HIDDEN.into());
+            shown
+        }
+        Row::MeshCa(_) => json!({ "Provider": "consul", "Config": HIDDEN }),
         Row::History(row) => history(row),
         Row::Autopilot(row) => autopilot(row),
         Row::FeatureGates(row) => {

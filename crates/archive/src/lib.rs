@@ -105,6 +105,8 @@ pub fn record_name(row: &Row) -> &'static str {
         Row::Acl(row) => consul::record_name(row.kind()),
         Row::AclBootstrap(_) => "Index",
         Row::CaRoot(_) => "ConnectCA",
+        Row::MeshCa(_) => "ConnectCAConfig",
+        Row::Entry(_) => "ConfigEntry",
         Row::Prepared(_) => "PreparedQuery",
         Row::History(_) => "KVHistory",
         Row::Autopilot(_) => "Autopilot",

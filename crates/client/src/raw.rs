@@ -58,6 +58,15 @@ pub async fn send_with(
     .await
 }
 
+/// Reads a response that has no end.
+pub async fn stream(
+    client: &Client,
+    route: &str,
+    params: &[(&'static str, &str)],
+) -> Result<crate::Download, Error> {
+    crate::Download::open(&client.0, &with_all(Call::new("GET", route, ""), params)).await
+}
+
 /// Sends an archive to a route for restores.
 pub async fn restore(
     client: &Client,

@@ -47,6 +47,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
             checks: definitions(settings, findings, "check", "checks"),
         }),
         watches: Secret::new(settings.get("watches")),
+        bootstrap_entries: Secret::new(settings.get("config_entries.bootstrap")),
         load_balancers: rules::load_balancers(settings, findings),
         syncs: rules::sync::read(settings, findings),
         settings: settings.clone(),

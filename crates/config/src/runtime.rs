@@ -54,6 +54,7 @@ pub struct RuntimeConfig {
     /// The services and checks of files.
     pub declared: Secret<Declarations>,
     pub watches: Secret<Vec<Json>>,
+    pub bootstrap_entries: Secret<Vec<Json>>,
     pub load_balancers: Vec<LoadBalancer>,
     pub syncs: Vec<SyncSettings>,
     /// The settings that all this follows from, to show them.

@@ -37,6 +37,25 @@ impl Value {
             Data::Object(members) => members.iter().map(|m| (&m.key, m.value.to_json())).collect(),
         }
     }
+
+    /// The same, with a list of all values for a repeated key, as configuration entries need it.
+    pub fn to_json_with_blocks(&self) -> serde_json::Value {
+        let members = match &self.data {
+            Data::List(items) => return items.iter().map(Value::to_json_with_blocks).collect(),
+            Data::Object(members) => members,
+            _ => return self.to_json(),
+        };
+        let mut object = serde_json::Map::new();
+        for Member { key, value, .. } in members {
+            let value = value.to_json_with_blocks();
+            match object.get_mut(key) {
+                Some(serde_json::Value::Array(earlier)) => earlier.push(value),
+                Some(earlier) => *earlier = vec![earlier.take(), value].into(),
+                None => drop(object.insert(key.clone(), value)),
+            }
+        }
+        object.into()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -6,6 +6,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod addresses;
 mod all_datacenters;
 mod forward;
 mod lookup;

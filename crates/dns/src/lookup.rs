@@ -23,6 +23,7 @@ use super::wire::{
     TYPE_CNAME, TYPE_IXFR, TYPE_NS, TYPE_SOA, TYPE_SRV, TYPE_TXT,
 };
 use super::{Scope, Shuffler, Source, all_datacenters, limit, metadata, zones};
+use crate::addresses::{address_data, address_of, has_address};
 use crate::source::seconds;
 
 /// The number of name servers in an answer.
@@ -130,21 +131,6 @@ fn refused() -> Reply {
     Reply { is_authoritative: false, ..Reply::empty(Code::Refused) }
 }
 
-/// A registered address: an IP address, or an alias for the name of a host.
-fn address_data(address: &str) -> Option<Data> {
-    match address.parse() {
-        Ok(ip) => Some(Data::Ip(ip)),
-        Err(_) if address.is_empty() => None,
-        Err(_) => Name::parse(address).map(Data::Cname),
-    }
-}
-
-/// The address of an instance, else that of its node.
-fn address_of(instance: &InstanceStatus) -> &str {
-    let InstanceStatus { node, service, .. } = instance;
-    if service.address.is_empty() { &node.address } else { &service.address }
-}
-
 struct Finder<'a> {
     source: &'a Source,
     /// The domain as the question spells it, for SRV records and as the owner of NS records.
@@ -200,6 +186,7 @@ impl Finder<'_> {
                     false => Reply { additional: vec![record], ..Reply::empty(Code::NoError) },
                 }
             }
+            Lookup::Ingress(service) => self.ingress_reply(request, service),
             Lookup::Virtual(service) => {
                 let ip = self.ask(query::virtual_address(service.clone()));
                 let ip = ip.filter(|ip| has_address(qtype, *ip));
@@ -286,6 +273,20 @@ impl Finder<'_> {
             Some((Record::new(&Name::parse(self.domain)?, ttl_s, Data::Ns(name)), glue))
         });
         named.take(NAME_SERVERS_MAX).collect()
+    }
+
+    fn ingress_reply(&mut self, request: &Request, service: &ServiceName) -> Reply {
+        let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
+        let all = self.ask(query::ingress(ServiceRead {
+            service: service.clone(),
+            ..ServiceRead::default()
+        }));
+        let live = all.iter().map(Instance::status).filter(|it| !consumer.excludes(&it.status));
+        self.instances_reply(
+            request,
+            &Vec::from_iter(live),
+            self.source.service_ttl_s(service.as_str()),
+        )
     }
 
     /// The healthy instances in random order.
@@ -485,16 +486,5 @@ impl Finder<'_> {
     fn datacenter<'n>(&'n self, node: &'n NodeRow) -> &'n str {
         let own = &self.source.config.node.datacenter;
         if node.datacenter.is_empty() { own } else { &node.datacenter }
-    }
-}
-
-/// Whether an address of this family answers a question of this type. Addresses answer questions
-/// for text too: Source: transcript dns/service.
-fn has_address(qtype: u16, ip: IpAddr) -> bool {
-    match qtype {
-        TYPE_A => ip.is_ipv4(),
-        TYPE_AAAA => ip.is_ipv6(),
-        TYPE_ANY | TYPE_TXT => true,
-        _ => false,
     }
 }

@@ -27,6 +27,8 @@ pub enum Lookup {
     Address(IpAddr),
     /// The virtual address of a service.
     Virtual(ServiceName),
+    /// The ingress gateways of a service.
+    Ingress(ServiceName),
     /// The node or service that has this address.
     Reverse(IpAddr),
     /// Something in the datacenter with this name, if there is one.
@@ -103,7 +105,7 @@ fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
 }
 
 /// The labels that mark services, nodes, addresses and prepared queries.
-const KINDS: [&str; 6] = ["service", "connect", "virtual", "node", "addr", "query"];
+const KINDS: [&str; 7] = ["service", "ingress", "connect", "virtual", "node", "addr", "query"];
 
 /// The labels with the kind as the last one.
 fn of_kind(labels: &[&str]) -> Option<Lookup> {
@@ -120,6 +122,7 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
         ("connect", [.., service]) => {
             Some(Lookup::Service { service: (*service).into(), tag: None, connect: true })
         }
+        ("ingress", [.., service]) => Some(Lookup::Ingress((*service).into())),
         ("virtual", [.., service]) => Some(Lookup::Virtual((*service).into())),
         ("node", [_, ..]) => Some(Lookup::Node(rest.join(".").into())),
         ("query", [name, tag]) if name.starts_with('_') && tag.starts_with('_') => {

@@ -166,7 +166,7 @@ fn with_reason(reply: Reply, missing: &MissingRight) -> Reply {
     reply.with_text(HeaderName::from_static(REASON_HEADER), &ascii(&reason))
 }
 
-fn ascii(text: &str) -> String {
+pub(crate) fn ascii(text: &str) -> String {
     let shown = |sign: char| {
         if matches!(sign, ' '..='~') {
             sign.to_string()

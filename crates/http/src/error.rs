@@ -79,6 +79,12 @@ impl HttpError {
     }
 }
 
+impl std::fmt::Display for HttpError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.text)
+    }
+}
+
 /// The error of a body that does not decode.
 pub fn undecodable(error: DecodeError) -> HttpError {
     HttpError::bad(format!("Request decode failed: {error}"))

@@ -14,6 +14,7 @@ pub mod endpoints;
 mod error;
 mod filter;
 mod lookup;
+pub mod mesh;
 mod meta;
 mod options;
 pub mod pages;

@@ -8,8 +8,8 @@ use tribune_state::acl::AclKind;
 use tribune_state::acl::Resource::*;
 
 use crate::endpoints::{
-    acl, agent, catalog, connect, coordinate, event, feed, health, internal, kv, list, node,
-    operator, prepared_query, session, status, txn, unsupported,
+    acl, agent, catalog, coordinate, event, feed, health, internal, kv, list, mesh, node, operator,
+    prepared_query, session, status, txn, unsupported,
 };
 use crate::error::HttpError;
 use crate::route::Permission::{Named, Needs, OfPath, Open, Rows, Token};
@@ -107,41 +107,43 @@ routes! {
     "/v1/catalog/connect/" Quick [GET: Rows(Service) => catalog::connect],
     "/v1/catalog/node/" Quick [GET: Rows(Node) => catalog::node],
     "/v1/catalog/node-services/" Quick [GET: Rows(Node) => catalog::node_services],
-    "/v1/catalog/gateway-services/" Quick [GET: OfPath(Service, Read) => catalog::gateway_services],
+    "/v1/catalog/gateway-services/" Long [GET: OfPath(Service, Read) => mesh::gateway::services],
     "/v1/health/node/" Quick [GET: Rows(Node) => health::node],
     "/v1/health/checks/" Quick [GET: Rows(Service) => health::checks_of],
     "/v1/health/state/" Long [GET: Rows(Service) => health::state],
     "/v1/health/service/" Quick [GET: Rows(Service) => health::service],
     "/v1/health/connect/" Quick [GET: OfPath(Service, Read) => health::connect],
     "/v1/health/ingress/" Quick [GET: OfPath(Service, Read) => health::ingress],
-    "/v1/connect/ca/roots" Quick [GET: Open => connect::roots],
-    "/v1/connect/ca/configuration" Quick [GET PUT: Needs(Operator, Write) => "CA configuration"],
-    "/v1/connect/intentions" Quick [
-        GET: Named(&[Intention], Read) => unsupported::intentions,
-        POST: Named(&[Intention], Write) => unsupported::intentions
+    "/v1/connect/ca/roots" Quick [GET: Open => mesh::ca::roots],
+    "/v1/connect/ca/configuration" Quick [
+        GET: Needs(Operator, Write) => mesh::ca::configuration,
+        PUT: Needs(Operator, Write) => mesh::ca::configure
     ],
-    "/v1/connect/intentions/" Quick [
-        GET: Named(&[Intention], Read) => unsupported::intention,
-        PUT DELETE: Named(&[Intention], Write) => unsupported::intention
+    "/v1/connect/intentions" Long [
+        GET: Rows(Intention) => mesh::intention::list,
+        POST: Named(&[Intention], Write) => mesh::intention::create
     ],
-    "/v1/connect/intentions/check" Quick [
-        GET: Named(&[Service], Read) => unsupported::check_intention
+    "/v1/connect/intentions/" Long [
+        GET: Named(&[Intention], Read) => mesh::intention::by_id,
+        PUT DELETE: Named(&[Intention], Write) => mesh::intention::by_id
     ],
-    "/v1/connect/intentions/exact" Quick [
-        GET: Named(&[Intention], Read) => unsupported::intention,
-        PUT DELETE: Named(&[Intention], Write) => unsupported::intention
+    "/v1/connect/intentions/check" Quick [GET: Named(&[Service], Read) => mesh::intention::check],
+    "/v1/connect/intentions/exact" Long [
+        GET: Named(&[Intention], Read) => mesh::intention::exact,
+        PUT DELETE: Named(&[Intention], Write) => mesh::intention::exact
     ],
-    "/v1/connect/intentions/match" Quick [
-        GET: Named(&[Intention], Read) => unsupported::match_intentions
+    "/v1/connect/intentions/match" Long [
+        GET: Named(&[Intention], Read) => mesh::intention::matches
     ],
-    "/v1/config" Quick [PUT: Named(&[Service, Mesh], Write) => unsupported::config_entry],
-    "/v1/config/" Quick [
-        GET: Named(&[Service, Mesh], Read) => unsupported::config_entry,
-        DELETE: Named(&[Service, Mesh], Write) => unsupported::config_entry
+    "/v1/connect/traffic" Long [GET: Rows(Service) => mesh::traffic::list],
+    "/v1/config" Long [PUT: Named(&[Service, Mesh, Intention], Write) => mesh::config::put],
+    "/v1/config/" Long [
+        GET: Named(&[Service, Mesh], Read) => mesh::config::read,
+        DELETE: Named(&[Service, Mesh, Intention], Write) => mesh::config::delete
     ],
-    "/v1/discovery-chain/" Quick [GET POST: OfPath(Service, Read) => "discovery chains"],
-    "/v1/exported-services" Quick [GET: Needs(Mesh, Read) => "exported services"],
-    "/v1/imported-services" Quick [GET: Needs(Mesh, Read) => connect::imported_services],
+    "/v1/discovery-chain/" Long [GET POST: OfPath(Service, Read) => mesh::chain::read],
+    "/v1/exported-services" Quick [GET: Needs(Mesh, Read) => mesh::config::exported_services],
+    "/v1/imported-services" Quick [GET: Needs(Mesh, Read) => mesh::config::imported_services],
     "/v1/peering/token" Quick [POST: Needs(Peering, Write) => "peering"],
     "/v1/peering/establish" Quick [POST: Needs(Peering, Write) => "peering"],
     "/v1/peering/" Quick [
@@ -210,7 +212,9 @@ routes! {
         GET: Needs(Operator, Read) => "federation states"
     ],
     "/v1/internal/federation-state/" Quick [GET: Needs(Operator, Read) => "federation states"],
-    "/v1/internal/service-virtual-ip" Quick [PUT: Needs(Mesh, Write) => "virtual addresses"],
+    "/v1/internal/service-virtual-ip" Quick [
+        PUT: Needs(Mesh, Write) => mesh::config::assign_addresses
+    ],
     "/v1/internal/ui/nodes" Long [GET: Rows(Node) => internal::nodes],
     "/v1/internal/ui/node/" Quick [GET: Rows(Node) => internal::node],
     "/v1/internal/ui/services" Long [GET: Rows(Service) => internal::services],
@@ -219,10 +223,10 @@ routes! {
     ],
     "/v1/internal/ui/exported-services" Quick [GET: Rows(Service) => internal::exported_services],
     "/v1/internal/ui/gateway-services-nodes/" Quick [
-        GET: OfPath(Service, Read) => internal::of_gateway
+        GET: OfPath(Service, Read) => mesh::gateway::summary
     ],
     "/v1/internal/ui/gateway-intentions/" Quick [
-        GET: OfPath(Service, Read) => internal::of_gateway
+        GET: OfPath(Service, Read) => mesh::gateway::intentions
     ],
     "/v1/internal/ui/service-topology/" Long [
         GET: OfPath(Service, Read) => internal::service_topology
@@ -323,9 +327,13 @@ routes! {
     "/v1/agent/check/warn/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::warn],
     "/v1/agent/check/fail/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::fail],
     "/v1/agent/check/update/" Quick [PUT: Named(&[Service, Node], Write) => agent::local::update],
-    "/v1/agent/connect/authorize" Quick [POST: Named(&[Service], Write) => unsupported::authorize],
-    "/v1/agent/connect/ca/roots" Quick [GET: Open => agent::ca_roots],
-    "/v1/agent/connect/ca/leaf/" Quick [GET: OfPath(Service, Write) => "leaf certificates"],
+    "/v1/agent/connect/authorize" Quick [
+        POST: Named(&[Service], Write) => mesh::intention::authorize
+    ],
+    "/v1/agent/connect/updates" Quick [GET: Named(&[Service], Write) => mesh::proxy::updates],
+    "/v1/agent/connect/report" Quick [PUT: Named(&[Service], Write) => mesh::proxy::report],
+    "/v1/agent/connect/ca/roots" Quick [GET: Open => mesh::ca::agent_roots],
+    "/v1/agent/connect/ca/leaf/" Quick [GET: OfPath(Service, Write) => mesh::ca::leaf],
 }
 
 #[cfg(test)]

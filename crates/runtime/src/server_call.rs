@@ -2,16 +2,20 @@
 //! pool of the servers, uses a stored secret, makes a private key, or writes to a server's disk.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
 use tribune_gossip::KeyAction;
+use tribune_mesh::write::EntryWrite;
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::requests::Consistency;
-use tribune_state::Secret;
+use tribune_state::config_entry::EntryKey;
+use tribune_state::connect::Trust;
 use tribune_state::prepared_query::PreparedError;
 use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
+use tribune_state::{Index, Secret};
 
 use crate::tls::signatures::{Note, ServerKeys};
 
@@ -45,6 +49,9 @@ pub enum ServerCall {
     RemoveDatacenter(String),
     /// As `Execute`, with the instances in a fixed order, and with what they depend on.
     ExecuteForWatch(Box<Execute>, Consistency),
+    Mesh(Box<MeshCall>),
+    /// The same from a secondary datacenter. It is not passed on again.
+    MeshOfPrimary(Box<MeshCall>),
 }
 
 /// Variants are appended, never reordered.
@@ -64,6 +71,48 @@ pub enum CallOutcome {
     Report(DatacenterReport),
     Links(Vec<LinkTest>),
     ExecutedForWatch(Result<(Execution, Dependencies), PreparedError>),
+    Mesh(MeshOutcome),
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MeshCall {
+    /// It needs no token.
+    Status,
+    Write(EntryWrite),
+    CaConfig,
+    /// With the field `Config` as JSON.
+    SetCaConfig(Secret<String>),
+    SignLeaf(LeafRequest),
+    /// With the signing request of a secondary datacenter.
+    SignIntermediate(Vec<u8>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeafRequest {
+    pub service: String,
+    /// Only an ingress gateway may have any.
+    pub host_names: Vec<String>,
+    /// PKCS #10, which proves that the agent has the key.
+    pub signing_request: Vec<u8>,
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum MeshOutcome {
+    Status {
+        denies_by_default: bool,
+        /// After a rotation, an agent renews at a random moment within this time.
+        rotation_spread: Duration,
+    },
+    /// With the entries that have changed.
+    Written(Vec<EntryKey>),
+    /// A `cas` does not hold, or the server is signing as fast as it may.
+    NotNow,
+    /// The response of the API.
+    CaConfig(Secret<String>),
+    /// A certificate, with the roots and the index at its signing.
+    Signed { pem: String, trust: Trust, index: Index },
 }
 
 /// How a datacenter copies tokens and policies. Times are milliseconds since 1970, or 0.

@@ -3,10 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupCommand, RestoreScope};
+use crate::config_entry::EntryCommand;
 use crate::connect::ConnectCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
-    LEVEL_ACL, LEVEL_BACKUP, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_OPERATOR,
+    LEVEL_ACL, LEVEL_BACKUP, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR,
     LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level, known,
 };
 use crate::outcome::Refusal;
@@ -43,6 +44,8 @@ pub enum Command {
     Push(PushCommand),
     /// Stores or deletes a prepared query.
     Prepared(PreparedCommand),
+    /// Stores or deletes configuration entries.
+    Entries(Box<EntryCommand>),
 }
 
 crate::codec::compile_once!(Command);
@@ -73,6 +76,7 @@ fn level_of(command: &Command) -> Level {
         Command::Acl(_)
         | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
         Command::Backup(_) => LEVEL_BACKUP,
+        Command::Entries(_) | Command::Connect(ConnectCommand::Change(_)) => LEVEL_MESH,
         Command::History(HistoryCommand::PurgeDeleted { .. })
         | Command::Push(PushCommand::FinishIf { .. }) => LEVEL_SAFETY,
         Command::History(_) | Command::Push(_) => LEVEL_HISTORY,

@@ -83,4 +83,6 @@ pub enum Event {
     Rollout,
     /// A prepared query was stored or deleted.
     PreparedQueries,
+    /// A configuration entry was stored or deleted.
+    ConfigEntry(Box<crate::config_entry::EntryKey>),
 }

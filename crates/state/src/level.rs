@@ -43,8 +43,11 @@ pub const LEVEL_SAFETY: Level = Level(9);
 /// This level has prepared queries, and copies of the primary datacenter's tokens and policies.
 pub const LEVEL_QUERIES: Level = Level(10);
 
+/// This level has configuration entries, and certificates for services.
+pub const LEVEL_MESH: Level = Level(11);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_QUERIES;
+pub const LEVEL_MAX: Level = LEVEL_MESH;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -16,6 +16,7 @@ pub mod cache;
 pub mod catalog;
 pub mod codec;
 pub mod command;
+pub mod config_entry;
 pub mod connect;
 pub mod coordinate;
 pub mod deadlines;

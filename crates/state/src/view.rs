@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::acl::{self, Resource, Rights, RowFilter};
 use crate::codec::{self, Header, Record};
+use crate::config_entry::{self, gateways};
 use crate::feed::{self, FeedJournal};
 use crate::ids::{Index, LogIndex};
 use crate::outcome::Outcome;
@@ -53,7 +54,7 @@ impl View {
     }
 
     fn rows(&self, query: &Query, rights: &Rights, filter: &RowFilter<'_>) -> (Index, Body) {
-        let tables = &*self.tables;
+        let (tables, too_costly) = (&*self.tables, Body::Catalog(catalog::CatalogBody::TooCostly));
         match query {
             Query::Kv(query) => {
                 let (index, rows) = kv::answer(&tables.kv, query, filter);
@@ -65,7 +66,9 @@ impl View {
                 (index, Body::Session(rows))
             }
             Query::Catalog(query) => {
-                let index = catalog::indexes(&tables.catalog, query).answer;
+                let index = catalog::indexes(&tables.catalog, query)
+                    .answer
+                    .max(gateways::index(tables, query));
                 (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
             Query::Txn(query) => (Index(1), Body::Txn(self.txn(query, rights, filter))),
@@ -92,7 +95,6 @@ impl View {
                 (Index(1), Body::Bytes(txn::answer_bytes(&tables.kv, &ops)))
             }
             Query::List(query) => {
-                let too_costly = Body::Catalog(catalog::CatalogBody::TooCostly);
                 let body = listing::answer(tables, query, filter).map_or(too_costly, Body::List);
                 (query.source().index(tables), body)
             }
@@ -102,7 +104,7 @@ impl View {
             }
             Query::Feed(query) => match feed::answer(self, query, rights) {
                 Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
-                None => (self.index(), Body::Catalog(catalog::CatalogBody::TooCostly)),
+                None => (self.index(), too_costly),
             },
             Query::History(query) => (
                 self.index(),
@@ -116,6 +118,8 @@ impl View {
                 let rows = prepared_query::answer(&tables.prepared, read, rights, filter);
                 (tables.prepared.index, Body::Prepared(rows))
             }
+            Query::Entries(query) => config_entry::answer(tables, query, filter),
+            Query::Trust => (tables.connect.index, Body::Trust(self.trust())),
             Query::SignOnMethods => {
                 (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
             }
@@ -151,7 +155,8 @@ impl View {
         match query {
             Query::Kv(query) => query.topics(&self.tables.kv),
             Query::Session(query) => query.topics(&self.tables.sessions),
-            Query::Catalog(query) => query.topics(&self.tables.catalog),
+            Query::Catalog(query) => gateways::topics(&self.tables, query),
+            Query::Entries(_) => vec![Topic::ConfigEntries],
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
@@ -161,7 +166,7 @@ impl View {
             Query::Feed(query) => feed::topics(self, query),
             Query::ListIndex(source) => source.topics(),
             Query::Acl(_) | Query::SignOnMethods => vec![Topic::Acl],
-            Query::ConnectRoots => vec![Topic::ConnectRoots],
+            Query::Trust | Query::ConnectRoots => vec![Topic::ConnectRoots],
             Query::Coordinate(_) => vec![Topic::Coordinates],
             Query::Autopilot | Query::System | Query::FeatureGates => vec![Topic::System],
         }
@@ -171,7 +176,7 @@ impl View {
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else { return None };
         let ReadIndexes { answer, change } = catalog::indexes(&self.tables.catalog, query);
-        let index_min = self.tables.index_min();
+        let index_min = self.tables.index_min().max(gateways::index(&self.tables, query));
         Some(ReadIndexes { answer: answer.max(index_min), change: change.max(index_min) })
     }
 
@@ -200,7 +205,9 @@ impl View {
 
     /// Servers that do not know access control cannot restore the CA.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
-        !matches!(row, backup::Row::CaRoot(_)) || self.acl().is_initialized()
+        !matches!(row, backup::Row::CaRoot(_))
+            || self.acl().is_initialized()
+            || self.system().level >= crate::level::LEVEL_MESH
     }
 
     /// How scheduled backups go; none without them.
@@ -271,6 +278,23 @@ impl View {
     /// The certificate authority's roots.
     pub fn connect(&self) -> &connect::ConnectTables {
         &self.tables.connect
+    }
+
+    pub fn mesh_ca(&self) -> &connect::MeshCa {
+        &self.tables.mesh.ca
+    }
+
+    pub fn trust(&self) -> connect::Trust {
+        connect::Trust::of(&self.tables)
+    }
+
+    pub fn entries(&self) -> &config_entry::EntryTables {
+        &self.tables.mesh.entries
+    }
+
+    /// The number of sidecars, and of instances that join the mesh without one.
+    pub fn mesh_endpoint_count(&self) -> usize {
+        self.tables.catalog.by_connect.len()
     }
 
     /// The coordinates of nodes.

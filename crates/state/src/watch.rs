@@ -4,6 +4,7 @@
 //! A query's topics cover everything that can change its answer, so that no change is missed. They
 //! cover little else, so that a write wakes few queries.
 
+use crate::config_entry::kind;
 use crate::event::Event;
 use crate::ids::{Key, NodeName, ServiceName, SessionId};
 
@@ -48,6 +49,10 @@ pub enum Topic {
     Rollouts,
     /// The definitions of prepared queries.
     PreparedQueries,
+    /// The configuration entries.
+    ConfigEntries,
+    /// Those of gateways.
+    Gateways,
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -85,6 +90,12 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::JournalTurned => wake(Topic::FeedJournal),
         Event::Rollout => wake(Topic::Rollouts),
         Event::PreparedQueries => wake(Topic::PreparedQueries),
+        Event::ConfigEntry(key) => {
+            wake(Topic::ConfigEntries);
+            if kind::GATEWAYS.contains(&&*key.kind) {
+                wake(Topic::Gateways);
+            }
+        }
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
         Event::Reset | Event::Restored => {}

@@ -33,6 +33,7 @@ async fn step(server: &Server, overlap: Duration) -> Result<(), ClusterError> {
     let (roots, now_s) = (server.view().connect().roots().to_vec(), now_s());
     if let [oldest, successor, ..] = &roots[..]
         && now_s > made_at_s(successor.not_before_s).saturating_add_unsigned(overlap.as_secs())
+        && now_s > server.view().mesh_ca().earlier_leaves_end_s.min(oldest.not_after_s)
     {
         let retire = Command::Connect(ConnectCommand::Retire(oldest.id.clone()));
         server.propose(retire, Write::of_server()).await?;

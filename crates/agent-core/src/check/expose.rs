@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
+use tribune_api::proxy::ExposePath;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::check::probe::{GrpcProbe, HttpProbe, ProbeSpec};
@@ -78,6 +79,28 @@ pub(crate) fn via_listener(spec: &Arc<ProbeSpec>, listener: Option<&Listener>) -
         }
         _ => spec.clone(),
     }
+}
+
+/// What the proxy must open for a check; none if the check is not exposed.
+pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
+    let (listener, super::plan::Run::Probe(probe)) = (check.listener.as_ref()?, &check.plan.run)
+    else {
+        return None;
+    };
+    let (protocol, path) = match &*probe.spec {
+        ProbeSpec::Http(http) => {
+            let rest = http.url.split_once("://")?.1.split(['?', '#']).next()?;
+            ("http", rest.find('/').and_then(|from| rest.get(from..)).unwrap_or("/"))
+        }
+        _ => ("http2", "/grpc.health.v1.Health/Check"),
+    };
+    Some(ExposePath {
+        listener_port: listener.port.into(),
+        path: path.to_owned(),
+        local_path_port: probe.spec.port()?.into(),
+        protocol: protocol.to_owned(),
+        parsed_from_check: true,
+    })
 }
 
 /// A URL with another host and port.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_state::catalog::CheckStatus;
-use tribune_state::ids::CheckId;
+use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::check::history::{LastRun, RunState, is_failure};
 use crate::check::plan::{ProbePlan, Run};
@@ -67,6 +67,17 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
         Run::Ttl(_) | Run::Fixed => {}
     }
     renew(state, id);
+}
+
+/// Runs the failing TCP checks of a service at once.
+pub(crate) fn hurry(state: &mut State, service: &ServiceId) {
+    for id in state.checks.of_service(service) {
+        if state.checks.get(&id).is_some_and(|check| {
+            check.judged == CheckStatus::Critical && !check.persisted.definition.tcp.is_empty()
+        }) {
+            state.schedule.timers.set(Timer::Run(id), state.now);
+        }
+    }
 }
 
 /// A client has registered this check again: restart the timers of its removal and its TTL.

@@ -30,7 +30,7 @@ pub enum ParseError {
 const SHOWN_BYTES_MAX: usize = 512;
 
 /// A client's text, cut for an error.
-pub(crate) fn shown(text: &str) -> String {
+pub fn shown(text: &str) -> String {
     if text.len() <= SHOWN_BYTES_MAX {
         return text.to_owned();
     }

@@ -3,7 +3,7 @@
 //! Invariant: `parse(format(d)) == d` for every value, and errors have the texts of Go's `time`
 //! package, since clients match them.
 
-pub(crate) mod json;
+pub mod json;
 pub mod time;
 
 use std::fmt;

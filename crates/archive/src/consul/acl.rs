@@ -9,10 +9,9 @@ use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::json::decode_base64;
-use tribune_api::time::GoTime;
 use tribune_state::acl::{AclKind, AclRow};
 
-use super::msgpack::{Decoder, put, put_bytes};
+use super::msgpack::{Decoder, put, put_bytes, put_time, time};
 use super::rows::{decode, require};
 use crate::Row;
 use crate::error::invalid;
@@ -20,8 +19,6 @@ use crate::error::invalid;
 /// The index row that says that the first management token exists.
 pub(super) const BOOTSTRAP: &str = "acl-token-bootstrap";
 const TIMES: [&str; 2] = ["CreateTime", "ExpirationTime"];
-/// Go counts seconds from the year 1.
-const SECONDS_BEFORE_1970: u64 = 62_135_596_800;
 
 pub(super) fn code(kind: AclKind) -> u8 {
     match kind {
@@ -61,18 +58,6 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
     Ok(Some(Row::Acl(Arc::new(row))))
 }
 
-/// A version, seconds, nanoseconds and the zone.
-fn time(bytes: &[u8]) -> io::Result<GoTime> {
-    let Some((_, rest)) = bytes.split_first() else { return Ok(GoTime::default()) };
-    let parts =
-        rest.split_first_chunk().and_then(|(seconds, rest)| Some((*seconds, *rest.first_chunk()?)));
-    let (seconds, nanos) = parts.ok_or_else(|| invalid("a timestamp is too short"))?;
-    let (seconds, ms) = (u64::from_be_bytes(seconds), u32::from_be_bytes(nanos) / 1_000_000);
-    let unix_ms =
-        seconds.saturating_sub(SECONDS_BEFORE_1970).saturating_mul(1000).saturating_add(ms.into());
-    Ok(if seconds == 0 { GoTime::default() } else { GoTime::from_unix_ms(unix_ms) })
-}
-
 pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
     // Only JSON has this name in lower case. Within a string, its quotes would be escaped.
     let text = Value::from(row)
@@ -91,13 +76,7 @@ pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
                 out,
                 &from_value::<GoDuration>(value, Unknown::Ignore).map_err(invalid)?.0.into(),
             )?,
-            name if TIMES.contains(&name) => {
-                let unix_ms =
-                    text.parse::<GoTime>().map_err(invalid)?.unix_ms().unwrap_or_default();
-                let seconds = (unix_ms / 1000 + SECONDS_BEFORE_1970).to_be_bytes();
-                let nanos = ((unix_ms % 1000) as u32 * 1_000_000).to_be_bytes();
-                put_bytes(out, &[&[1], &seconds[..], &nanos, &[0xff, 0xff]].concat())?;
-            }
+            name if TIMES.contains(&name) => put_time(out, text)?,
             _ => put(out, &value)?,
         }
     }

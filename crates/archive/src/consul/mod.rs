@@ -4,6 +4,7 @@
 //! Source: archives of Consul 1.8.7 and 1.23, compared with the answers of their HTTP API.
 
 mod acl;
+mod mesh;
 pub(crate) mod msgpack;
 pub(crate) mod read;
 mod rows;
@@ -18,13 +19,16 @@ const SESSION: u8 = 3;
 const COORDINATES: u8 = 6;
 const PREPARED_QUERY: u8 = 7;
 const AUTOPILOT: u8 = 9;
+const INTENTION: u8 = 12;
+const CA_ROOT: u8 = 13;
+const CA_KEY: u8 = 14;
+const CA_CONFIG: u8 = 15;
 const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
+const SYSTEM_METADATA: u8 = 31;
 
 const NO_LEGACY: &str = "they are older than Consul 1.4";
-const NO_MESH: &str = "Tribune has no service mesh yet";
 const NO_PEERING: &str = "Tribune has no cluster peering";
-const OWN_CA: &str = "the cluster keeps its own CA";
 const INTERNAL: Option<(&str, &str)> = Some(("internal records", "only Consul needs them"));
 
 /// A number and a name. If a restore leaves such records out: what they are, and why.
@@ -40,20 +44,20 @@ const RECORD_TYPES: &[RecordType] = &[
     (PREPARED_QUERY, "PreparedQuery", None),
     (AUTOPILOT, "Autopilot", None),
     (11, "ACLBootstrap", INTERNAL),
-    (12, "Intention", Some(("intentions", NO_MESH))),
-    (13, "ConnectCA", Some(("CA records", OWN_CA))),
-    (14, "ConnectCAProviderState", Some(("CA records", OWN_CA))),
-    (15, "ConnectCAConfig", Some(("CA records", OWN_CA))),
+    (INTENTION, "Intention", None),
+    (CA_ROOT, "ConnectCA", None),
+    (CA_KEY, "ConnectCAProviderState", None),
+    (CA_CONFIG, "ConnectCAConfig", None),
     (INDEX, "Index", INTERNAL),
     (17, "ACLToken", None),
     (19, "ACLPolicy", None),
-    (CONFIG_ENTRY, "ConfigEntry", Some(("configuration entries", NO_MESH))),
+    (CONFIG_ENTRY, "ConfigEntry", None),
     (23, "ACLRole", None),
     (25, "ACLBindingRule", None),
     (27, "ACLAuthMethod", None),
     (29, "ChunkingState", INTERNAL),
     (30, "FederationState", INTERNAL),
-    (31, "SystemMetadata", INTERNAL),
+    (SYSTEM_METADATA, "SystemMetadata", INTERNAL),
     // The rows of services have their virtual addresses too.
     (32, "ServiceVirtualIP", INTERNAL),
     (33, "FreeVirtualIP", INTERNAL),

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 
 use rmp::{Marker, encode};
 use serde_json::{Map, Value};
+use tribune_api::time::GoTime;
 use tribune_state::backup::ROW_BYTES_MAX;
 
 use crate::error::invalid;
@@ -22,6 +23,8 @@ pub(crate) struct Decoder<'a> {
     /// What was read so far.
     pub bytes: usize,
     values: usize,
+    /// The names of the fields that hold a time.
+    pub times: &'static [&'static str],
 }
 
 /// A value, or the beginning of one with so many parts.
@@ -34,7 +37,7 @@ enum Head {
 
 impl<'a> Decoder<'a> {
     pub fn new(input: &'a mut dyn Read) -> Self {
-        Decoder { input, bytes: 0, values: 0 }
+        Decoder { input, bytes: 0, values: 0, times: &[] }
     }
 
     pub fn value(&mut self) -> io::Result<Value> {
@@ -62,7 +65,35 @@ impl<'a> Decoder<'a> {
         if depth > DEPTH_MAX {
             return Err(invalid(format!("values are nested deeper than {DEPTH_MAX} levels")));
         }
+        let head = self.head()?;
+        self.rest(head, depth)
+    }
+
+    /// A value that may be wrapped in a string.
+    pub fn embedded(&mut self) -> io::Result<Value> {
         match self.head()? {
+            Head::Bytes(bytes) => {
+                Decoder { times: self.times, ..Decoder::new(&mut &*bytes) }.value()
+            }
+            head => self.rest(head, 0),
+        }
+    }
+
+    fn field(&mut self, name: &str, depth: usize) -> io::Result<Value> {
+        if !self.times.contains(&name) || depth > DEPTH_MAX {
+            return self.nested(depth);
+        }
+        // Metadata may have such a name too. A time begins with its version.
+        match self.head()? {
+            Head::Bytes(bytes) if matches!(*bytes, [1 | 2, ..]) => {
+                Ok(time(&bytes)?.to_string().into())
+            }
+            head => self.rest(head, depth),
+        }
+    }
+
+    fn rest(&mut self, head: Head, depth: usize) -> io::Result<Value> {
+        match head {
             Head::Plain(value) => Ok(value),
             Head::Bytes(bytes) => Ok(String::from_utf8_lossy(&bytes).into()),
             Head::Array(items) => (0..items).map(|_| self.nested(depth + 1)).collect(),
@@ -74,7 +105,8 @@ impl<'a> Decoder<'a> {
                         Value::String(key) => key,
                         _ => number.to_string(),
                     };
-                    map.insert(key, self.nested(depth + 1)?);
+                    let value = self.field(&key, depth + 1)?;
+                    map.insert(key, value);
                 }
                 // Consul writes them in any order.
                 map.sort_keys();
@@ -182,4 +214,26 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
     encode::write_str_len(out, bytes.len().try_into().map_err(invalid)?)?;
     out.extend_from_slice(bytes);
     Ok(())
+}
+
+/// Go counts seconds from the year 1.
+const SECONDS_BEFORE_1970: u64 = 62_135_596_800;
+
+/// A version, seconds, nanoseconds and the zone.
+pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
+    let Some((_, rest)) = bytes.split_first() else { return Ok(GoTime::default()) };
+    let parts =
+        rest.split_first_chunk().and_then(|(seconds, rest)| Some((*seconds, *rest.first_chunk()?)));
+    let (seconds, nanos) = parts.ok_or_else(|| invalid("a timestamp is too short"))?;
+    let (seconds, ms) = (u64::from_be_bytes(seconds), u32::from_be_bytes(nanos) / 1_000_000);
+    let unix_ms =
+        seconds.saturating_sub(SECONDS_BEFORE_1970).saturating_mul(1000).saturating_add(ms.into());
+    Ok(if seconds == 0 { GoTime::default() } else { GoTime::from_unix_ms(unix_ms) })
+}
+
+pub(super) fn put_time(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
+    let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms().unwrap_or_default();
+    let seconds = (unix_ms / 1000 + SECONDS_BEFORE_1970).to_be_bytes();
+    let nanos = ((unix_ms % 1000) as u32 * 1_000_000).to_be_bytes();
+    put_bytes(out, &[&[1], &seconds[..], &nanos, &[0xff, 0xff]].concat())
 }

@@ -5,14 +5,13 @@
 use std::io::{self, BufRead};
 
 use serde_json::Value;
-use tribune_api::connect::ENTRY_KINDS;
 use tribune_state::Index;
 use tribune_state::acl::AclKind;
 
 use super::msgpack::Decoder;
 use super::{
-    AUTOPILOT, CONFIG_ENTRY, COORDINATES, INDEX, KEY, NO_LEGACY, NO_PEERING, PREPARED_QUERY,
-    RECORD_TYPES, REGISTER, SESSION, acl, rows,
+    AUTOPILOT, CA_CONFIG, CA_KEY, CA_ROOT, CONFIG_ENTRY, COORDINATES, INDEX, INTENTION, KEY,
+    NO_LEGACY, NO_PEERING, PREPARED_QUERY, RECORD_TYPES, REGISTER, SESSION, acl, rows,
 };
 use crate::error::invalid;
 use crate::{Contents, Row};
@@ -27,7 +26,7 @@ pub(crate) fn read(
 ) -> io::Result<()> {
     let header = Decoder::new(state).value().and_then(expect_map);
     header.map_err(|why| invalid(format!("the header of state.bin: {why}")))?;
-    let mut number = 0_u64;
+    let (mut number, mut mesh) = (0_u64, super::mesh::MeshRecords::default());
     while let &[code, ..] = state.fill_buf()? {
         state.consume(1);
         number += 1;
@@ -40,7 +39,13 @@ pub(crate) fn read(
         };
         let failed = |why| invalid(format!("record {number} of state.bin ({name}): {why}"));
         let mut decoder = Decoder::new(state);
-        for row in record(code, &mut decoder, contents).map_err(failed)? {
+        let rows = match code {
+            CONFIG_ENTRY | INTENTION | CA_ROOT | CA_KEY | CA_CONFIG => {
+                mesh.read(code, &mut decoder, contents)
+            }
+            _ => record(code, &mut decoder, contents),
+        };
+        for row in rows.map_err(failed)? {
             row.check().map_err(invalid).map_err(failed)?;
             contents.count_taken(&row);
             visit(row)?;
@@ -49,6 +54,11 @@ pub(crate) fn read(
         if let Some((what, why)) = left_out {
             contents.count_left_out(what, why);
         }
+    }
+    for row in mesh.finish(contents)? {
+        row.check().map_err(invalid)?;
+        contents.count_taken(&row);
+        visit(row)?;
     }
     Ok(())
 }
@@ -83,19 +93,9 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
         COORDINATES => rows::coordinates(decoder.value()?)?,
         PREPARED_QUERY => vec![rows::prepared_query(decoder.value()?)?],
         AUTOPILOT => vec![rows::autopilot(decoder.value()?)?],
-        CONFIG_ENTRY => config_entry(&decoder.bytes()?).map(|()| Vec::new())?,
+
         _ => decoder.value().map(|_| Vec::new())?,
     })
-}
-
-/// An entry is a string that holds two values: its kind and its content.
-fn config_entry(mut bytes: &[u8]) -> io::Result<()> {
-    let mut decoder = Decoder::new(&mut bytes);
-    let kind = String::from_utf8_lossy(&decoder.bytes()?).into_owned();
-    if !ENTRY_KINDS.contains(&kind.as_str()) {
-        return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
-    }
-    decoder.value().and_then(expect_map).map(drop)
 }
 
 fn expect_map(value: Value) -> io::Result<Value> {

@@ -36,11 +36,16 @@ pub fn convert(input: &mut (impl Read + Seek), meta: Meta, out: &mut dyn Write) 
 fn records(input: &mut dyn Read, index: u64, out: &mut dyn Write) -> io::Result<u64> {
     let (mut size, mut bytes, mut nodes) = (0, Vec::new(), BTreeMap::new());
     put(&mut bytes, &json!({ "LastIndex": index }))?;
+    let mut of_mesh = Vec::new();
     crate::read(input, &mut |row| {
         put_row(&mut bytes, &row, &mut nodes)?;
+        if matches!(row, Row::Entry(_) | Row::CaRoot(_) | Row::MeshCa(_)) {
+            of_mesh.push(row);
+        }
         size += bytes.len() as u64;
         out.write_all(bytes.drain(..).as_slice())
     })?;
+    super::mesh::write_last(&mut bytes, &of_mesh)?;
     for table in ["kvs", "nodes", "services", "checks", "sessions"] {
         bytes.push(INDEX);
         put(&mut bytes, &json!({ "Key": table, "Value": index }))?;
@@ -65,7 +70,8 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
-        Row::FeatureGates(_) | Row::CaRoot(_) | Row::History(_) => return Ok(()),
+        Row::Entry(row) => return super::mesh::write_entry(out, row),
+        Row::MeshCa(_) | Row::FeatureGates(_) | Row::CaRoot(_) | Row::History(_) => return Ok(()),
     };
     out.push(code);
     put(out, &record)

@@ -60,7 +60,7 @@ impl Copy {
     }
 }
 
-fn head_of<B>(request: &Request<B>) -> Request<()> {
+pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
     let mut head = Request::new(());
     *head.method_mut() = request.method().clone();
     *head.uri_mut() = request.uri().clone();

@@ -30,6 +30,7 @@ use super::client_io::{ClientIo, InterimAnswers};
 use super::http::Worker;
 use super::limits::{HEAD_BYTES_MAX, HEADER_LIST_BYTES_MAX, SILENCE_MAX};
 use super::room::Permit;
+use super::router::{Exchange, Session};
 use super::services::random;
 use super::tls::{self, ClientStream};
 use super::upstream::LocalExecutor;
@@ -38,6 +39,8 @@ use super::upstream::LocalExecutor;
 pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
+    /// None without a router.
+    pub session: Option<Rc<dyn Session>>,
     pub interim: Arc<InterimAnswers>,
     /// Counts the connection until its end.
     _permit: Permit,
@@ -70,6 +73,7 @@ struct ClientRequest {
 struct ClientBody {
     body: AnswerBody,
     request: ClientRequest,
+    _exchange: Option<Rc<dyn Exchange>>,
 }
 
 impl Clients {
@@ -94,9 +98,15 @@ impl Clients {
 }
 
 /// Serves a connection until its end.
-pub async fn serve(worker: Rc<Worker>, stream: ClientStream, address: SocketAddr, permit: Permit) {
+pub async fn serve(
+    worker: Rc<Worker>,
+    stream: ClientStream,
+    address: SocketAddr,
+    permit: Permit,
+    session: Option<Rc<dyn Session>>,
+) {
     let (has_tls, has_http2) = (matches!(stream, Either::Right(_)), tls::has_http2(&stream));
-    let client = Rc::new(Client::new(address, has_tls, permit));
+    let client = Rc::new(Client { session, ..Client::new(address, has_tls, permit) });
     let (stop, number) = (worker.shared.stop.clone(), worker.clients.add(client.clone()));
     let service = {
         let (worker, client) = (worker.clone(), client.clone());
@@ -138,13 +148,13 @@ async fn answer(
     };
     let open = ClientRequest::begin(client.clone(), permit);
     // In a box, since hyper makes room for this task before the limit applies.
-    let mut response = Box::pin(worker.answer(request, &client)).await;
+    let (mut response, exchange) = Box::pin(worker.answer(request, &client)).await;
     client.interim.end();
     if worker.shared.stop.is_cancelled() && !has_streams {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     open.set_unread();
-    Ok(response.map(|body| ClientBody { body, request: open }))
+    Ok(response.map(|body| ClientBody { body, request: open, _exchange: exchange }))
 }
 
 fn builder() -> auto::Builder<LocalExecutor> {
@@ -170,6 +180,7 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
         ended = &mut connection => ended,
+        () = client.revoked() => Ok(()),
         () = client.until_silent() => {
             end(connection.as_mut());
             timeout(END_TIME_MAX, connection).await.unwrap_or(Ok(()))
@@ -186,6 +197,7 @@ impl Client {
         Client {
             address,
             has_tls,
+            session: None,
             interim: Arc::default(),
             _permit: permit,
             last_request: Cell::new(0),
@@ -193,6 +205,14 @@ impl Client {
             last_at: Cell::new(Instant::now()),
             unread: RefCell::default(),
             gives_way: Notify::new(),
+        }
+    }
+
+    /// Ends when its router no longer allows it.
+    pub async fn revoked(&self) {
+        match &self.session {
+            Some(session) => session.revoked().await,
+            None => std::future::pending().await,
         }
     }
 

@@ -20,7 +20,10 @@ const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection")
 ///
 /// # Errors
 /// Why the request is refused.
-pub fn prepare_request(parts: &mut Parts, client: &ClientInfo) -> Result<bool, &'static str> {
+pub fn prepare_request(
+    parts: &mut Parts,
+    client: Option<&ClientInfo>,
+) -> Result<bool, &'static str> {
     if parts.headers.get_all(HOST).iter().nth(1).is_some() {
         return Err("the request has more than one Host header");
     }
@@ -59,7 +62,9 @@ pub fn prepare_request(parts: &mut Parts, client: &ClientInfo) -> Result<bool, &
         parts.headers.insert(UPGRADE, protocol);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    add_client(&mut parts.headers, client);
+    if let Some(client) = client {
+        add_client(&mut parts.headers, client);
+    }
     Ok(is_upgrade)
 }
 
@@ -147,7 +152,7 @@ mod tests {
             .fold(Request::get("/a?b"), |request, (name, value)| request.header(*name, *value));
         let (mut parts, ()) = request.body(()).unwrap().into_parts();
         let client = ClientInfo { address: [10, 0, 0, 9].into(), is_trusted, has_tls: false };
-        prepare_request(&mut parts, &client).map(|upgrades| (upgrades, parts.headers))
+        prepare_request(&mut parts, Some(&client)).map(|upgrades| (upgrades, parts.headers))
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Passes requests of HTTP/1.1 and HTTP/2 on to instances.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hyper::body::{Body as _, Incoming};
@@ -18,7 +19,7 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::attempt::Attempt;
+use super::attempt::{Attempt, head_of};
 use super::body::{AnswerBody, Lease};
 use super::client_io::InterimPath;
 use super::connection::{Client, Clients};
@@ -26,6 +27,7 @@ use super::forwarded::{ClientInfo, origin};
 use super::headers::{has_other_coding, prepare_answer, prepare_request};
 use super::hops::answer_as_last;
 use super::refusal::Refusal;
+use super::router::{Backend, Exchange, requests};
 use super::rules::Rules;
 use super::services::{self, Service, random};
 use super::upload::RequestBody;
@@ -41,6 +43,8 @@ pub(super) struct Worker {
     pub connections: TaskTracker,
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
     current: RefCell<Rc<Current>>,
+    /// For the backends of a router, by their addresses in memory.
+    routed: RefCell<BTreeMap<usize, Routed>>,
 }
 
 /// The rules in force, and this thread's connections for them.
@@ -49,13 +53,19 @@ struct Current {
     upstreams: Rc<Upstreams>,
 }
 
+type Routed = (Weak<Backend>, Rc<Current>);
+
 /// Where a request goes.
-struct Route {
-    service: Arc<Service>,
+#[derive(Clone)]
+pub(super) struct Route {
+    pub service: Arc<Service>,
     /// Requests with the same one go to the same instance.
-    key: u64,
+    pub key: u64,
     /// Set if the client wants another protocol.
-    upgrade: Option<OnUpgrade>,
+    pub upgrade: Option<OnUpgrade>,
+    /// None without a router.
+    pub exchange: Option<Rc<dyn Exchange>>,
+    pub rewrites_host: bool,
 }
 
 impl Current {
@@ -70,7 +80,7 @@ impl Worker {
         let mut changes = shared.rules.subscribe();
         let current = RefCell::new(Current::new(changes.borrow_and_update().clone()));
         let (clients, changes) = (Clients::default(), RefCell::new(changes));
-        Worker { shared, clients, connections, changes, current }
+        Worker { shared, clients, connections, changes, current, routed: RefCell::default() }
     }
 
     fn current(&self) -> Rc<Current> {
@@ -81,6 +91,11 @@ impl Worker {
         self.current.borrow().clone()
     }
 
+    fn of_backend(&self, backend: &Arc<Backend>) -> Rc<Current> {
+        let new = || (Arc::downgrade(backend), Current::new(backend.rules.clone()));
+        self.routed.borrow_mut().entry(Arc::as_ptr(backend).addr()).or_insert_with(new).1.clone()
+    }
+
     /// Closes the idle connections to instances that are gone, and forgets unused services.
     pub async fn close_unused(self: Rc<Self>) {
         loop {
@@ -88,6 +103,10 @@ impl Worker {
             let current = self.current();
             current.rules.services.forget_unused();
             current.upstreams.retain(&current.rules.services.addresses());
+            self.routed.borrow_mut().retain(|_, (backend, current)| {
+                current.upstreams.retain(&current.rules.services.addresses());
+                backend.strong_count() > 0
+            });
         }
     }
 
@@ -104,13 +123,15 @@ impl Worker {
         &self,
         request: Request<Incoming>,
         client: &Rc<Client>,
-    ) -> Response<AnswerBody> {
+    ) -> (Response<AnswerBody>, Option<Rc<dyn Exchange>>) {
         let (parts, body) = request.into_parts();
         let has_streams = parts.version == Version::HTTP_2;
         let body = RequestBody::new(body);
-        match self.forward(parts, body.clone(), client).await {
+        let (mut exchange, mut problem) = (None, String::new());
+        let mut answer = match self.forward(parts, body.clone(), client, &mut exchange).await {
             Ok(answer) => answer,
             Err(refusal) => {
+                problem.clone_from(&refusal.text);
                 let mut answer = refusal.into_response();
                 if !has_streams && !body.is_complete() {
                     // The client may wait for `100 Continue`, and never send the rest.
@@ -118,7 +139,11 @@ impl Worker {
                 }
                 answer
             }
+        };
+        if let Some(exchange) = &exchange {
+            exchange.answer(answer.status(), answer.headers_mut(), &problem);
         }
+        (answer, exchange)
     }
 
     async fn forward(
@@ -126,17 +151,29 @@ impl Worker {
         mut parts: Parts,
         body: RequestBody,
         client: &Rc<Client>,
+        exchange: &mut Option<Rc<dyn Exchange>>,
     ) -> Result<Response<AnswerBody>, Refusal> {
-        if let Some(answer) = answer_as_last(&mut parts) {
+        if client.session.is_none()
+            && let Some(answer) = answer_as_last(&mut parts)
+        {
             return Ok(answer);
         }
-        let current = self.current();
         let interim = match parts.version {
             Version::HTTP_11 => Some(InterimPath::new(client.interim.clone()).await),
             // Older clients take the first answer for the last.
             _ => None,
         };
-        let route = prepare(&current.rules, &mut parts, client)?;
+        let (route, current) = match client.session.clone() {
+            Some(session) => {
+                let (backend, route) = requests::prepare(session, &mut parts, client)?;
+                (route, self.of_backend(&backend))
+            }
+            None => {
+                let current = self.current();
+                (prepare(&current.rules, &mut parts, client)?, current)
+            }
+        };
+        exchange.clone_from(&route.exchange);
         route.service.retries.earn();
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
             let invalid =
@@ -152,7 +189,32 @@ impl Worker {
             };
         }
         let request = Request::from_parts(parts, body);
+        if exchange.as_ref().is_some_and(|it| it.may_retry()) {
+            return Box::pin(self.exchange_with_retries(&current, route, request, client)).await;
+        }
         self.exchange(&current, route, request, (client, interim)).await
+    }
+
+    /// Sends a request again while its router asks for that, and its body is at hand.
+    async fn exchange_with_retries(
+        &self,
+        current: &Current,
+        route: Route,
+        mut request: Request<RequestBody>,
+        client: &Rc<Client>,
+    ) -> Result<Response<AnswerBody>, Refusal> {
+        let mut count = 0;
+        loop {
+            let (head, body) = (head_of(&request), request.body().clone());
+            let result = self.exchange(current, route.clone(), request, (client, None)).await;
+            let is_wanted = route.exchange.as_ref().is_some_and(|it| match &result {
+                Ok(answer) => it.retries(answer.status(), answer.headers(), count),
+                Err(refusal) => it.retries(refusal.status, &HeaderMap::new(), count),
+            });
+            let may_repeat = is_wanted && body.is_complete() && route.service.retries.spend();
+            let Some(body) = may_repeat.then(|| body.again()).flatten() else { return result };
+            (request, count) = (head.map(|()| body), count + 1);
+        }
     }
 
     /// Sends a request to one instance after the other, until there is an answer.
@@ -163,7 +225,7 @@ impl Worker {
         mut request: Request<RequestBody>,
         (client, interim): (&Rc<Client>, Option<InterimPath>),
     ) -> Result<Response<AnswerBody>, Refusal> {
-        let Route { service, key, upgrade } = route;
+        let Route { service, key, upgrade, exchange, rewrites_host } = route;
         let Current { rules, upstreams } = current;
         let (mut tried, mut last) = (Vec::new(), None::<(Refusal, bool)>);
         loop {
@@ -177,6 +239,9 @@ impl Worker {
             let (open, body) = (target.begin(), request.body().clone());
             let (address, times) = (&*target.instance.address, rules.settings.times());
             let attempt = Attempt { upstreams, address, times, interim: interim.as_ref() };
+            if rewrites_host {
+                requests::rewrite_host(&mut request, address);
+            }
             let failed = match attempt.send(request).await {
                 Ok((answer, connection)) => {
                     let result = match answer.status().as_u16() {
@@ -186,7 +251,7 @@ impl Worker {
                     learn(&service.name, (target, now), result, answer.status().as_str());
                     let upgrade = upgrade.map(|upgrade| (upgrade, client.clone()));
                     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-                        return self.switch(answer, upgrade, target, open);
+                        return self.switch(answer, upgrade, target, (open, exchange));
                     }
                     let (upstreams, address) = (upstreams.clone(), address.to_owned());
                     let refused = (!answer.status().is_success()).then_some(body);
@@ -218,7 +283,7 @@ impl Worker {
         mut answer: Response<Incoming>,
         upgrade: Option<(OnUpgrade, Rc<Client>)>,
         target: &Target,
-        open: OpenRequest,
+        open: (OpenRequest, Option<Rc<dyn Exchange>>),
     ) -> Result<Response<AnswerBody>, Refusal> {
         let Some((of_client, client)) = upgrade else {
             let text = format!("{}: it switched protocols without being asked", target.instance.id);
@@ -226,12 +291,16 @@ impl Worker {
         };
         let of_instance = hyper::upgrade::on(&mut answer);
         self.connections.spawn_local(async move {
+            let revoked = client.revoked();
             if let (Ok(client), Ok(instance)) = (of_client.await, of_instance.await) {
                 let (mut client, mut instance) = (TokioIo::new(client), TokioIo::new(instance));
                 // Either side may end the connection at any time.
-                let _ = tokio::io::copy_bidirectional(&mut client, &mut instance).await;
+                tokio::select! {
+                    _ = tokio::io::copy_bidirectional(&mut client, &mut instance) => {}
+                    () = revoked => {}
+                }
             }
-            drop((open, client));
+            drop(open);
         });
         Ok(answer.map(|_| AnswerBody::default()))
     }
@@ -243,13 +312,7 @@ fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, R
     let address = client.address.ip().to_canonical();
     let info =
         ClientInfo { address, is_trusted: settings.trusts(address), has_tls: client.has_tls };
-    let upgrades = prepare_request(parts, &info)
-        .map_err(|reason| Refusal::new(StatusCode::BAD_REQUEST, reason))?;
-    let upgrade = upgrades.then(|| {
-        let mut request = Request::new(());
-        *request.extensions_mut() = std::mem::take(&mut parts.extensions);
-        hyper::upgrade::on(request)
-    });
+    let upgrade = prepare_head(parts, Some(&info))?;
     let header = |name: &str| parts.headers.get(name)?.to_str().ok().map(str::to_owned);
     let key = match settings.policy {
         Policy::Hash => {
@@ -276,13 +339,27 @@ fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, R
     if version == Version::HTTP_2 && is_grpc(&parts.headers) {
         prepare_http2(parts, rules.instance_tls.is_some())?;
     }
-    Ok(Route { service, key, upgrade })
+    Ok(Route { service, key, upgrade, exchange: None, rewrites_host: false })
+}
+
+/// Cleans the head of a request. Returns its upgrade, if the client wants another protocol.
+pub(super) fn prepare_head(
+    parts: &mut Parts,
+    client: Option<&ClientInfo>,
+) -> Result<Option<OnUpgrade>, Refusal> {
+    let upgrades = prepare_request(parts, client)
+        .map_err(|reason| Refusal::new(StatusCode::BAD_REQUEST, reason))?;
+    Ok(upgrades.then(|| {
+        let mut request = Request::new(());
+        *request.extensions_mut() = std::mem::take(&mut parts.extensions);
+        hyper::upgrade::on(request)
+    }))
 }
 
 /// Names the scheme and the host as HTTP/2 does.
 ///
 /// Source: RFC 9113, section 8.3.1.
-fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
+pub(super) fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
     let host = parts.headers.remove(HOST);
     let uri = Uri::builder()
         .scheme(if has_tls { "https" } else { "http" })
@@ -295,7 +372,7 @@ fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
 }
 
 /// True for gRPC, which needs HTTP/2. gRPC-Web is made for HTTP/1.1.
-fn is_grpc(headers: &HeaderMap) -> bool {
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let (kind, rest) = kind.split_at_checked(GRPC.len()).unwrap_or_default();
     kind.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))

@@ -17,6 +17,7 @@ mod instance_io;
 mod limits;
 mod refusal;
 mod room;
+pub mod router;
 mod rules;
 mod services;
 mod tcp;
@@ -43,9 +44,10 @@ use tribune_api::balancing::BalancedService;
 
 use self::http::Worker;
 use self::limits::limit_silence;
+pub use self::refusal::Refusal;
 use self::room::{Permit, Room};
 pub use self::rules::Rules;
-pub use self::services::Instances;
+pub use self::services::{Instances, random};
 pub use self::tls::TlsConfigs;
 use crate::settings::Protocol;
 
@@ -97,6 +99,11 @@ impl Proxy {
     pub fn change(&self, rules: Rules) {
         rules.inherit(&self.shared.rules());
         self.shared.rules.send_replace(Arc::new(rules));
+    }
+
+    /// Closes its port, without waiting for its requests.
+    pub fn stop_accepting(&self) {
+        self.shared.stop.cancel();
     }
 
     /// The address that it listens on.
@@ -182,6 +189,15 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
     limit_silence(&stream);
     let (worker, rules) = (worker.clone(), worker.shared.rules());
     worker.connections.clone().spawn_local(async move {
+        if let Some(router) = rules.router.clone() {
+            return match Box::pin(router::admit(router, stream, client)).await {
+                Some((stream, session)) if session.is_http() => {
+                    connection::serve(worker, stream, client, permit, Some(session)).await
+                }
+                Some((stream, session)) => router::serve_tcp(session, stream, client).await,
+                None => {}
+            };
+        }
         let stream = match &rules.tls {
             None => Either::Left(stream),
             Some(tls) => match tls::accept(tls, stream).await {
@@ -195,7 +211,7 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
             Protocol::Http => {
                 // Each request reads them again.
                 drop(rules);
-                connection::serve(worker, stream, client, permit).await;
+                connection::serve(worker, stream, client, permit, None).await;
             }
             Protocol::Tcp => {
                 tcp::serve(rules, stream, client).await;

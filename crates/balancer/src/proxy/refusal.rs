@@ -10,8 +10,8 @@ use crate::settings::LoadBalancer;
 /// Why a request has no answer of an instance.
 #[derive(Debug)]
 pub struct Refusal {
-    status: StatusCode,
-    text: String,
+    pub status: StatusCode,
+    pub(super) text: String,
 }
 
 impl Refusal {
@@ -45,7 +45,7 @@ impl Refusal {
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 
-    pub fn into_response(self) -> Response<AnswerBody> {
+    pub(super) fn into_response(self) -> Response<AnswerBody> {
         let mut response = Response::new(AnswerBody::text(self.text + "\n"));
         *response.status_mut() = self.status;
         let kind = HeaderValue::from_static("text/plain; charset=utf-8");

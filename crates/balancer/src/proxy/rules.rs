@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use super::refusal::Refusal;
+use super::router::Router;
 use super::services::{Instances, Service, Services};
 use super::tls::{self, InstanceTls, TlsConfigs};
 use crate::route::{BY_HOST, service_of};
@@ -23,6 +24,8 @@ pub struct Rules {
     /// None if clients connect without TLS.
     pub(super) tls: Option<TlsAcceptor>,
     pub(super) instance_tls: Option<InstanceTls>,
+    /// With one, it decides in place of all the above.
+    pub(super) router: Option<Arc<dyn Router>>,
 }
 
 impl Rules {
@@ -53,8 +56,21 @@ impl Rules {
             instance_tls: instance_tls.transpose()?,
             settings,
             services,
+            router: None,
         };
         Ok((rules, followed))
+    }
+
+    /// For a balancer that a router directs.
+    pub fn of_router(router: Arc<dyn Router>) -> Rules {
+        let (services, _) = Services::new(Default::default(), false);
+        Rules {
+            settings: LoadBalancer::default(),
+            services,
+            tls: None,
+            instance_tls: None,
+            router: Some(router),
+        }
     }
 
     /// Begins with the instances of the rules before, until the catalog was read. That may take

@@ -40,7 +40,7 @@ pub(super) struct Service {
     pub name: String,
     pub retries: RetryBudget,
     pub via: OwnVia,
-    selection: watch::Sender<Arc<Selection>>,
+    pub selection: watch::Sender<Arc<Selection>>,
     used_at_ms: AtomicU64,
     made_at_ms: u64,
 }
@@ -276,7 +276,7 @@ const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
 const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A random number, different on each thread.
-pub(super) fn random() -> u64 {
+pub fn random() -> u64 {
     thread_local!(static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(())));
     STATE.set(hash_of(&[], STATE.get()));
     STATE.get()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::io::copy_bidirectional;
 
+use super::refusal::Refusal;
 use super::rules::Rules;
 use super::tls::{ClientStream, InstanceStream};
 use super::{services, upstream};
@@ -16,24 +17,32 @@ pub(super) async fn serve(rules: Arc<Rules>, mut client: ClientStream, address: 
     let connected = connect(&rules, address.ip()).await;
     // As long as somebody has them, their services are followed.
     drop(rules);
-    if let Some((mut instance, _open)) = connected {
+    if let Ok((mut instance, _open)) = connected {
         // Either side may end the connection at any time.
         let _ = copy_bidirectional(&mut client, &mut instance).await;
     }
 }
 
 /// Connects to an instance for a client. If one cannot be reached, others are tried.
-async fn connect(rules: &Rules, client: IpAddr) -> Option<(InstanceStream, OpenRequest)> {
+pub(super) async fn connect(
+    rules: &Rules,
+    client: IpAddr,
+) -> Result<(InstanceStream, OpenRequest), String> {
     let settings = &rules.settings;
     let key = settings.hash_on.hash(client, |_| None);
-    let service = rules.services.get(&settings.service)?;
-    let mut tried = Vec::new();
+    let service = rules.services.get(&settings.service).ok_or("the service is not followed")?;
+    let (mut tried, mut why) = (Vec::new(), None);
     for attempt in 0..=settings.retries {
         let selection = service.selection().await;
         let random = services::random();
         let now = services::now();
         let request = Request { now, random, key, tried: &tried };
-        let Some(target) = selection.select(&request) else { break };
+        let Some(target) = selection.select(&request) else {
+            why.get_or_insert_with(|| {
+                Refusal::no_instance(settings, &service.name, &selection).text
+            });
+            break;
+        };
         let open = target.begin();
         let (tls, time_max) = (rules.instance_tls.as_ref(), settings.connect_timeout.to_std());
         match upstream::connect(&target.instance.address, tls, false, time_max).await {
@@ -41,7 +50,7 @@ async fn connect(rules: &Rules, client: IpAddr) -> Option<(InstanceStream, OpenR
                 let connected_at = services::now();
                 target.add_latency(connected_at.saturating_sub(now), connected_at);
                 target.learn(RequestResult::Good, connected_at);
-                return Some((instance, open));
+                return Ok((instance, open));
             }
             Err(error) => {
                 let (instance, reason) = (&*target.instance.id, error.reason);
@@ -51,10 +60,11 @@ async fn connect(rules: &Rules, client: IpAddr) -> Option<(InstanceStream, OpenR
                     target.learn(RequestResult::Unreachable, services::now());
                 }
                 tried.push(target.instance.id.clone());
+                why = Some(format!("{instance}: {reason}"));
             }
         }
     }
     let service = &*settings.service;
     tracing::debug!(service, "no instance accepts a connection");
-    None
+    Err(why.unwrap_or_default())
 }

@@ -111,7 +111,7 @@ fn name_of(host: &str) -> io::Result<ServerName<'static>> {
 }
 
 /// How long a client may take for the handshake.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The protocols above TLS. Source: RFC 7301 and RFC 9113.
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP2: &[u8] = b"h2";

@@ -103,7 +103,13 @@ impl Reader<'_> {
             KeyType::Objects => complaints
                 .objects(path, value)?
                 .iter()
-                .map(|(_, object)| object.to_json())
+                .map(|(_, object)| {
+                    if path.starts_with("config_entries") {
+                        object.to_json_with_blocks()
+                    } else {
+                        object.to_json()
+                    }
+                })
                 .collect(),
             KeyType::Services => {
                 let objects = complaints.objects(path, value)?.into_iter();

@@ -148,6 +148,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "auto_config.authorization.static.clock_skew_leeway" Duration "0s"
         : "tolerance for clock skew";
     connect_enabled "connect.enabled" Bool "true" : "certificates and intentions of the mesh";
+    runs_sidecars "connect.run_sidecars" Bool "false"
+        : "the agent runs the sidecar proxies of its services";
     "connect.ca_provider" Text "consul" one_of("consul, vault, aws-pca")
         : "who signs certificates: consul, vault or aws-pca";
     "connect.ca_config" Object "" used : "settings of the CA";
@@ -157,10 +159,11 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "peering.enabled" Bool "true" : "peering with other clusters";
     "peering.test_allow_peer_registrations" Bool "false"
         : "for tests: accept registrations of peers";
-    "default_intention_policy" Text "" one_of("allow, deny") idle("the mesh does not exist yet")
+    default_intention_policy "default_intention_policy" Text "" one_of("allow, deny")
         : "the policy without a matching intention: allow or deny";
-    "enable_central_service_config" Bool "true"
+    has_central_service_config "enable_central_service_config" Bool "true"
         : "services take defaults from configuration entries";
-    "config_entries.bootstrap" Objects "" reload : "configuration entries written at first start";
+    "config_entries.bootstrap" Objects "" used reload
+        : "configuration entries that a new leader writes if they are missing";
     "xds.update_max_per_second" Float "250" reload : "updates to proxies per second";
 }

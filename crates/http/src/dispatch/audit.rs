@@ -47,7 +47,11 @@ const PARAMETERS: [&str; 20] = [
     "save",
 ];
 /// Reads of these return secrets, so they always get a line.
-const SECRET_READS: [&str; 2] = ["/v1/snapshot", "/v1/operator/keyring"];
+const SECRET_READS: [&str; 3] =
+    ["/v1/snapshot", "/v1/operator/keyring", "/v1/connect/ca/configuration"];
+/// Proxies send these all the time, and they change no data. They count as reads.
+const OF_PROXIES: [&str; 3] =
+    ["/v1/agent/connect/authorize", "/v1/agent/connect/report", "/v1/discovery-chain/"];
 
 /// A request under way. Dropping it writes its line, if it needs one.
 pub(crate) struct AuditedRequest {
@@ -70,7 +74,8 @@ impl AuditedRequest {
     /// If the request needs a line, and the log is enforced and cannot be written.
     pub async fn begin(api: &Arc<Api>, route: &Route, call: &mut Call) -> Result<Self, HttpError> {
         let log = &api.security.audit;
-        let is_read = matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let is_read = matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS)
+            || OF_PROXIES.contains(&route.pattern);
         let needs_line = !is_read || log.has_reads || SECRET_READS.contains(&route.pattern);
         if needs_line && log.refuses() {
             let text = "the audit log of this agent cannot be written: check its disk";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
-use tribune_state::catalog::{Catalog, CheckRow};
+use tribune_state::catalog::{Catalog, CheckRow, ServiceRead};
 use tribune_state::filter::{CHECK, INSTANCE};
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{NodeName, ServiceName};
@@ -30,12 +30,7 @@ pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, HttpError> {
-    let mut wanted = service_read(call, connect)?;
-    wanted.passing = match call.params.find("passing") {
-        None => false,
-        Some("") => true,
-        Some(text) => parse_bool(text).ok_or_else(|| HttpError::bad(messages::INVALID_PASSING))?,
-    };
+    let wanted = wanted(call, connect)?;
     if !call.params.get("sg").is_empty() {
         return Err(HttpError::internal(messages::SAMENESS_GROUPS_ENTERPRISE));
     }
@@ -48,10 +43,21 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
     read.from_agent_view().list(HEALTH_VIEW, Piece::Health).await
 }
 
-/// The ingress gateways of a service: none, because gateways do not exist yet.
+fn wanted(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
+    let mut wanted = service_read(call, connect)?;
+    wanted.passing = match call.params.find("passing") {
+        None => false,
+        Some("") => true,
+        Some(text) => parse_bool(text).ok_or_else(|| HttpError::bad(messages::INVALID_PASSING))?,
+    };
+    Ok(wanted)
+}
+
+/// The ingress gateways of a service.
 pub async fn ingress(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    call.rest_or(messages::MISSING_SERVICE_NAME)?;
-    Read::begin(&api, &call, query::nothing(), INSTANCES)?.list(HEALTH_VIEW, Piece::Health).await
+    Read::begin(&api, &call, query::ingress(wanted(&call, false)?), INSTANCES)?
+        .list(HEALTH_VIEW, Piece::Health)
+        .await
 }
 
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -1,6 +1,6 @@
 //! `/v1/internal/ui/`: summaries of the catalog for Consul's UI.
-//! Invariant: reads of gateways, peers and the mesh are empty, because these do not exist yet. If
-//! Consul's answer would not be empty, they return 501.
+//! Invariant: reads of peers and of the topology are empty. If Consul's answer would not be, they
+//! return 501.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,7 +83,7 @@ const MODE_TRANSPARENT: &str = "transparent";
 /// A summary of each service, by name. It includes the checks of the service's proxies.
 ///
 /// Source: transcripts/internal/ui.txt.
-fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
+pub(crate) fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
     let mut services: BTreeMap<&str, Vec<&Instance>> = BTreeMap::new();
     let mut proxies = services.clone();
     for instance in found {
@@ -189,17 +189,7 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
     if call.params.get("peer").is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_PEER).with_meta());
     }
-    nothing(&api, &call).await
-}
-
-/// The services of a gateway: none, because there are no gateways.
-pub async fn of_gateway(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    call.rest_or(messages::MISSING_GATEWAY_NAME)?;
-    nothing(&api, &call).await
-}
-
-async fn nothing(api: &Arc<Api>, call: &Call) -> Result<Reply, HttpError> {
-    let read = Read::begin(api, call, query::nothing(), INSTANCES)?.without_mode();
+    let read = Read::begin(&api, &call, query::nothing(), INSTANCES)?.without_mode();
     read.list(VIEW, Piece::Service).await
 }
 

@@ -3,7 +3,6 @@
 pub mod acl;
 pub mod agent;
 pub mod catalog;
-pub mod connect;
 pub mod convert;
 pub mod coordinate;
 pub mod event;
@@ -12,6 +11,7 @@ pub mod health;
 pub mod internal;
 pub mod kv;
 pub mod list;
+pub mod mesh;
 pub mod node;
 pub mod operator;
 pub mod prepared_query;

@@ -94,6 +94,7 @@ fn frees_space(command: &Command) -> bool {
         }
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
+        Command::Entries(command) => command.put.is_empty(),
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }
 }

@@ -18,6 +18,7 @@ mod relay;
 mod restore;
 pub(crate) mod session_ttl;
 pub(crate) mod tombstones;
+mod traffic;
 pub(crate) mod writes;
 
 use std::collections::BTreeSet;
@@ -190,6 +191,7 @@ pub(crate) struct LeaderState {
     pub registered_through: u64,
     pub acl: acl::AclTasks,
     pub relays: relay::Relays,
+    pub traffic: traffic::Traffic,
     pub pushes: pushes::Pushes,
     restore: RestoreWatch,
     deleted_keys: disk_space::DeletedKeys,

@@ -160,6 +160,11 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> Option<Signa
             state.acl.keep_tokens(node, tokens);
             SignalOutcome::Done
         }
+        Signal::ReportTraffic(service, sources) => {
+            state.traffic.add(replica.clock.now(), service, sources);
+            SignalOutcome::Done
+        }
+        Signal::Traffic => SignalOutcome::Traffic(state.traffic.list(replica.clock.now())),
         Signal::Tokens => SignalOutcome::Tokens(state.acl.tokens()),
         Signal::Election => {
             let (now, succession) = (replica.clock.now(), &replica.leadership.succession);

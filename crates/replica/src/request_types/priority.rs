@@ -55,6 +55,8 @@ impl Priority {
             | Signal::Usage(_)
             | Signal::Reports { .. }
             | Signal::Failures
+            | Signal::Traffic
+            | Signal::ReportTraffic(..)
             | Signal::Tokens => Priority::List,
             Signal::Coordinate(_) | Signal::Report(_) | Signal::ReportTokens(..) => Priority::Write,
             Signal::Members { .. } | Signal::Relay(_) | Signal::Election => Priority::Read,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tribune_state::acl::{Need, Resource, UsageReport};
+use tribune_state::connect::Calls;
 use tribune_state::coordinate::CoordinateRow;
 use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::system::ServerRow;
@@ -48,6 +49,10 @@ pub enum Signal {
     ReportTokens(NodeName, Vec<u64>),
     /// Return them for all agents.
     Tokens,
+    /// The calls that a proxy of this service has got since its last report, by source.
+    ReportTraffic(String, Vec<(String, Calls)>),
+    /// Asks who calls whom.
+    Traffic,
 }
 
 impl Signal {
@@ -55,7 +60,8 @@ impl Signal {
     pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Option<Need<'a>> {
         Some(match self {
             // Its answer is filtered.
-            Signal::Failures => return None,
+            Signal::Failures | Signal::Traffic => return None,
+            Signal::ReportTraffic(service, _) => Resource::Service.write(service),
             Signal::ReportTokens(node, _) => Resource::Node.write(node),
             Signal::Tokens => Resource::Acl.write(""),
             Signal::SessionRenew(_) => Resource::Session.write(node_of_session),
@@ -90,6 +96,8 @@ pub enum SignalOutcome {
     /// With the node after which there are more.
     Reports(Vec<HeldReport>, Option<NodeName>),
     Tokens(Vec<u64>),
+    /// Each destination and source, with the calls of the last minute.
+    Traffic(Vec<(String, String, Calls)>),
 }
 
 /// How the leader came to lead.

@@ -23,7 +23,7 @@ use crate::export::Export;
 use crate::feed::Feeds;
 use crate::login::{Login, LoginOutcome};
 use crate::rpc::agent_message::{self, AgentWork, ExportStep, Reply};
-use crate::server_call::{CallOutcome, ServerCall};
+use crate::server_call::{CallOutcome, MeshCall, ServerCall};
 use crate::shared::SharedAnswer;
 
 /// How long the error of a request waits for its cause.
@@ -195,6 +195,11 @@ impl Cluster for ClientAgent {
                 | ServerCall::Execute(_, Consistency::Stale)
                 | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
                 ServerCall::SendEvent { .. } | ServerCall::RemoveDatacenter(_) => RequestKind::Once,
+                ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
+                    MeshCall::Status => RequestKind::Stale,
+                    MeshCall::Write(_) | MeshCall::SetCaConfig(_) => RequestKind::Once,
+                    _ => RequestKind::Read,
+                },
                 _ => RequestKind::Read,
             };
             self.link.check_rate(call != ServerCall::Datacenters)?;

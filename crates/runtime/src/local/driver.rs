@@ -110,6 +110,9 @@ impl Driver {
                 self.step(Input::Request(id, Box::new(request)));
             }
             Message::Registrations(answer) => drop(answer.send(self.core.registrations())),
+            Message::ExposedPaths(service, answer) => {
+                _ = answer.send(self.core.exposed_paths(&service))
+            }
             Message::Runs(service, answer) => {
                 // The caller may be gone.
                 let _ = answer.send(self.core.runs(self.began.elapsed(), &service));

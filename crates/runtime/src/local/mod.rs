@@ -23,6 +23,7 @@ use tribune_agent_core::{
     AgentCore, Change, ProbeOutcome, ProbeRequest, Registration, Request, RequestError,
     RestoreError, Settings, WhyRuns, read_registrations,
 };
+use tribune_api::proxy::ExposePath;
 use tribune_state::ServiceName;
 use tribune_state::acl::{AgentTokens, Rights};
 use tribune_state::catalog::{CheckRow, ServiceRow};
@@ -56,6 +57,7 @@ enum Message {
     Registrations(oneshot::Sender<Vec<Registration>>),
     /// A request for the diagnostics of a service's checks and of the node's.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
+    ExposedPaths(ServiceId, oneshot::Sender<Vec<ExposePath>>),
 }
 
 /// What decides whether the agent may write to the catalog. A channel without a sender keeps its
@@ -161,6 +163,11 @@ impl Local {
     /// The tokens of services and checks; none while the agent stops.
     pub async fn registrations(&self) -> Vec<Registration> {
         self.send(Message::Registrations).await.unwrap_or_default()
+    }
+
+    /// The listeners that the proxy of a service opens for its checks; none while the agent stops.
+    pub async fn exposed_paths(&self, service: &str) -> Option<Vec<ExposePath>> {
+        self.send(|answer| Message::ExposedPaths(service.into(), answer)).await.ok()
     }
 
     async fn send<T>(

@@ -119,6 +119,7 @@ impl RequestMetrics {
             | Command::Backup(_)
             | Command::Acl(_)
             | Command::Prepared(_)
+            | Command::Entries(_)
             | Command::Coordinate(_) => return None,
         })
     }

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tribune_replica::requests::ServerAccess as _;
-use tribune_state::acl::RowFilter;
-use tribune_state::push::HeldReport;
+use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::session::SessionQuery;
 use tribune_state::txn::TxnOutcome;
 use tribune_state::{Caller, Key, NodeName, Outcome, Rights, Source, level, query};
 
 use super::Server;
-use crate::cluster::{Cluster, ClusterError, Consistency, Read, Signal};
+use crate::cluster::{Cluster, ClusterError, Consistency, Read, Signal, SignalOutcome};
 
 /// The permissions of a caller by the state of this server.
 pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
@@ -64,6 +63,7 @@ pub(super) async fn check_signal(
         Signal::Relay(_) | Signal::Election => Some(level::LEVEL_RELAY),
         Signal::Report(_) | Signal::Reports { .. } => Some(level::LEVEL_HISTORY),
         Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => Some(level::LEVEL_SAFETY),
+        Signal::ReportTraffic(..) | Signal::Traffic => Some(level::LEVEL_MESH),
         _ => None,
     };
     if level_min.is_some_and(|min| server.shared.view().system().level < min) {
@@ -85,14 +85,23 @@ pub(super) async fn check_signal(
     Ok(true)
 }
 
-/// Leaves out the reports of nodes that a caller may not read.
+/// Leaves out the nodes and services that a caller may not read.
 pub(super) async fn filter_reports(
     server: &Server,
     caller: Caller,
-    reports: &mut Vec<HeldReport>,
+    outcome: &mut SignalOutcome,
 ) -> Result<(), ClusterError> {
     let rights = rights(server, caller, Consistency::Stale).await?;
-    reports.retain_mut(|held| held.keep(&Key::default(), &RowFilter::new(&rights)));
+    let filter = RowFilter::new(&rights);
+    match outcome {
+        SignalOutcome::Reports(reports, _) => {
+            reports.retain_mut(|held| held.keep(&Key::default(), &filter))
+        }
+        SignalOutcome::Traffic(pairs) => pairs.retain(|(to, from, _)| {
+            [to, from].iter().all(|name| filter.shows(Resource::Service, name))
+        }),
+        _ => {}
+    }
     Ok(())
 }
 

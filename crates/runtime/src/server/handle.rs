@@ -267,7 +267,8 @@ impl Server {
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
         let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
-        if let Ok(SignalOutcome::Reports(reports, _)) = &mut outcome {
+        if let Ok(reports @ (SignalOutcome::Reports(..) | SignalOutcome::Traffic(_))) = &mut outcome
+        {
             access::filter_reports(self, caller, reports).await?;
         }
         if is_renewal {

@@ -15,6 +15,7 @@ mod handle;
 mod identity;
 pub(crate) mod jobs;
 pub mod log_mark;
+pub mod mesh;
 mod meter;
 mod new_log;
 pub mod recovery;

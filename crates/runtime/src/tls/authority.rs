@@ -19,6 +19,7 @@ use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{provider, reissue};
 use x509_parser::extensions::ParsedExtension;
 
+use super::keys::to_pem;
 use super::{CertificateInfo, TlsFault};
 use crate::entropy::random_u64;
 
@@ -71,6 +72,8 @@ pub enum LeafUse {
     Agent,
     /// It only opens them.
     Command,
+    /// It signs for the services of a secondary datacenter.
+    Intermediate,
 }
 
 /// A CA with its key.
@@ -155,6 +158,11 @@ impl Authority {
         if spec.used_by == LeafUse::Agent {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
+        if spec.used_by == LeafUse::Intermediate {
+            (params.is_ca, params.extended_key_usages) =
+                (IsCa::Ca(BasicConstraints::Constrained(0)), Vec::new());
+            params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+        }
         // rcgen cannot write every name or sign with every key, so it makes only a draft.
         let mut stand_in = CertificateParams::default();
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
@@ -163,13 +171,26 @@ impl Authority {
             self.key.signer.sign(body).ok()
         });
         let signed = signed.ok_or(AuthorityError::Unusable("the certificate is too large"))?;
-        self.verify(&signed, params.not_after).map_err(|error| {
+        let verified = if spec.used_by == LeafUse::Intermediate {
+            Ok(())
+        } else {
+            self.verify(&signed, params.not_after)
+        };
+        verified.map_err(|error| {
             AuthorityError::Refused(
                 TlsFault::of(&error).unwrap_or(TlsFault::Unusable).explain(&spec.common_name, ""),
             )
         })?;
-        let form = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
-        Ok(pem::encode_config(&pem::Pem::new("CERTIFICATE", signed.to_vec()), form))
+        Ok(to_pem("CERTIFICATE", &signed))
+    }
+
+    /// Another CA's certificate with this one's signature, for those who trust only this one.
+    pub(crate) fn cross_sign(&self, pem: &str) -> Option<String> {
+        let other = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let signed = reissue(&other, &self.certificate, &self.key.algorithm, |body| {
+            self.key.signer.sign(body).ok()
+        })?;
+        Some(to_pem("CERTIFICATE", &signed))
     }
 
     fn key_id(&self) -> Option<Vec<u8>> {

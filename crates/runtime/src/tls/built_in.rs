@@ -1,5 +1,5 @@
-//! The built-in CA. Its roots are in the replicated state, so every server can sign. It signs only
-//! for client agents, and no certificate of it makes a server.
+//! The built-in CA. Its roots are in the replicated state, so every server can sign. This file
+//! signs for client agents. No certificate of the CA makes a server.
 //!
 //! Invariant: of a request, only the key and the checked names enter the certificate.
 
@@ -63,9 +63,16 @@ pub fn new_key() -> Result<(String, Vec<u8>), AuthorityError> {
 /// # Errors
 /// If the operating system provides no entropy.
 pub fn new_root(cluster_id: Uuid, valid_for: Duration) -> Result<CaRoot, AuthorityError> {
+    root_row(root_spec(cluster_id, valid_for).create(None)?)
+}
+
+pub(super) fn root_spec(cluster_id: Uuid, valid_for: Duration) -> RootSpec {
     let common_name = format!("pri-{:08x}.consul.ca", random_u64() >> 32);
     let uri = Some(format!("spiffe://{cluster_id}.consul"));
-    let root = RootSpec { common_name, uri, domains: Vec::new(), valid_for }.create(None)?;
+    RootSpec { common_name, uri, domains: Vec::new(), valid_for }
+}
+
+pub(super) fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
     let der = CertificateDer::from_pem_slice(root.certificate.as_bytes()).ok();
     let read = der.and_then(|der| Some((CertificateInfo::parse(&der)?, der)));
     let (info, der) = read.ok_or(rcgen::Error::CouldNotParseCertificate)?;
@@ -139,6 +146,11 @@ pub(crate) fn sign(
     let authority =
         Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes());
     authority.and_then(|ca| ca.sign(&spec, &key)).map_err(|error| error.to_string())
+}
+
+/// False for the certificate of a service.
+pub(super) fn is_of_agent(certificate: &CertificateInfo) -> bool {
+    certificate.uris.iter().any(|uri| uri.split('/').nth(3) == Some("agent"))
 }
 
 /// True if a certificate of this CA is for this node.

@@ -135,8 +135,10 @@ impl PortTls {
             let mut roots = RootCertStore::empty();
             let pems = built_in.iter().map(|root| root.root_cert.as_bytes());
             roots.add_parsable_certificates(pems.flat_map(CertificateDer::from_pem_slice));
-            let info = CertificateInfo::parse(verify(chain, &roots, now)?);
-            info.map(PeerRole::Node).ok_or(TlsFault::Unusable)
+            // The intermediates of other datacenters sign only for services.
+            let info =
+                CertificateInfo::parse(verify(chain.get(..1).unwrap_or_default(), &roots, now)?);
+            info.filter(super::built_in::is_of_agent).map(PeerRole::Node).ok_or(TlsFault::Unusable)
         };
         let role = match (verify(chain, roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => {

@@ -10,8 +10,6 @@ use ring::signature::{
     ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _,
     UnparsedPublicKey,
 };
-use rustls::pki_types::PrivatePkcs8KeyDer;
-use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use tribune_state::codec::append;
 use tribune_state::connect::CaRoot;
@@ -63,7 +61,7 @@ pub(crate) fn sign<S: Statement>(root: &CaRoot, statement: &S) -> Option<Bytes> 
 }
 
 fn key_of(root: &CaRoot) -> Option<EcdsaKeyPair> {
-    let der = PrivatePkcs8KeyDer::from_pem_slice(root.signing_key.expose().as_bytes()).ok()?;
+    let der = super::keys::pkcs8(root.signing_key.expose())?;
     let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
-    EcdsaKeyPair::from_pkcs8(algorithm, der.secret_pkcs8_der(), &SystemRandom::new()).ok()
+    EcdsaKeyPair::from_pkcs8(algorithm, &der, &SystemRandom::new()).ok()
 }

@@ -141,3 +141,56 @@ impl ServerCertVerifier for LaterVerifier {
 
     verify_signatures!();
 }
+
+/// Decides on a certificate, with the rest of its chain.
+type Check =
+    dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), Error> + Send + Sync;
+
+/// Demands a certificate, and lets a function decide on it.
+#[derive(derive_more::Debug)]
+pub struct CheckVerifier {
+    #[debug(skip)]
+    check: Box<Check>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl CheckVerifier {
+    pub fn new(check: Box<Check>) -> Arc<CheckVerifier> {
+        Arc::new(CheckVerifier {
+            check,
+            algorithms: tribune_client::tls::provider().signature_verification_algorithms,
+        })
+    }
+}
+
+impl ClientCertVerifier for CheckVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        (self.check)(leaf, others, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ServerCertVerifier for CheckVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        (self.check)(leaf, others, now).map(|()| ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}

@@ -70,6 +70,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         | Command::Push(PushCommand::Pass { .. } | PushCommand::Follow(_))
         | Command::History(HistoryCommand::PurgeDeleted { .. })
         | Command::Connect(_)
+        | Command::Entries(_)
         | Command::Coordinate(_)
         | Command::Backup(BackupCommand::Schedule(_))
         | Command::Acl(

@@ -42,7 +42,8 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             PushQuery::Origin(prefix) => return rights.require(Key.read(prefix).and_below()),
             PushQuery::Followers(prefix) => &[keys_below(settings, rights, prefix)?, all(Node)],
         },
-        Query::ListIndex(_) | Query::SignOnMethods => &[],
+        Query::Entries(query) => return crate::config_entry::may_ask(rights, query),
+        Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[all(Session)],
         Query::Catalog(query) => match &query.what {
@@ -63,6 +64,7 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             | Catalog::State(_)
             | Catalog::NodeInfos
             | Catalog::Dump
+            | Catalog::Ingress(_)
             | Catalog::Address(_) => &[all(Service), all(Node)],
             Catalog::Census => return rights.require(Operator.read("")),
             Catalog::Nothing => &[],

@@ -2,12 +2,15 @@
 //! not: clients wait on indexes, agents run, and programs believe that they hold locks.
 
 use std::mem::replace;
+use std::sync::Arc;
 
 use crate::acl::{AclKind, AclTables};
 use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVICE, TableIndexes};
+use crate::config_entry::EntryIndexes;
 use crate::event::Event;
 use crate::ids::{Index, Key};
 use crate::kv::{self, KvRow, KvTables};
+use crate::level::LEVEL_MESH;
 use crate::store::{Tables, Writer};
 use crate::table::seconds_of;
 use crate::{push, session};
@@ -41,7 +44,13 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     } else if tables.history.has_begun() {
         tables.history = tables.history.emptied(index);
     }
+    let mesh = Arc::make_mut(&mut tables.mesh);
+    if tables.system.level >= LEVEL_MESH {
+        mesh.entries = staged.mesh.entries.clone();
+        mesh.entries.indexes = EntryIndexes { all: index, gateways: index };
+    }
     if !staged.connect.roots.is_empty() {
+        mesh.ca = staged.mesh.ca.clone();
         (tables.connect.roots, tables.connect.index) = (staged.connect.roots, index);
     }
     (tables.coordinates, tables.prepared) = (staged.coordinates, staged.prepared);

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::acl::{AclKind, AclRow};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::codec::{append, encoded_bytes};
-use crate::connect::CaRoot;
+use crate::config_entry::EntryRow;
+use crate::connect::{CaRoot, MeshCa};
 use crate::coordinate::CoordinateRow;
 use crate::history::HistoryRow;
 use crate::ids::Index;
@@ -44,6 +45,8 @@ pub enum Row {
     CaRoot(Arc<CaRoot>),
     History(Box<HistoryRow>),
     Prepared(Arc<PreparedRow>),
+    Entry(Arc<EntryRow>),
+    MeshCa(Box<MeshCa>),
 }
 
 impl Row {
@@ -58,6 +61,8 @@ impl Row {
             Row::Key(_) => "keys",
             Row::Autopilot(_) | Row::FeatureGates(_) | Row::AclBootstrap(_) => "settings",
             Row::CaRoot(_) => "CA roots",
+            Row::MeshCa(_) => "CA settings",
+            Row::Entry(_) => "configuration entries",
             Row::Prepared(_) => "prepared queries",
             Row::History(_) => "rows of the history of keys",
             Row::Acl(row) => match row.kind() {
@@ -72,7 +77,7 @@ impl Row {
 
     /// True for the rows that only a management token may save.
     pub fn is_secret(&self) -> bool {
-        self.is_acl() || matches!(self, Row::CaRoot(_))
+        self.is_acl() || matches!(self, Row::CaRoot(_) | Row::MeshCa(_))
     }
 
     /// True for the rows of access control.
@@ -88,6 +93,7 @@ impl Row {
             Row::Check(_) | Row::Coordinate(_) | Row::Session(_) => 2,
             Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) | Row::Prepared(_) => 3,
             Row::Acl(_) | Row::AclBootstrap(_) | Row::CaRoot(_) | Row::History(_) => 3,
+            Row::Entry(_) | Row::MeshCa(_) => 3,
         }
     }
 
@@ -118,7 +124,8 @@ impl Row {
             Row::Prepared(row) => row.create_index.max(row.modify_index),
             Row::AclBootstrap(index) => *index,
             Row::History(row) => row.index(),
-            Row::Coordinate(_) => Index(0),
+            Row::Entry(row) => row.create_index.max(row.modify_index),
+            Row::MeshCa(_) | Row::Coordinate(_) => Index(0),
         }
     }
 
@@ -207,6 +214,11 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
         .chain(tables.history.rows().map(Box::new).map(Row::History))
         .chain(tables.prepared.iter().cloned().map(Row::Prepared))
+        .chain(tables.mesh.entries.list("").into_iter().cloned().map(Row::Entry))
+        .chain(
+            (tables.mesh.ca != MeshCa::default())
+                .then(|| Row::MeshCa(tables.mesh.ca.clone().into())),
+        )
 }
 
 /// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,

@@ -8,11 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
 use crate::catalog::{CatalogTables, ServiceRow};
+use crate::config_entry;
 use crate::ids::{Index, ServiceName};
 use crate::kv::Lock;
 use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
+
+const UNORDERED: &str = "the history of its keys is out of order";
 
 /// How far a restore is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,11 +143,9 @@ impl StagedRestore {
                 return Err(format!("two of its rows have the name or secret of {:?}", row.id));
             }
             Row::Acl(row) => self.tables.acl.put(row),
-            Row::History(row) => {
-                if !self.tables.history.load(*row) {
-                    return Err("the history of its keys is out of order".to_owned());
-                }
-            }
+            Row::History(row) => self.tables.history.load(*row).then_some(()).ok_or(UNORDERED)?,
+            Row::Entry(row) => config_entry::load(&mut self.tables, Arc::unwrap_or_clone(row)),
+            Row::MeshCa(ca) => Arc::make_mut(&mut self.tables.mesh).ca = *ca,
             Row::Prepared(row) => self.load_prepared(row)?,
             Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
             Row::CaRoot(root) => self.tables.connect.roots.push(root),

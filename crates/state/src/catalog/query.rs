@@ -61,6 +61,8 @@ pub enum Catalog {
     VirtualAddress(ServiceName),
     /// Every node with its services and checks, each with only what is needed to count them.
     Census,
+    /// The instances of the ingress gateways of a service.
+    Ingress(ServiceRead),
 }
 
 /// Which instances of a service catalog/service and health/service return.
@@ -181,7 +183,10 @@ impl CatalogQuery {
             Catalog::Services if self.reads_nodes() => vec![Topic::Services, Topic::Nodes],
             Catalog::Services => vec![Topic::Services],
             Catalog::Service(read) | Catalog::ServiceStatus(read) => read.topics(tables),
-            Catalog::VirtualAddress(service) => vec![Topic::ServiceMesh(service.folded())],
+            Catalog::VirtualAddress(service) => {
+                vec![Topic::ServiceMesh(service.folded()), Topic::ConfigEntries]
+            }
+            Catalog::Ingress(read) => vec![Topic::ServiceMesh(read.service.folded())],
             Catalog::Address(_) => vec![Topic::Nodes, Topic::Services],
             Catalog::ServiceChecks(service) => vec![Topic::Service(service.folded())],
             Catalog::State(_) if self.reads_nodes() => vec![Topic::Checks, Topic::Nodes],

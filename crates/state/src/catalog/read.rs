@@ -16,6 +16,7 @@ use super::query::{
 };
 use super::rows::{CatalogTables, CheckRow, CheckStatus, NodeRow, ServiceRow};
 use crate::acl::{Resource, Rights, RowFilter};
+use crate::config_entry::gateways;
 use crate::coordinate::{CoordinateTables, sort_near};
 use crate::filter::Budget;
 use crate::ids::{Index, NodeName, ServiceName};
@@ -27,6 +28,7 @@ pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>
     let reading = Reading {
         tables: &tables.catalog,
         coordinates: &tables.coordinates,
+        gateways: gateways::of(tables, query),
         query,
         rights,
         budget: Budget::default(),
@@ -45,6 +47,7 @@ pub(crate) fn body_of_rows<'a>(
     let reading = Reading {
         tables: &CatalogTables::default(),
         coordinates: &CoordinateTables::default(),
+        gateways: Vec::new(),
         query,
         rights: &RowFilter::new(&Rights::All),
         budget: Budget::default(),
@@ -116,7 +119,7 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump | Catalog::Census => {
             indexes.all.nodes.max(indexes.all.services).max(indexes.all.checks)
         }
-        Catalog::Nothing => Index(0),
+        Catalog::Ingress(_) | Catalog::Nothing => Index(0),
     }
 }
 
@@ -128,6 +131,8 @@ pub(crate) const CHECK_STEPS: u64 = 8;
 struct Reading<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
+    /// The kinds and names of those that stand in for the service.
+    gateways: Vec<(&'static str, ServiceName)>,
     query: &'a CatalogQuery,
     rights: &'a RowFilter<'a>,
     /// The remaining cost of the read.
@@ -165,9 +170,15 @@ impl Reading<'_> {
                 CatalogBody::NodeInfos(self.infos(self.tables.node(name).into_iter()))
             }
             Catalog::Dump => CatalogBody::Instances(self.instances(self.tables.all_instances())),
+            Catalog::Ingress(read) if !self.rights.shows(Resource::Service, &read.service) => {
+                CatalogBody::Instances(Vec::new())
+            }
+            Catalog::Ingress(read) => CatalogBody::Instances(
+                self.narrow(read, self.instances(self.with_gateways(Vec::new()))),
+            ),
             Catalog::Nothing => CatalogBody::Instances(Vec::new()),
             Catalog::ServiceStatus(read) => CatalogBody::InstanceStatuses(if read.connect {
-                self.statuses(read, self.tables.endpoints(&read.service))
+                self.statuses(read, self.endpoints(read))
             } else {
                 self.statuses(read, self.tables.instances(&read.service))
             }),
@@ -176,6 +187,20 @@ impl Reading<'_> {
                 CatalogBody::Address(self.tables.virtual_address(service).map(IpAddr::V4))
             }
         }
+    }
+
+    fn endpoints(&self, read: &ServiceRead) -> std::vec::IntoIter<&Arc<ServiceRow>> {
+        self.with_gateways(self.tables.endpoints(&read.service).collect())
+    }
+
+    fn with_gateways<'a>(
+        &'a self,
+        mut rows: Vec<&'a Arc<ServiceRow>>,
+    ) -> std::vec::IntoIter<&'a Arc<ServiceRow>> {
+        for (kind, name) in &self.gateways {
+            rows.extend(self.tables.instances(name).filter(|row| row.kind == *kind));
+        }
+        rows.into_iter()
     }
 
     fn hides_mesh(&self, read: &ServiceRead) -> bool {
@@ -235,7 +260,7 @@ impl Reading<'_> {
 
     fn service(&self, read: &ServiceRead) -> Vec<Instance> {
         let found = if read.connect {
-            self.instances(self.tables.endpoints(&read.service))
+            self.instances(self.endpoints(read))
         } else {
             self.instances(self.tables.instances(&read.service))
         };

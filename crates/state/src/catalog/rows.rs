@@ -233,7 +233,7 @@ pub struct CatalogTables {
     /// Those of `by_service` whose service has a capital letter in its name.
     pub(crate) capitalised: Set<(ServiceName, InstanceKey)>,
     /// Mesh endpoints by their service.
-    by_connect: Set<(ServiceName, InstanceKey)>,
+    pub(crate) by_connect: Set<(ServiceName, InstanceKey)>,
     /// The virtual addresses of the services that have mesh endpoints.
     pub(crate) virtuals: VirtualAddresses,
     /// The index that each read waits on.

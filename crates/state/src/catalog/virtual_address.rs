@@ -1,8 +1,8 @@
 //! The virtual addresses of services in the mesh: one for each service that has endpoints there.
 //! Transparent proxies send its traffic to those endpoints.
 //!
-//! Invariants: no two services share an address. Only the rows of the endpoints store it, so that a
-//! snapshot restores it. Source: transcripts/agent/registration.txt;
+//! Invariants: no two services share an address. Its endpoints and configuration entries store it,
+//! so that a snapshot restores it. Source: transcripts/agent/registration.txt;
 //! Consul 2.1 documentation, "Terminating gateways".
 
 use std::net::Ipv4Addr;
@@ -25,6 +25,8 @@ pub(crate) struct VirtualAddresses {
     of: Table<ServiceName, u32>,
     /// The numbers in use as runs, from the first to the last of each.
     runs: Table<u32, u32>,
+    /// The services that keep their number without an endpoint.
+    pinned: Table<ServiceName, u32>,
 }
 
 impl VirtualAddresses {
@@ -51,6 +53,21 @@ impl VirtualAddresses {
         }
     }
 
+    /// Returns the number of a service with a configuration entry: `wanted`, if that is possible.
+    pub fn pin(&mut self, service: &ServiceName, wanted: u32) -> u32 {
+        if (1..=NUMBER_MAX).contains(&wanted) {
+            self.take(service, wanted);
+        }
+        let Some(number) = self.number_for(service) else { return 0 };
+        self.take(service, number);
+        self.pinned.insert(service.clone(), number);
+        number
+    }
+
+    pub fn unpin(&mut self, service: &ServiceName) {
+        self.pinned.remove(service);
+    }
+
     /// Reserves a number for a service, unless another service has it.
     fn take(&mut self, service: &ServiceName, number: u32) {
         if self.of.contains_key(service) || self.is_used(number) {
@@ -71,6 +88,9 @@ impl VirtualAddresses {
 
     /// Frees the address of a service that has no endpoints left.
     pub fn release(&mut self, service: &ServiceName) {
+        if self.pinned.contains_key(service) {
+            return;
+        }
         let Some(number) = self.of.remove(service) else { return };
         let Some((first, last)) = self.run_up_to(number) else { return };
         self.runs.remove(&first);

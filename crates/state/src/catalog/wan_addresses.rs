@@ -40,7 +40,7 @@ pub fn translate_row(row: &mut Row) {
     match row {
         Row::Instance(instance) => translate_instance(Arc::make_mut(instance)),
         Row::Node(node) => translate(node, []),
-        Row::Key(_) | Row::Check(_) => {}
+        Row::Key(_) | Row::Entry(_) | Row::CaRoot(_) | Row::Check(_) => {}
     }
 }
 

@@ -20,7 +20,8 @@ use crate::acl::{AclIndexes, AclRow, Caller};
 use crate::backup::{self, BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::command::Command;
-use crate::connect::CaRoot;
+use crate::config_entry::{self, EntryIndexes, EntryRow};
+use crate::connect::{CaRoot, MeshCa};
 use crate::coordinate::CoordinateRow;
 use crate::history::HistoryRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
@@ -196,6 +197,9 @@ pub(crate) enum Record {
     PreparedIndex(Index),
     Prepared(Arc<PreparedRow>),
     HasAclCopies,
+    EntryIndexes(EntryIndexes),
+    Entry(Arc<EntryRow>),
+    MeshCa(Box<MeshCa>),
 }
 
 /// Appends the bytes of a record.
@@ -270,6 +274,15 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain((prepared.index.0 > 0).then_some(Record::PreparedIndex(prepared.index)))
         .chain(prepared.iter().cloned().map(Record::Prepared))
         .chain(settings.has_acl_copies.then_some(Record::HasAclCopies))
+        .chain(records_of_mesh(tables))
+}
+
+fn records_of_mesh(tables: &Tables) -> Vec<Record> {
+    let (entries, ca) = (&tables.mesh.entries, &tables.mesh.ca);
+    let mut records = Vec::from_iter(entries.list("").into_iter().cloned().map(Record::Entry));
+    records.extend((entries.indexes.all.0 > 0).then_some(Record::EntryIndexes(entries.indexes)));
+    records.extend((*ca != MeshCa::default()).then(|| Record::MeshCa(ca.clone().into())));
+    records
 }
 
 pub(crate) fn load(tables: &mut Tables, record: Record) {
@@ -316,6 +329,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::LockDelay(delay) => drop(tables.sessions.lock_delays.0.insert(delay)),
         Record::PreparedIndex(index) => Arc::make_mut(&mut tables.prepared).index = index,
         Record::Prepared(row) => Arc::make_mut(&mut tables.prepared).put(row),
+        Record::EntryIndexes(indexes) => Arc::make_mut(&mut tables.mesh).entries.indexes = indexes,
+        Record::Entry(row) => config_entry::load(tables, Arc::unwrap_or_clone(row)),
+        Record::MeshCa(ca) => Arc::make_mut(&mut tables.mesh).ca = *ca,
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),

@@ -3,17 +3,39 @@
 //! A server makes the certificate; here it is only stored.
 
 mod rows;
+mod trust;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::rows::{CaRoot, ConnectTables, PublicCaRoot};
+pub(crate) use self::trust::MeshTables;
+pub use self::trust::{CaChange, MeshCa, Trust};
 use crate::event::Event;
 use crate::ids::Index;
 use crate::outcome::Outcome;
 use crate::secret::Secret;
 use crate::store::Writer;
+
+/// Counts the requests from one service to another. With TCP, a connection counts as a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Calls {
+    pub requests: u64,
+    pub errors: u64,
+    pub denied: u64,
+    /// True if one was allowed at any time.
+    pub was_allowed: bool,
+}
+
+impl Calls {
+    pub fn add(&mut self, more: &Calls) {
+        self.requests = self.requests.saturating_add(more.requests);
+        self.errors = self.errors.saturating_add(more.errors);
+        self.denied = self.denied.saturating_add(more.denied);
+        self.was_allowed |= more.was_allowed;
+    }
+}
 
 /// One write of the roots. Its outcome says whether they changed. Variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,9 +44,13 @@ pub enum ConnectCommand {
     InitialRoot(Box<CaRoot>),
     /// Makes a new root the one that signs, if the root with the id `replaces` signs now. The
     /// earlier ones stay trusted.
-    Rotate { root: Box<CaRoot>, replaces: String },
+    Rotate {
+        root: Box<CaRoot>,
+        replaces: String,
+    },
     /// Removes the root with this id, unless it signs.
     Retire(String),
+    Change(Box<CaChange>),
 }
 
 /// The most roots that are trusted at a time.
@@ -34,7 +60,13 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
     let Writer { tables, index, events, .. } = writer;
     let (connect, index) = (&mut tables.connect, *index);
     let (count, active) = (connect.roots.len(), connect.active().map(|root| root.id.clone()));
+    let mut has_changed = false;
     match command {
+        ConnectCommand::Change(change) if change.checked_at == connect.index => {
+            change.root.iter().for_each(|root| add(connect, root, index));
+            Arc::make_mut(&mut tables.mesh).ca = change.ca.clone();
+            has_changed = true;
+        }
         ConnectCommand::InitialRoot(root) if count == 0 => add(connect, root, index),
         ConnectCommand::Rotate { root, replaces }
             if active.as_ref() == Some(replaces) && count < ROOTS_MAX =>
@@ -42,9 +74,11 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
             add(connect, root, index);
         }
         ConnectCommand::Retire(id) => connect.roots.retain(|root| root.active || root.id != *id),
-        ConnectCommand::InitialRoot(_) | ConnectCommand::Rotate { .. } => {}
+        ConnectCommand::InitialRoot(_)
+        | ConnectCommand::Change(_)
+        | ConnectCommand::Rotate { .. } => {}
     }
-    let has_changed = connect.roots.len() != count;
+    has_changed |= connect.roots.len() != count;
     if has_changed {
         connect.index = index;
         events.push(Event::ConnectRoots);

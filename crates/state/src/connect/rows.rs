@@ -65,7 +65,7 @@ impl From<&CaRoot> for PublicCaRoot {
 #[derive(Clone, Debug, Default)]
 pub struct ConnectTables {
     pub(crate) roots: Vec<Arc<CaRoot>>,
-    pub(crate) index: Index,
+    pub index: Index,
 }
 
 impl ConnectTables {

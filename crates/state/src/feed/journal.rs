@@ -10,9 +10,11 @@ use std::sync::{Arc, OnceLock};
 
 use super::{Change, FeedTopic, Position, Row};
 use crate::catalog::{CatalogTables, Instance, InstanceKey};
+use crate::connect::Trust;
 use crate::event::Event;
 use crate::ids::Index;
 use crate::kv::KeyChanges;
+use crate::store::Tables;
 use crate::table::Queue;
 
 /// The most bytes of the rows before and after all changes. The state has many of them anyway.
@@ -79,12 +81,14 @@ enum Sort {
     Check,
     /// With a hash of its service; none if it has moved to another.
     Instance(Option<u16>),
+    Mesh,
 }
 
 impl Sort {
     fn of_row(row: &Row) -> Sort {
         match row {
             Row::Key(_) => Sort::Key,
+            Row::Entry(_) | Row::CaRoot(_) => Sort::Mesh,
             Row::Node(_) => Sort::Node,
             Row::Check(_) => Sort::Check,
             Row::Instance(row) => Sort::of_topic(&FeedTopic::Service(row.service.service.folded())),
@@ -97,6 +101,7 @@ impl Sort {
             FeedTopic::Service(name) => Sort::Instance(Some(name.as_str().bytes().fold(0, hash))),
             FeedTopic::Services => Sort::Instance(None),
             FeedTopic::Nodes => Sort::Node,
+            FeedTopic::Entries(_) | FeedTopic::CaRoots => Sort::Mesh,
             FeedTopic::Key(_) | FeedTopic::Prefix(_) => Sort::Key,
             FeedTopic::Checks | FeedTopic::NodeChecks(_) | FeedTopic::ServiceChecks(_) => {
                 Sort::Check
@@ -125,6 +130,7 @@ impl FeedJournal {
         events: &[Event],
         keys: KeyChanges,
         catalogs: Option<[&CatalogTables; 2]>,
+        of_mesh: Vec<[Option<Row>; 2]>,
     ) -> bool {
         let keys =
             keys.into_iter().map(|(before, after)| [before, after].map(|it| it.map(Row::Key)));
@@ -132,7 +138,7 @@ impl FeedJournal {
             catalogs.into_iter().flat_map(|catalogs| catalog_changes(catalogs, events));
         let mut is_lost = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
-        for (place, [before, after]) in (0..).zip(keys.chain(of_catalog)) {
+        for (place, [before, after]) in (0..).zip(keys.chain(of_catalog).chain(of_mesh)) {
             let bytes = before.iter().chain(&after).map(Row::bytes).sum();
             entry_bytes += bytes;
             is_lost |= entry_bytes > JOURNAL_BYTES_MAX / 2;
@@ -192,6 +198,28 @@ impl FeedJournal {
         let slots = slots.filter(move |slot| sorts.iter().any(|sort| sort.may_be(slot.sort)));
         slots.map(|slot| &slot.change).filter(move |change| !position.includes(change))
     }
+}
+
+/// The configuration entries and roots that differ.
+pub(crate) fn mesh_changes(tables: [&Tables; 2], events: &[Event]) -> Vec<[Option<Row>; 2]> {
+    let mut changes = Vec::new();
+    for event in events {
+        if let Event::ConfigEntry(key) = event {
+            changes.push(
+                tables.map(|it| it.mesh.entries.get(&key.kind, &key.name).cloned().map(Row::Entry)),
+            );
+        }
+    }
+    let [before, after] = tables.map(|it| Trust::of(it).roots);
+    let new = after.iter().filter(|root| before.iter().all(|old| old.id != root.id));
+    for root in before.iter().chain(new) {
+        let [old, new] =
+            [&before, &after].map(|all| all.iter().find(|it| it.id == root.id).cloned());
+        if old != new {
+            changes.push([old.map(Row::CaRoot), new.map(Row::CaRoot)]);
+        }
+    }
+    changes
 }
 
 /// The nodes, instances and checks that differ, by the events of an entry.

@@ -16,14 +16,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::journal::FeedJournal;
 pub use self::journal::JOURNAL_BYTES_MAX;
+pub(crate) use self::journal::{FeedJournal, mesh_changes};
 pub(crate) use self::read::{answer, topics};
 pub use self::rows::TopicRows;
 pub use self::seal::Seal;
 use crate::acl::{Resource, RowFilter};
 use crate::catalog::{Catalog, CatalogQuery, CheckRow, Instance, NodeRow, STATE_ANY};
 use crate::codec::encoded_bytes;
+use crate::config_entry::{EntryQuery, EntryRow};
+use crate::connect::PublicCaRoot;
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvQuery, KvRow};
 use crate::query::Query;
@@ -55,6 +57,9 @@ pub enum FeedTopic {
     Checks,
     NodeChecks(NodeName),
     ServiceChecks(ServiceName),
+    /// The configuration entries of a kind; the empty one stands for all.
+    Entries(String),
+    CaRoots,
 }
 
 impl FeedTopic {
@@ -81,6 +86,8 @@ impl FeedTopic {
         match self {
             FeedTopic::Service(name) => Query::Catalog(CatalogQuery::service(name.clone())),
             FeedTopic::Services => Catalog::Dump.into(),
+            FeedTopic::Entries(kind) => Query::Entries(EntryQuery::List(kind.clone()).into()),
+            FeedTopic::CaRoots => Query::Trust,
             FeedTopic::Nodes => Catalog::Nodes.into(),
             FeedTopic::Key(key) => Query::Kv(KvQuery::Get(key.clone())),
             FeedTopic::Prefix(prefix) => Query::Kv(KvQuery::List(prefix.clone())),
@@ -102,7 +109,9 @@ impl FeedTopic {
             (FeedTopic::Prefix(prefix), Row::Key(row)) => row.key().starts_with(prefix.as_bytes()),
             (FeedTopic::NodeChecks(node), Row::Check(row)) => row.node.folded() == *node,
             (FeedTopic::ServiceChecks(name), Row::Check(row)) => row.service_name.folded() == *name,
-            (FeedTopic::Services, Row::Instance(_))
+            (FeedTopic::Entries(kind), Row::Entry(row)) => row.is_listed_in(kind),
+            (FeedTopic::CaRoots, Row::CaRoot(_))
+            | (FeedTopic::Services, Row::Instance(_))
             | (FeedTopic::Nodes, Row::Node(_))
             | (FeedTopic::Checks, Row::Check(_)) => true,
             _ => false,
@@ -152,6 +161,8 @@ pub enum Row {
     Instance(Arc<Instance>),
     Node(Arc<NodeRow>),
     Check(Arc<CheckRow>),
+    Entry(Arc<EntryRow>),
+    CaRoot(Arc<PublicCaRoot>),
 }
 
 /// The memory of a row besides its texts.
@@ -164,6 +175,8 @@ impl Row {
             Row::Instance(row) => filter.shows_instance(&row.service),
             Row::Node(row) => filter.shows(Resource::Node, &row.node),
             Row::Check(row) => filter.shows_check(row),
+            Row::Entry(row) => row.is_shown(filter),
+            Row::CaRoot(_) => true,
         }
     }
 

@@ -154,6 +154,8 @@ pub(super) fn rows_of(body: Body) -> Option<Vec<Row>> {
         }
         Body::Catalog(CatalogBody::Nodes(rows)) => rows.into_iter().map(Row::Node).collect(),
         Body::Catalog(CatalogBody::Checks(rows)) => rows.into_iter().map(Row::Check).collect(),
+        Body::Entries(rows) => rows.into_iter().map(Row::Entry).collect(),
+        Body::Trust(trust) => trust.roots.into_iter().map(Row::CaRoot).collect(),
         _ => return None,
     })
 }

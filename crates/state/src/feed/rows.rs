@@ -80,5 +80,7 @@ fn id(row: &Row) -> (NodeName, Key) {
         Row::Instance(row) => (row.node.node.folded(), row.service.id.as_str().into()),
         Row::Node(row) => (row.node.folded(), Key::default()),
         Row::Check(row) => (row.node.folded(), row.id.as_str().into()),
+        Row::Entry(row) => (row.kind.as_str().into(), row.key().name.as_str().into()),
+        Row::CaRoot(row) => (NodeName::default(), row.id.as_str().into()),
     }
 }

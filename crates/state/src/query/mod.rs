@@ -7,6 +7,7 @@ mod typed;
 use serde::{Deserialize, Serialize};
 
 pub use self::typed::*;
+use crate::config_entry::{EntryQuery, EntryRow};
 use crate::ids::{Index, LogIndex};
 use crate::prepared_query::{PreparedError, PreparedRead, PreparedRow};
 use crate::summary::Summary;
@@ -58,6 +59,10 @@ pub enum Query {
     Push(Box<push::PushQuery>),
     /// The definitions of prepared queries.
     Prepared(PreparedRead),
+    /// Configuration entries.
+    Entries(Box<EntryQuery>),
+    /// The roots that the mesh trusts.
+    Trust,
 }
 
 impl Query {
@@ -98,7 +103,8 @@ impl Query {
             Query::Feed(query) => {
                 query.after.is_none() && query.topics.iter().any(|it| it.query().reads_many())
             }
-            Query::ListIndex(_) | Query::SignOnMethods => false,
+            Query::Entries(query) => matches!(**query, EntryQuery::List(_) | EntryQuery::Copies),
+            Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => false,
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
         }
@@ -181,6 +187,8 @@ pub enum Body {
     /// Staged rollouts, or the nodes that apply keys.
     Push(push::PushBody),
     Prepared(Result<Vec<PreparedRow>, PreparedError>),
+    Entries(Vec<std::sync::Arc<EntryRow>>),
+    Trust(connect::Trust),
 }
 
 #[cfg(test)]

@@ -16,7 +16,8 @@ use crate::catalog::{
     Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, NodeInfo, NodeRow, ServiceRead,
     ServiceRow,
 };
-use crate::connect::PublicCaRoot;
+use crate::config_entry::{EntryQuery, EntryRow};
+use crate::connect::{PublicCaRoot, Trust};
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
 use crate::history::{HistoryBody, HistoryQuery, KeyDiff, Rule, Target, Trial, Version};
 use crate::ids::{Index, Key, NodeName, ServiceName};
@@ -77,6 +78,8 @@ queries! { Query: body => body;
     list_index(of: ListSource) = Query::ListIndex(of) => Body::ListIndex: Index;
     prepared(which: PreparedRead) = Query::Prepared(which)
         => Body::Prepared: Result<Vec<PreparedRow>, PreparedError>;
+    entries(which: EntryQuery) = Query::Entries(which.into()) => Body::Entries: Vec<Arc<EntryRow>>;
+    trust() = Query::Trust => Body::Trust: Trust;
     sign_on_methods() = Query::SignOnMethods => Body::SignOnMethods: Vec<SignOnMethod>;
 }
 
@@ -127,6 +130,7 @@ queries! { Catalog: Body::Catalog(body) => body;
     node_info(name: NodeName) = Catalog::NodeInfo(name) => CatalogBody::NodeInfos: Vec<NodeInfo>;
     services() = Catalog::Services => CatalogBody::Services: BTreeMap<ServiceName, Vec<String>>;
     instances(of: ServiceRead) = Catalog::Service(of) => CatalogBody::Instances: Vec<Instance>;
+    ingress(of: ServiceRead) = Catalog::Ingress(of) => CatalogBody::Instances: Vec<Instance>;
     all_instances() = Catalog::Dump => CatalogBody::Instances: Vec<Instance>;
     nothing() = Catalog::Nothing => CatalogBody::Instances: Vec<Instance>;
     statuses(of: ServiceRead) = Catalog::ServiceStatus(of)

@@ -27,8 +27,8 @@ use crate::system::Recovery;
 use crate::txn::Answers;
 use crate::view::View;
 use crate::{
-    acl, backup, catalog, connect, coordinate, format1, history, kv, prepared_query, push, session,
-    system, txn,
+    acl, backup, catalog, config_entry, connect, coordinate, feed, format1, history, kv,
+    prepared_query, push, session, system, txn,
 };
 
 /// A recovered cluster continues so many entries later: more than the lost servers can have had in
@@ -155,10 +155,20 @@ impl Store {
         self.begin_journal();
         let is_kv = matches!(entry.command, Command::Kv(_));
         let (before, floor) = ((!is_kv).then(|| self.tables.catalog.clone()), self.tables.kv.floor);
+        let is_of_mesh = matches!(entry.command, Command::Entries(_) | Command::Connect(_));
+        let mesh_before = is_of_mesh.then(|| Box::new(self.tables.clone()));
         let (mut applied, keys) = self.run(entry, Answers::Kept);
         let catalogs = before.as_ref().map(|before| [before, &self.tables.catalog]);
+        let of_mesh =
+            mesh_before.map(|before| feed::mesh_changes([&before, &self.tables], &applied.events));
         // Journals begin at different entries, so the chain hash must not have this event.
-        if self.journal.record(applied.index, &applied.events, keys, catalogs) {
+        if self.journal.record(
+            applied.index,
+            &applied.events,
+            keys,
+            catalogs,
+            of_mesh.unwrap_or_default(),
+        ) {
             applied.events.push(Event::JournalTurned);
         }
         if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
@@ -298,6 +308,7 @@ fn run_command(
         Command::History(command) => history::apply(writer, command),
         Command::Push(command) => push::apply(writer, command, by),
         Command::Prepared(command) => prepared_query::apply(writer, command),
+        Command::Entries(command) => config_entry::apply(writer, command),
         Command::Kv(command) => kv::apply(writer, command),
         Command::Session(command) => session::apply(writer, command),
         Command::Catalog(command) => catalog::apply(writer, command),

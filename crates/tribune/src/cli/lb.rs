@@ -72,7 +72,7 @@ SIGHUP reloads the certificates.
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settings = settings(flags)?;
-    let (log, telemetry) = install_log()?;
+    let (log, telemetry) = install_log("info", false)?;
     rlimit::raise();
     let client = console.client(flags)?;
     let failed = |error: std::io::Error| Failure::text(error.to_string());
@@ -134,14 +134,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// The signals that end the process.
-struct Ends(Signal, Signal);
+pub(super) struct Ends(Signal, Signal);
 
 impl Ends {
-    fn listen() -> std::io::Result<Ends> {
+    pub(super) fn listen() -> std::io::Result<Ends> {
         Ok(Ends(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
     }
 
-    async fn next(&mut self) {
+    pub(super) async fn next(&mut self) {
         tokio::select! {
             _ = self.0.recv() => {}
             _ = self.1.recv() => {}
@@ -169,9 +169,12 @@ async fn wait_for_place(client: &Client) -> Instance {
 
 /// The log, which tells which instances fail, and the settings of the metrics. Both are those of an
 /// agent without a configuration.
-fn install_log() -> Result<(Log, TelemetryConfig), Failure> {
+pub(super) fn install_log(level: &str, is_json: bool) -> Result<(Log, TelemetryConfig), Failure> {
     let failed = |error: String| Failure::text(error);
-    let args = parse_agent_args(&["-dev", "-log-level=info", "-hcl", TELEMETRY].map(str::to_owned));
+    let args = parse_agent_args(
+        &["-dev", "-log-level", level, &format!("-log-json={is_json}"), "-hcl", TELEMETRY]
+            .map(str::to_owned),
+    );
     let args = args.map_err(|error| failed(error.to_string()))?;
     let loaded = load(&args, &Machine).map_err(|error| failed(error.to_string()))?;
     let log = Log::install(&loaded.config.log).map_err(|error| failed(error.to_string()))?;

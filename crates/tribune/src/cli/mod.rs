@@ -16,6 +16,7 @@ mod lb;
 mod lock;
 mod maint;
 mod members;
+mod mesh;
 mod monitor;
 mod operator;
 mod package;

@@ -8,15 +8,12 @@ use super::table::COMMANDS;
 
 /// Commands of Consul that this program does not have.
 const MISSING: &[&str] = &[
-    "config",
-    "connect",
+    "connect envoy",
+    "connect redirect-traffic",
     "exec",
-    "intention",
     "operator utilization",
     "peering",
     "resource",
-    "services export",
-    "services exported-services",
     "troubleshoot",
 ];
 

@@ -27,6 +27,7 @@ use tribune_state::ids::ServiceId;
 
 use super::content_hash::content_hash;
 use crate::endpoints::convert;
+use crate::endpoints::mesh::proxy;
 use crate::filter::{filter, filter_of_checks, matching};
 use crate::meta::mark_filtered;
 use crate::options::wait_time;
@@ -89,11 +90,14 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             HttpError::new(StatusCode::NOT_FOUND, messages::unknown_local_service(&id))
         })?;
         rights.require(Resource::Service.read(&found.service))?;
-        let hash = content_hash(&agent_service(&found, &api.config.node.datacenter));
+        let mut shown = agent_service(&found, &api.config.node.datacenter);
+        let new_defaults = proxy::add_defaults(&api, &call.caller, &rights, &mut shown).await;
+        let hash = content_hash(&shown);
         let is_known = hash == call.params.get("hash");
-        let new_rights = || access::rights_change(api.clone(), call.caller.clone(), rights);
-        if !is_known || !api.lifecycle.changed(deadline, &mut changes, new_rights()).await {
-            let shown = agent_service(&found, &api.config.node.datacenter);
+        let new_rights = Box::pin(access::rights_change(api.clone(), call.caller.clone(), rights));
+        let other_change =
+            async { drop(futures_util::future::select(new_rights, new_defaults).await) };
+        if !is_known || !api.lifecycle.changed(deadline, &mut changes, other_change).await {
             let shown = AgentService { content_hash: hash, ..shown };
             let reply = Reply::json(&shown, api.layout(&call.params));
             return Ok(reply.with_text(CONTENT_HASH, &shown.content_hash));

@@ -25,12 +25,9 @@ use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::filter::MEMBER;
 
 use self::debug_config::debug_config;
-use crate::endpoints::catalog::cached::Cached;
-use crate::endpoints::connect;
 use crate::filter::{filter, matching};
 use crate::meta::mark_filtered;
-use crate::options::Options;
-use crate::{Api, Call, HttpError, Reply, access, options};
+use crate::{Api, Call, HttpError, Reply, access};
 
 /// The constant part of the statistics.
 ///
@@ -205,17 +202,4 @@ pub async fn host(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // Reading /proc may take long on a host with many processes.
     let found = api.long_work.run(async move { tribune_host::collect(&path) }).await?;
     Ok(Reply::json(&found, api.layout(&call.params)))
-}
-
-/// The root certificates. The headers report a cache hit, because a Consul agent always has them.
-///
-/// Source: transcripts/connect/ca.txt.
-pub async fn ca_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let options = Options::parse(&call, &api.config)?;
-    options::own_datacenter(&call.params, &api.config)?;
-    if !api.config.security.connect_enabled {
-        return Err(HttpError::internal(messages::CONNECT_DISABLED));
-    }
-    let (meta, roots) = connect::read(&api, &options).await?;
-    Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
 }

@@ -44,7 +44,6 @@ const UNSHARED_VIEW: usize = FORMS;
 const NODES: ReadSpec = ReadSpec { filter: Some(&NODE), node_meta: true, near: true };
 const SERVICES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: true, near: false };
 const INSTANCES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: true, near: true };
-const OF_GATEWAY: ReadSpec = ReadSpec { filter: None, node_meta: true, near: false };
 const OF_NODE: ReadSpec = ReadSpec { filter: Some(&NODE_SERVICE), node_meta: false, near: false };
 
 /// This datacenter first, and then the nearest.
@@ -144,17 +143,6 @@ pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
         NodeServiceList { node: Some(node.as_ref().into()), services }
     };
     read.one(LIST_VIEW, render).await
-}
-
-/// The services of a gateway: none, because there are no gateways. The filter is ignored, as in
-/// Consul.
-///
-/// Source: Consul 2.1 documentation, "Catalog HTTP API"; the headers of
-/// transcripts/config_entry/l7.txt.
-pub async fn gateway_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    call.rest_or(messages::MISSING_GATEWAY_NAME)?;
-    let read = Read::begin(&api, &call, query::nothing(), OF_GATEWAY)?;
-    read.list(CATALOG_VIEW, Piece::Service).await
 }
 
 fn node_name(call: &Call) -> Result<NodeName, HttpError> {

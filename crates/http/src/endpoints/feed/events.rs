@@ -80,7 +80,7 @@ pub fn error(error: &HttpError) -> Vec<u8> {
 pub fn filtered(batch: &Batch, filters: &Filters) -> Result<Batch, HttpError> {
     let budget = Budget::default();
     let passes = |row: &Row| match row {
-        Row::Key(_) => true,
+        Row::Entry(_) | Row::CaRoot(_) | Row::Key(_) => true,
         Row::Instance(row) => filters.instances.iter().all(|it| it.matches(row, &budget)),
         Row::Node(row) => filters.nodes.iter().all(|it| it.matches(row, &budget)),
         Row::Check(row) => filters.checks.iter().all(|it| it.matches(row, &budget)),
@@ -127,6 +127,8 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
             row.service.id.to_string(),
             row.service.service.as_str(),
         ),
+        Row::Entry(row) => ("config", None, format!("{}/{}", row.kind, row.key().name), ""),
+        Row::CaRoot(row) => ("ca-root", None, row.id.clone(), ""),
         Row::Node(row) => ("node", None, row.node.folded().to_string(), ""),
         Row::Check(row) => {
             ("check", Some(&row.node), row.id.to_string(), row.service_name.as_str())
@@ -177,6 +179,8 @@ struct Json<'a>(&'a Row);
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
+            Row::Entry(row) => tribune_mesh::entry::shown(row).serialize(serializer),
+            Row::CaRoot(row) => convert::ca_root(row).serialize(serializer),
             Row::Key(row) => RowJson(row).serialize(serializer),
             Row::Instance(row) => health(row).serialize(serializer),
             Row::Node(row) => Node::from(&**row).serialize(serializer),

@@ -12,7 +12,8 @@ use crate::{Api, Call, HttpError, access};
 const TOPICS_MAX: usize = 64;
 
 const TOPICS: &str = "service:NAME, services, nodes, kv:PREFIX, key:NAME, checks, \
-    checks:node:NAME or checks:service:NAME";
+    checks:node:NAME, checks:service:NAME, config, config:KIND, intentions or \
+                      ca-roots";
 
 /// What an event has of its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,8 @@ impl FeedRequest {
                     &["/v1/health/service/", "/v1/catalog/service/"],
                     Some((&mut filters.instances, &INSTANCE)),
                 ),
+                FeedTopic::Entries(_) => (&["/v1/config/", "/v1/connect/intentions"], None),
+                FeedTopic::CaRoots => (&["/v1/connect/ca/roots"], None),
                 FeedTopic::Nodes => (&["/v1/catalog/nodes"], Some((&mut filters.nodes, &NODE))),
                 _ => (
                     &["/v1/health/state/", "/v1/health/node/", "/v1/health/checks/"],
@@ -81,7 +84,10 @@ impl FeedRequest {
         let has_filter =
             [&filters.instances, &filters.nodes, &filters.checks].iter().any(|it| it.is_some());
         if !has_filter && !call.params.get("filter").is_empty() {
-            return Err(HttpError::bad("keys cannot be filtered: use a longer prefix"));
+            return Err(HttpError::bad(match topics.iter().any(FeedTopic::has_keys) {
+                true => "keys cannot be filtered: use a longer prefix",
+                false => "these topics cannot be filtered",
+            }));
         }
         let values = match call.params.get("values") {
             "" | "new" => Values::New,
@@ -119,7 +125,12 @@ fn topic(text: &str) -> Option<FeedTopic> {
         ("checks", Some(("node", name))) if !name.is_empty() => {
             FeedTopic::NodeChecks(NodeName::from(name).folded())
         }
+        ("config", _) if name.is_empty() || tribune_mesh::entry::is_kind(name) => {
+            FeedTopic::Entries(name.to_owned())
+        }
         _ if !name.is_empty() => return None,
+        ("intentions", _) => FeedTopic::Entries(tribune_mesh::kind::INTENTIONS.to_owned()),
+        ("ca-roots", _) => FeedTopic::CaRoots,
         ("services", _) => FeedTopic::Services,
         ("nodes", _) => FeedTopic::Nodes,
         ("checks", _) => FeedTopic::Checks,

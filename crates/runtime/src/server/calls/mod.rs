@@ -19,12 +19,13 @@ use tribune_state::acl::{
 use tribune_state::backup::tokens::{NEW_NODE_POLICY, is_new_node_policy};
 use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
 use tribune_state::ids::is_same_datacenter;
+use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
 use self::execute::Order;
 use super::datacenters::{self, DatacenterState, Home, links};
 use super::secondary::Secondary;
-use super::{Server, access};
+use super::{Server, access, mesh};
 use crate::clock::wall_ms;
 use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
 use crate::federation::Federation;
@@ -67,6 +68,7 @@ pub struct CallSettings {
     /// None in the primary datacenter.
     pub secondary: Option<Arc<Secondary>>,
     pub datacenters: Arc<DatacenterState>,
+    pub mesh: Arc<mesh::MeshState>,
     /// None if the server stores nothing.
     pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
@@ -130,6 +132,12 @@ pub(super) async fn call(
             let _ = backups.try_send((id, server.clone(), reply));
             let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
             Ok(outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending))
+        }
+        ServerCall::MeshOfPrimary(_) if settings.secondary.is_some() => {
+            Ok(CallOutcome::Failed(format!("{} is not the primary datacenter", home.datacenter)))
+        }
+        ServerCall::Mesh(call) | ServerCall::MeshOfPrimary(call) => {
+            Box::pin(mesh::call(server, *call, caller)).await
         }
         ServerCall::RotateRoot => {
             rights.await?.require(Resource::Operator.write(""))?;
@@ -197,6 +205,12 @@ fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Opti
 }
 
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
+    if server.view().system().level >= LEVEL_MESH {
+        return mesh::ca::rotate(server)
+            .await
+            .map(|()| CallOutcome::Done)
+            .or_else(|why| why.into_outcome());
+    }
     let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     let active = roots.iter().find(|root| root.active).ok_or(ClusterError::NoLeader)?;
     if roots.len() >= ROOTS_MAX {

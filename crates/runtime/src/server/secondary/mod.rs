@@ -169,7 +169,11 @@ impl Secondary {
         Ok(outcome)
     }
 
-    async fn cluster(&self, server: &Server) -> Result<Arc<dyn Cluster>, ClusterError> {
+    pub(super) fn token(&self) -> Caller {
+        self.tokens.borrow().replication.clone()
+    }
+
+    pub(super) async fn cluster(&self, server: &Server) -> Result<Arc<dyn Cluster>, ClusterError> {
         Ok(self.link(server).await?)
     }
 

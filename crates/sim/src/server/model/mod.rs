@@ -102,6 +102,7 @@ impl Model {
             | Command::History(_)
             | Command::Push(_)
             | Command::Prepared(_)
+            | Command::Entries(_)
             | Command::Coordinate(_) => Expected::Any,
         }
     }

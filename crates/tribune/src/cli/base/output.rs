@@ -93,6 +93,14 @@ pub(crate) fn block(rows: &[(&str, String)]) -> String {
     table(&rows.iter().map(cells).collect::<Vec<_>>())
 }
 
+/// A text as one word for a shell.
+pub(crate) fn shell_word(word: &str) -> String {
+    if word.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign)) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,7 @@
 //! `demo`: an agent in memory with three services and a few keys. Everything ends with the command.
 //! Consul has no such command.
 
+mod mesh;
 mod sample;
 
 use std::io::ErrorKind;
@@ -19,6 +20,7 @@ use tribune_config::{Machine, RuntimeConfig, load, parse_agent_args};
 
 use self::sample::{FAILS_FOR_S, PERIOD_S, SAMPLES, Sample};
 use super::base::console::runtime;
+use super::base::output::shell_word;
 use super::base::{Command, Console, Failure, Run};
 
 pub(crate) const COMMAND: Command = Command {
@@ -54,7 +56,8 @@ const START_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     // A later flag wins.
-    let demo_flags = ["-dev", "-log-level=warn"].map(str::to_owned);
+    let demo_flags =
+        ["-dev", "-log-level=warn", "-hcl=connect { run_sidecars = true }"].map(str::to_owned);
     let words: Vec<String> = demo_flags.iter().chain(words).cloned().collect();
     let args = parse_agent_args(&words).map_err(|error| Failure::with_usage(error.to_string()))?;
     let loaded = load(&args, &Machine).map_err(|errors| Failure::text(errors.to_string()))?;
@@ -98,7 +101,7 @@ async fn play(
             let sample = Sample::open(name, *fails, &mut tasks).await;
             samples.push(sample.map_err(|error| Failure::text(format!("{name}: {error}")))?);
         }
-        register(http, &samples).await?;
+        tasks.spawn(mesh::call_forever(register(http, &samples).await?));
         Ok::<_, Failure>(samples)
     };
     let ended_well = tokio::select! {
@@ -112,8 +115,8 @@ async fn play(
     if ended_well == Ok(true) { Ok(()) } else { Err(Failure::code(1)) }
 }
 
-/// Waits for the agent, registers the services and writes the keys.
-async fn register(http: &str, samples: &[Sample]) -> Result<(), Failure> {
+/// Waits for the agent, registers the services and writes the keys. Returns the upstreams' ports.
+async fn register(http: &str, samples: &[Sample]) -> Result<Vec<u16>, Failure> {
     let failed = |error| Failure::text(format!("the agent at {http}: {error}"));
     let client = Client::new(Config::new(http)).map_err(failed)?;
     let deadline = Instant::now() + START_TIME_MAX;
@@ -123,10 +126,17 @@ async fn register(http: &str, samples: &[Sample]) -> Result<(), Failure> {
         }
         tokio::time::sleep(START_CHECK_INTERVAL).await;
     }
+    for entry in mesh::entries() {
+        client.put("/v1/config", entry.to_string()).await.map_err(failed)?;
+    }
+    let mut ports = Vec::new();
     for sample in samples {
+        let sidecar =
+            mesh::sidecar(sample.name, &mut ports).map_err(|why| Failure::text(why.to_string()))?;
         let health = format!("http://{}/health", sample.address);
         let body = json!({
             "Name": sample.name, "Tags": ["demo"],
+            "Connect": { "SidecarService": sidecar },
             "Address": sample.address.ip().to_string(), "Port": sample.address.port(),
             "Check": { "HTTP": health, "Interval": "1s", "Timeout": "1s" },
         });
@@ -135,18 +145,14 @@ async fn register(http: &str, samples: &[Sample]) -> Result<(), Failure> {
     for (key, value) in KEYS {
         client.put(&format!("/v1/kv/{key}"), value).await.map_err(failed)?;
     }
-    Ok(())
+    Ok(ports)
 }
 
 /// How another shell starts this program. After `cargo run` it is not on the path.
 fn invocation(called: &Path) -> String {
     let is_on_path = called.parent() == Some(Path::new(""));
     let absolute = std::path::absolute(called).ok().filter(|_| !is_on_path);
-    let word = absolute.as_deref().unwrap_or(called).to_string_lossy();
-    if word.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign)) {
-        return word.into_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    shell_word(&absolute.as_deref().unwrap_or(called).to_string_lossy())
 }
 
 fn text(program: &str, http: &str, config: &RuntimeConfig, samples: &[Sample]) -> String {
@@ -162,6 +168,7 @@ fn text(program: &str, http: &str, config: &RuntimeConfig, samples: &[Sample]) -
     text.push('\n');
     if !http.starts_with("unix://") {
         text.push_str(&format!("Web UI:   http://{http}{}\n", config.ui.content_path));
+        text.push_str(&format!("Mesh:     http://{http}{}mesh\n", config.ui.content_path));
         text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
     }
     if let Some(dns) = config.network.dns.first() {

@@ -55,9 +55,7 @@ fn is_healthy(seconds: u64) -> bool {
 fn answer(path: &str, name: &str, is_healthy: bool) -> (StatusCode, String) {
     match (path, is_healthy) {
         ("/health", true) => (StatusCode::OK, format!("{name} is well\n")),
-        ("/health", false) => {
-            (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is failing on purpose\n"))
-        }
+        (_, false) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is failing on purpose\n")),
         _ => (StatusCode::OK, format!("hello from {name}\n")),
     }
 }

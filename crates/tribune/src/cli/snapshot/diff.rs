@@ -70,7 +70,12 @@ fn name(row: &Row) -> Option<(&'static str, Vec<u8>)> {
         Row::Prepared(row) if row.name.is_empty() => ("query", row.id.as_str().into()),
         Row::Prepared(row) => ("query", row.name.as_str().into()),
         Row::CaRoot(_) => ("setting", "CA root".into()),
-        Row::AclBootstrap(_) | Row::FeatureGates(_) | Row::Coordinate(_) | Row::History(_) => {
+        Row::Entry(row) => ("config", format!("{}/{}", row.kind, row.name).into()),
+        Row::MeshCa(_)
+        | Row::AclBootstrap(_)
+        | Row::FeatureGates(_)
+        | Row::Coordinate(_)
+        | Row::History(_) => {
             return None;
         }
     })

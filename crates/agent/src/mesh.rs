@@ -1,0 +1,172 @@
+//! The agent's own work for the mesh: it runs sidecars, and writes the entries of its files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use tribune_http::endpoints::mesh::proxy::accept;
+use tribune_http::mesh::follow::{self, Proxy};
+use tribune_http::{Api, ApiHandle};
+use tribune_mesh::entry;
+use tribune_mesh::plan::{Report, Update};
+use tribune_mesh::write::EntryWrite;
+use tribune_runtime::local::Local;
+use tribune_runtime::server_call::MeshCall;
+use tribune_runtime::task::{Task, boxed};
+use tribune_sidecar::Options;
+use tribune_state::Caller;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The changes of registrations are taken together for this time.
+const SCAN_PAUSE: Duration = Duration::from_millis(100);
+/// An agent that stops gives the requests of its sidecars this long.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
+/// An entry that cannot be written is tried again after this time.
+const BOOTSTRAP_PAUSE: Duration = Duration::from_secs(30);
+
+/// Runs a proxy for each sidecar of the agent, with the token of its registration.
+pub async fn run_sidecars(api: Arc<Api>, local: Local) {
+    let (mut changes, mut tokens) = (local.changed(), api.security.access.tokens.subscribe());
+    let (mut running, mut proxies) = (BTreeMap::<String, Sidecar>::new(), JoinSet::new());
+    while !api.lifecycle.ending.is_cancelled() {
+        let mut earlier = std::mem::take(&mut running);
+        for registration in local.registrations().await {
+            let Some(row) = registration.service.filter(|row| row.kind == "connect-proxy") else {
+                continue;
+            };
+            let id = row.id.to_string();
+            running.entry(id.clone()).or_insert_with(|| {
+                let sidecar = earlier.remove(&id).unwrap_or_else(|| {
+                    Sidecar::start(&api, id, &registration.caller, &mut proxies)
+                });
+                sidecar.token.send_if_modified(|token| {
+                    std::mem::replace(token, registration.caller) != *token
+                });
+                sidecar
+            });
+        }
+        drop(earlier);
+        while proxies.try_join_next().is_some() {}
+        sleep(SCAN_PAUSE).await;
+        tokio::select! {
+            Ok(()) = changes.changed() => {}
+            Ok(()) = tokens.changed() => {}
+            // A registration with another token changes no row.
+            () = sleep(RETRY_PAUSE * 10) => {}
+            () = api.lifecycle.ending.cancelled() => {}
+        }
+    }
+    drop(running);
+    let _ = tokio::time::timeout(DRAIN_TIME_MAX, proxies.join_all()).await;
+}
+
+/// The proxy ends when this is dropped.
+struct Sidecar {
+    token: tokio::sync::watch::Sender<Caller>,
+    _updates: AbortOnDropHandle<()>,
+}
+
+impl Sidecar {
+    fn start(api: &Arc<Api>, id: String, caller: &Caller, proxies: &mut JoinSet<()>) -> Sidecar {
+        let ((token, mut tokens), (sender, updates)) =
+            (tokio::sync::watch::channel(caller.clone()), mpsc::channel(1));
+        let (api, of_reports) = (api.clone(), (api.clone(), tokens.clone()));
+        let report = move |report: Report| -> Task {
+            let sent = accept(of_reports.0.clone(), of_reports.1.borrow().clone(), report);
+            boxed(async { drop(sent.await) })
+        };
+        proxies.spawn(tribune_sidecar::run(
+            Options { id: id.clone(), threads: 1, is_in_agent: true },
+            updates,
+            Box::new(report),
+        ));
+        let follow = boxed(async move {
+            loop {
+                let caller = tokens.borrow_and_update().clone();
+                tokio::select! {
+                    () = pass_updates(&api, caller, &id, &sender) => {}
+                    Ok(()) = tokens.changed() => {}
+                }
+            }
+        });
+        Sidecar { token, _updates: AbortOnDropHandle::new(tokio::spawn(follow)) }
+    }
+}
+
+async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::Sender<Update>) {
+    let mut last_error = None;
+    loop {
+        match follow::start(api.clone(), caller.clone(), Proxy::Registered(id.to_owned())).await {
+            Ok(mut updates) => {
+                while let Some(update) = updates.recv().await {
+                    let _ = sender.send(update).await;
+                }
+            }
+            Err(error) if last_error.as_ref() == Some(&error) => {}
+            Err(error) => {
+                drop(sender.send(Update::Problem(last_error.insert(error).to_string())).await)
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
+pub async fn bootstrap_entries(handle: Arc<ApiHandle>) {
+    let mut config = handle.config();
+    loop {
+        let mut rows = Vec::new();
+        for (number, sent) in
+            config.borrow_and_update().bootstrap_entries.expose().iter().enumerate()
+        {
+            match entry::decode(sent) {
+                Ok(row) => rows.push(row),
+                Err(why) => {
+                    tracing::error!(number, why, "an entry of config_entries.bootstrap is invalid")
+                }
+            }
+        }
+        for row in &rows {
+            for why in entry::support::warnings(row) {
+                tracing::warn!(kind = row.kind, name = row.name, "config_entries.bootstrap: {why}");
+            }
+        }
+        let (api, is_needed) = (handle.api(), !rows.is_empty());
+        let write = async {
+            write_missing(&api, rows).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = write, if is_needed && api.config.node.primary_datacenter == api.config.node.datacenter => {}
+            changed = config.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// An entry may depend on a later one, so the rounds go on while any succeeds.
+async fn write_missing(api: &Api, mut rows: Vec<tribune_mesh::EntryRow>) {
+    while !rows.is_empty() {
+        while !api.cluster.status().is_leader {
+            sleep(SCAN_PAUSE).await;
+        }
+        let (count, mut errors) = (rows.len(), Vec::new());
+        for row in std::mem::take(&mut rows) {
+            let write = MeshCall::Write(EntryWrite::Put { json: row.json.clone(), cas: Some(0) });
+            if let Err(error) = tribune_http::mesh::call(api, &Caller::Server, write).await {
+                errors.push(format!("{}/{}: {error}", row.kind, row.name));
+                rows.push(row);
+            }
+        }
+        if rows.len() == count {
+            tracing::error!(
+                why = errors.join("; "),
+                "cannot write config_entries.bootstrap: the leader will retry"
+            );
+            sleep(BOOTSTRAP_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Lets the owner of a balancer decide who may connect, and where each request goes. The mesh uses
+//! this. A [`Backend`] then selects an instance as any balancer does.
+
+pub(super) mod requests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, StatusCode};
+use rustls::{ClientConfig, ServerConfig, ServerConnection};
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_util::either::Either;
+use tribune_api::balancing::BalancedInstance;
+
+use super::refusal::Refusal;
+use super::services::{Service, now};
+use super::tls::{ClientStream, HANDSHAKE_TIME_MAX};
+use super::{Instances, Rules, TlsConfigs, tcp};
+use crate::{Instance, LoadBalancer};
+
+/// Decides for one listener.
+pub trait Router: Send + Sync {
+    fn has_tls(&self) -> bool;
+
+    /// None if it serves no such name.
+    fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>>;
+
+    /// Decides on a client by its handshake, if it has made one. None closes the connection.
+    fn admit(
+        self: Arc<Self>,
+        client: SocketAddr,
+        tls: io::Result<Option<&ServerConnection>>,
+    ) -> Option<Rc<dyn Session>>;
+}
+
+/// Decides for one connection.
+pub trait Session {
+    fn is_http(&self) -> bool;
+
+    /// True if requests get `X-Forwarded-For`, and lose the client's own.
+    fn names_client(&self) -> bool;
+
+    /// Where a request goes; without one, the whole connection.
+    ///
+    /// # Errors
+    /// The response for the client.
+    fn route(self: Rc<Self>, request: Option<&mut Parts>) -> Result<Choice, Refusal>;
+
+    /// Ends when the connection must be closed.
+    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+}
+
+/// A request or a connection under way, until it is dropped.
+pub trait Exchange {
+    /// False if no response makes it repeat the request.
+    fn may_retry(&self) -> bool;
+
+    /// True to send the request again after this response, and so many earlier retries.
+    fn retries(&self, status: StatusCode, headers: &HeaderMap, count: u64) -> bool;
+
+    /// The client gets this response. A connection has 200 if it has reached an instance.
+    fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
+}
+
+pub struct Choice {
+    pub backend: Arc<Backend>,
+    /// Requests with the same one go to the same instance, if the policy is to hash.
+    pub key: u64,
+    pub exchange: Rc<dyn Exchange>,
+}
+
+/// One set of instances. Its connections are its own, so each has the certificate that it expects.
+pub struct Backend {
+    pub(super) rules: Arc<Rules>,
+    service: Arc<Service>,
+    pub instances: Instances,
+    pub is_http2: bool,
+    /// True to send the instance's own host name as `Host`, if it has one.
+    pub rewrites_host: bool,
+}
+
+impl Backend {
+    /// # Errors
+    /// If the settings name no service, or an invalid `instance_server_name`.
+    pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
+        let (rules, mut followed) = Rules::new(
+            settings,
+            &TlsConfigs { of_clients: None, of_instances: tls },
+            Instance::default(),
+        )?;
+        let found = followed.try_recv().ok().zip(rules.services.get(&rules.settings.service));
+        let (instances, service) =
+            found.ok_or_else(|| io::Error::other("this is not the name of a service"))?;
+        Ok(Backend {
+            rules: Arc::new(rules),
+            service,
+            instances,
+            is_http2: false,
+            rewrites_host: false,
+        })
+    }
+
+    /// For failover: 0 if it may have a working instance, 1 if it has doubtful ones, 2 if none.
+    pub fn rank(&self) -> u8 {
+        let (selection, now) = (self.service.selection.borrow(), now());
+        let works = !selection.is_away() && selection.targets().any(|it| !it.is_ejected(now));
+        if works || !selection.is_known {
+            0
+        } else {
+            1 + u8::from(selection.targets().next().is_none())
+        }
+    }
+
+    pub fn status(&self) -> Vec<BalancedInstance> {
+        self.service.selection.borrow().status(now())
+    }
+}
+
+/// Makes the handshake that the router wants, and asks it about the client.
+pub(super) async fn admit(
+    router: Arc<dyn Router>,
+    stream: TcpStream,
+    client: SocketAddr,
+) -> Option<(ClientStream, Rc<dyn Session>)> {
+    if !router.has_tls() {
+        return Some((Either::Left(stream), router.admit(client, Ok(None))?));
+    }
+    let handshake = async {
+        let start = LazyConfigAcceptor::new(Default::default(), stream).await?;
+        let name = start.client_hello().server_name().unwrap_or_default().to_owned();
+        let config = router
+            .tls(&name)
+            .ok_or_else(|| io::Error::other(format!("no service here is named {name:?}")))?;
+        start.into_stream(config).await.map(Box::new)
+    };
+    match timeout(HANDSHAKE_TIME_MAX, handshake).await.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => {
+            router.admit(client, Ok(Some(stream.get_ref().1))).map(|it| (Either::Right(stream), it))
+        }
+        Err(error) => router.admit(client, Err(error)).and(None),
+    }
+}
+
+/// Passes a whole connection on.
+pub(super) async fn serve_tcp(
+    session: Rc<dyn Session>,
+    mut client: ClientStream,
+    address: SocketAddr,
+) {
+    let Ok(Choice { backend, exchange, .. }) = session.clone().route(None) else { return };
+    let carry = async {
+        match Box::pin(tcp::connect(&backend.rules, address.ip())).await {
+            Ok((mut instance, _open)) => {
+                drop(backend);
+                exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
+                // Either side may end the connection at any time.
+                let _ = copy_bidirectional(&mut client, &mut instance).await;
+            }
+            Err(why) => exchange.answer(StatusCode::BAD_GATEWAY, &mut HeaderMap::new(), &why),
+        }
+    };
+    tokio::select! {
+        () = carry => {}
+        () = session.revoked() => {}
+    }
+}

@@ -1,0 +1,53 @@
+//! Prepares the HTTP requests that a router directs. They pass as they are, without `Via`.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use hyper::header::{HOST, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Request, Uri, Version};
+
+use super::{Backend, Choice, Session};
+use crate::proxy::connection::Client;
+use crate::proxy::forwarded::ClientInfo;
+use crate::proxy::http::{Route, is_grpc, prepare_head, prepare_http2};
+use crate::proxy::refusal::Refusal;
+use crate::proxy::upload::RequestBody;
+
+pub(in crate::proxy) fn prepare(
+    session: Rc<dyn Session>,
+    parts: &mut Parts,
+    client: &Client,
+) -> Result<(Arc<Backend>, Route), Refusal> {
+    let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
+    let info = ClientInfo {
+        address: client.address.ip().to_canonical(),
+        is_trusted: false,
+        has_tls: client.has_tls,
+    };
+    let upgrade = prepare_head(parts, session.names_client().then_some(&info))?;
+    let Choice { backend, key, exchange } = session.route(Some(parts))?;
+    if (is_grpc || backend.is_http2) && upgrade.is_none() {
+        prepare_http2(parts, backend.rules.instance_tls.is_some())?;
+    }
+    let (service, rewrites_host) = (backend.service.clone(), backend.rewrites_host);
+    Ok((backend, Route { service, key, upgrade, exchange: Some(exchange), rewrites_host }))
+}
+
+/// Addresses a request to the host name of its instance; none if that has no name.
+pub(in crate::proxy) fn rewrite_host(
+    request: &mut Request<RequestBody>,
+    address: &str,
+) -> Option<()> {
+    let (host, _) = address
+        .rsplit_once(':')
+        .filter(|(host, _)| !host.starts_with('[') && host.parse::<IpAddr>().is_err())?;
+    let mut uri = request.uri().clone().into_parts();
+    match &mut uri.authority {
+        Some(authority) => *authority = host.parse().ok()?,
+        None => drop(request.headers_mut().insert(HOST, HeaderValue::from_str(host).ok()?)),
+    }
+    *request.uri_mut() = Uri::from_parts(uri).ok()?;
+    Some(())
+}

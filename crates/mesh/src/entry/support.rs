@@ -1,0 +1,75 @@
+//! What an entry asks for that Tribune does not do. Invariant: none of it is ignored silently.
+
+use serde_json::Value;
+
+use super::schema::Reader;
+use crate::{EntryRow, Fields, kind};
+
+/// The settings in a proxy's `Config` that have an effect.
+const PROXY_SETTINGS: [&str; 7] = [
+    "protocol",
+    "bind_address",
+    "bind_port",
+    "local_connect_timeout_ms",
+    "local_request_timeout_ms",
+    "max_inbound_connections",
+    "envoy_prometheus_bind_addr",
+];
+
+/// What the writer of an entry should know.
+pub fn warnings(row: &EntryRow) -> Vec<String> {
+    let missing = match &*row.kind {
+        kind::EXPORTS => "cluster peering",
+
+        "jwt-provider" => "JWT authorization in the mesh",
+        "inference-gateway" => "inference gateway",
+        "api-gateway"
+        | "http-route"
+        | "tcp-route"
+        | "inline-certificate"
+        | "file-system-certificate" => "API gateway",
+        _ => "",
+    };
+    if !missing.is_empty() {
+        return vec![format!("this entry is stored, but has no effect: Tribune has no {missing}")];
+    }
+    let (mut reader, fields) = (Reader::default(), row.fields());
+    reader.read(&row.kind, &fields, "");
+    reader.idle.append(&mut idle_settings(&fields));
+    let mut warnings = Vec::from_iter(without_effect(&reader.idle));
+    if reader.idle.iter().any(|path| path.ends_with("SDS")) {
+        warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
+    }
+    if fields.list("Sources").iter().any(|source| crate::intention::needs_jwt(&fields, source)) {
+        warnings.push(
+            "Tribune cannot verify a JWT here, so intentions that need one deny all traffic"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+/// The settings of a proxy, or of its defaults, whose values have no effect.
+pub(crate) fn idle_settings(proxy: &Value) -> Vec<String> {
+    let modes = ["Mode", "MeshGateway.Mode", "MutualTLSMode"].into_iter();
+    let modes = modes.filter(|path| !["", "direct", "none", "strict"].contains(&proxy.text(path)));
+    let settings =
+        proxy.pairs("Config").into_iter().filter(|(name, _)| !PROXY_SETTINGS.contains(name));
+    modes.map(str::to_owned).chain(settings.map(|(name, _)| format!("Config.{name}"))).collect()
+}
+
+pub(crate) fn without_effect(paths: &[String]) -> Option<String> {
+    (!paths.is_empty())
+        .then(|| format!("these settings have no effect in this release: {}", paths.join(", ")))
+}
+
+/// A setting of a proxy, or of its defaults, that may restrict access and cannot be enforced.
+pub(crate) fn unenforceable(proxy: &Value) -> Option<String> {
+    let restricts = |it: &&Value| it.has("Required") || it.text("Name") == "builtin/ext-authz";
+    let extension = proxy.list("EnvoyExtensions").iter().find(restricts);
+    let setting =
+        ["RateLimits", "Config.envoy_public_listener_json"].into_iter().find(|it| proxy.has(it));
+    let what = extension.map(|it| format!("the Envoy extension {:?}", it.text("Name")));
+    what.or(setting.map(str::to_owned))
+        .map(|what| format!("{what} may restrict access, and Tribune cannot enforce it"))
+}

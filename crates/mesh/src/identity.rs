@@ -1,0 +1,38 @@
+//! The SPIFFE id in the certificate of a service.
+
+use std::fmt;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceIdentity {
+    pub trust_domain: String,
+    pub datacenter: String,
+    pub service: String,
+}
+
+impl ServiceIdentity {
+    /// None for any other URI, such as that of an agent.
+    pub fn parse(uri: &str) -> Option<ServiceIdentity> {
+        let parts = Vec::from_iter(uri.strip_prefix("spiffe://")?.splitn(8, '/'));
+        let [domain, "ns", _, "dc", datacenter, "svc", service] = *parts.as_slice() else {
+            return None;
+        };
+        let service = percent_decode_str(service).decode_utf8().ok().filter(|it| !it.is_empty())?;
+        Some(ServiceIdentity {
+            trust_domain: domain.to_lowercase(),
+            datacenter: datacenter.to_owned(),
+            service: service.into(),
+        })
+    }
+}
+
+impl fmt::Display for ServiceIdentity {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ServiceIdentity { trust_domain, datacenter, .. }, service) =
+            (self, utf8_percent_encode(&self.service, ESCAPED));
+        write!(out, "spiffe://{trust_domain}/ns/default/dc/{datacenter}/svc/{service}")
+    }
+}

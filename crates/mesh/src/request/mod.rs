@@ -1,0 +1,144 @@
+//! Matches HTTP requests, for routes and for the permissions of intentions.
+//!
+//! Source: Consul 2.1 documentation, "Service intentions configuration reference"; Envoy 1.39
+//! documentation, "HeaderMatcher".
+
+pub mod path;
+
+use serde_json::Value;
+use tribune_state::filter::{Budget, Pattern};
+
+use crate::Fields;
+
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub method: &'a str,
+    pub path: &'a str,
+    pub query: &'a str,
+    /// All values of the header with a name in lower case.
+    pub header: &'a dyn Fn(&str) -> Vec<String>,
+}
+
+impl Request<'_> {
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        let mut all = self.query.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
+        all.find(|(key, _)| *key == name).map(|(_, value)| value)
+    }
+}
+
+/// Conditions that must all hold.
+#[derive(Debug)]
+pub struct RequestMatch {
+    path: TextMatch,
+    methods: Vec<String>,
+    headers: Vec<(String, TextMatch)>,
+    parameters: Vec<(String, TextMatch)>,
+}
+
+#[derive(Debug)]
+struct TextMatch {
+    test: Test,
+    ignores_case: bool,
+    is_inverted: bool,
+}
+
+#[derive(Debug)]
+enum Test {
+    Present,
+    Exact(String),
+    Prefix(String),
+    Suffix(String),
+    Contains(String),
+    Regex(Pattern),
+}
+
+impl RequestMatch {
+    /// Reads the field `HTTP` of a route or a permission.
+    ///
+    /// # Errors
+    /// If a regular expression is invalid.
+    pub fn new(http: &Value) -> Result<RequestMatch, String> {
+        let named = |list, spelling: fn(&str) -> String| {
+            let read = |it: &Value| Ok((spelling(it.text("Name")), TextMatch::new(it, "")?));
+            http.list(list).iter().map(read).collect::<Result<_, String>>()
+        };
+        Ok(RequestMatch {
+            path: TextMatch::new(http, "Path")?,
+            methods: http.texts("Methods").into_iter().map(str::to_owned).collect(),
+            headers: named("Header", str::to_lowercase)?,
+            parameters: named("QueryParam", str::to_owned)?,
+        })
+    }
+
+    /// A repeated header counts as one, with commas between its values. A rule that denies also
+    /// matches each value alone, a method in any case, and a request that is too costly to compare.
+    pub fn matches(&self, request: &Request<'_>, denies: bool) -> bool {
+        let budget = &Budget::default();
+        let has_header = |(name, test): &(String, TextMatch)| {
+            let values = match &**name {
+                ":method" => vec![request.method.to_owned()],
+                ":path" if request.query.is_empty() => vec![request.path.to_owned()],
+                ":path" => vec![format!("{}?{}", request.path, request.query)],
+                ":authority" => (request.header)("host"),
+                name => (request.header)(name),
+            };
+            test.matches(values.first().map(|_| values.join(",")).as_deref(), budget)
+                || denies && values.iter().any(|value| test.matches(Some(value), budget))
+        };
+        let is_method =
+            |it: &String| it == request.method || denies && it.eq_ignore_ascii_case(request.method);
+        let matches = (self.methods.is_empty() || self.methods.iter().any(is_method))
+            && self.path.matches(Some(request.path), budget)
+            && self.headers.iter().all(has_header)
+            && self
+                .parameters
+                .iter()
+                .all(|(name, test)| test.matches(request.parameter(name), budget));
+        if budget.is_exceeded() { denies } else { matches }
+    }
+
+    /// The length of the part of a path that `PrefixRewrite` replaces.
+    pub fn prefix_bytes(&self) -> usize {
+        if let Test::Exact(text) | Test::Prefix(text) = &self.path.test { text.len() } else { 0 }
+    }
+}
+
+impl TextMatch {
+    fn new(fields: &Value, prefix: &str) -> Result<TextMatch, String> {
+        let text = |name| fields.text(&format!("{prefix}{name}"));
+        let regex = text("Regex");
+        let ignores_case =
+            regex.is_empty() && (fields.has("IgnoreCase") || fields.has("CaseInsensitive"));
+        let given = |name| {
+            let text = Some(text(name)).filter(|text| !text.is_empty())?;
+            Some(if ignores_case { text.to_ascii_lowercase() } else { text.to_owned() })
+        };
+        let test = if regex.is_empty() {
+            (given("Exact").map(Test::Exact))
+                .or(given("Prefix").map(Test::Prefix))
+                .or(given("Suffix").map(Test::Suffix))
+                .or(given("Contains").map(Test::Contains))
+                .unwrap_or(Test::Present)
+        } else {
+            let whole = Pattern::new(regex).and_then(|_| Pattern::new(&format!("^(?:{regex})$")));
+            Test::Regex(whole.map_err(|why| why.to_string())?)
+        };
+        Ok(TextMatch { test, ignores_case, is_inverted: fields.has("Invert") })
+    }
+
+    fn matches(&self, text: Option<&str>, budget: &Budget) -> bool {
+        let Some(text) = text else {
+            return self.is_inverted && matches!(self.test, Test::Present);
+        };
+        let text = if self.ignores_case { &text.to_ascii_lowercase() } else { text };
+        self.is_inverted
+            != match &self.test {
+                Test::Present => true,
+                Test::Exact(whole) => text == whole,
+                Test::Prefix(start) => text.starts_with(start),
+                Test::Suffix(end) => text.ends_with(end),
+                Test::Contains(part) => text.contains(part),
+                Test::Regex(pattern) => pattern.is_match(text, budget),
+            }
+    }
+}

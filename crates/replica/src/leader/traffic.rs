@@ -1,0 +1,86 @@
+//! Who calls whom in the mesh, as the proxies of the called services report it. They repeat their
+//! callers each minute, so a new leader learns them again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tribune_state::connect::Calls;
+
+/// The counts cover so many whole periods.
+const PERIODS: u64 = 6;
+const PERIOD_S: u64 = 10;
+/// A pair is forgotten if no proxy has named it for a week.
+const SILENT_PERIODS_MAX: u64 = 7 * 24 * 3600 / PERIOD_S;
+/// Twenty callers for each of a thousand services. Further pairs are dropped.
+const PAIRS_MAX: usize = 20_000;
+const NAME_BYTES_MAX: usize = 256;
+
+/// By destination and source: the counts of each recent period, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic(BTreeMap<(String, String), Vec<(u64, Calls)>>);
+
+impl Traffic {
+    pub fn add(&mut self, now: Duration, destination: &str, sources: &[(String, Calls)]) {
+        let period = now.as_secs() / PERIOD_S;
+        for (source, calls) in sources {
+            let pair = (destination.to_owned(), source.clone());
+            let has_room = self.0.len() < PAIRS_MAX || self.0.contains_key(&pair);
+            if !has_room || source.len().max(destination.len()) > NAME_BYTES_MAX {
+                continue;
+            }
+            let periods = self.0.entry(pair).or_default();
+            let was_allowed = periods.iter().any(|(_, calls)| calls.was_allowed);
+            periods.retain(|(earlier, _)| earlier + PERIODS > period);
+            match periods.last_mut() {
+                Some((last, sum)) if *last == period => sum.add(calls),
+                _ => periods.push((
+                    period,
+                    Calls { was_allowed: was_allowed || calls.was_allowed, ..*calls },
+                )),
+            }
+        }
+    }
+
+    /// Each destination and source, with the calls of the last minute.
+    pub fn list(&mut self, now: Duration) -> Vec<(String, String, Calls)> {
+        let period = now.as_secs() / PERIOD_S;
+        self.0.retain(|_, all| {
+            all.last().is_some_and(|(last, _)| last + SILENT_PERIODS_MAX > period)
+        });
+        let mut pairs = Vec::new();
+        for ((destination, source), periods) in &self.0 {
+            let mut sum = Calls::default();
+            for (earlier, calls) in periods {
+                sum.was_allowed |= calls.was_allowed;
+                if earlier + PERIODS > period {
+                    sum.add(calls);
+                }
+            }
+            pairs.push((destination.clone(), source.clone(), sum));
+        }
+        pairs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_last_a_minute_and_pairs_a_week() {
+        let (mut traffic, at) = (Traffic::default(), Duration::from_secs);
+        for (second, was_allowed) in [(0, true), (5, false), (30, false)] {
+            traffic.add(
+                at(second),
+                "db",
+                &[("web".into(), Calls { requests: 2, was_allowed, ..Calls::default() })],
+            );
+        }
+        let mut seen =
+            |second| traffic.list(at(second)).pop().map(|(.., it)| (it.requests, it.was_allowed));
+        assert_eq!(
+            [59, 60, 90, 700_000].map(&mut seen),
+            [Some((6, true)), Some((2, true)), Some((0, true)), None]
+        );
+    }
+}

@@ -1,0 +1,238 @@
+//! Configures the built-in CA, replaces its root, and signs for services and other datacenters.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tribune_api::duration::GoDuration;
+use tribune_mesh::identity::ServiceIdentity;
+use tribune_mesh::{gateway, kind};
+use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, MeshCa, ROOTS_MAX};
+use tribune_state::{Command, Secret, View};
+
+use super::{MeshError, newest_view, propose};
+use crate::clock::wall_ms;
+use crate::entropy::random_u64;
+use crate::server::Server;
+use crate::server_call::{LeafRequest, MeshOutcome};
+use crate::tls::mesh::{self, CaSettings};
+use crate::tls::{LeafSpec, LeafUse};
+
+/// A server signs at once what its rate allows in this time.
+const BURST: Duration = Duration::from_secs(1);
+const NAME_BYTES_MAX: usize = 256;
+
+fn stored_config(view: &View) -> Option<Value> {
+    serde_json::from_str(view.mesh_ca().config.as_ref()?.expose()).ok()
+}
+
+fn settings(server: &Server, view: &View) -> CaSettings {
+    let parse = |config| CaSettings::parse(&config, server.profile.calls.lifetimes);
+    parse(stored_config(view).unwrap_or_default())
+        .or_else(|_| parse(Value::Null))
+        .unwrap_or_default()
+}
+
+pub(super) fn active(view: &View) -> Result<&Arc<CaRoot>, &'static str> {
+    view.connect().active().ok_or("the built-in CA has no root yet")
+}
+
+pub(super) fn configuration(server: &Server, view: &View) -> MeshOutcome {
+    let CaSettings { lifetimes, intermediate_ttl, .. } = settings(server, view);
+    let [intermediate, leaf, root] = [intermediate_ttl, lifetimes.leaf, lifetimes.root]
+        .map(|time| GoDuration::from(time).to_string().replace("h0m0s", "h"));
+    let defaults =
+        json!({ "IntermediateCertTTL": intermediate, "LeafCertTTL": leaf, "RootCertTTL": root });
+    // The settings are older than any root that they have made.
+    let created =
+        view.connect().roots().first().map_or(1, |root| root.create_index.0.saturating_sub(1));
+    let shown = json!({
+        "Provider": "consul",
+        "Config": stored_config(view).unwrap_or(defaults),
+        "State": null,
+        "ForceWithoutCrossSigning": false,
+        "CreateIndex": created,
+        "ModifyIndex": view.connect().index,
+    });
+    MeshOutcome::CaConfig(Secret::new(shown.to_string()))
+}
+
+/// A new key or certificate in the settings makes a new root.
+pub(super) async fn configure(server: &Server, config: Secret<String>) -> Result<(), MeshError> {
+    let (view, of_files) = (newest_view(server).await?, server.profile.calls.lifetimes);
+    let failed = |why: String| format!("error configuring provider: {why}");
+    let fields = serde_json::from_str(config.expose()).unwrap_or_default();
+    let (old, new) =
+        (settings(server, &view), CaSettings::parse(&fields, of_files).map_err(failed)?);
+    new.check(of_files).map_err(|why| failed(why.to_owned()))?;
+    let is_same = (&new.private_key, &new.root_cert) == (&old.private_key, &old.root_cert);
+    let root = if is_same || new.private_key.is_empty() {
+        None
+    } else {
+        Some(new.new_root(active(&view)?).map_err(failed)?)
+    };
+    change(server, &view, MeshCa { config: Some(config), ..view.mesh_ca().clone() }, root).await?;
+    if !new.idle.is_empty() {
+        tracing::warn!(
+            keys = new.idle.join(", "),
+            "settings of the CA have no effect in this release"
+        );
+    }
+    Ok(())
+}
+
+/// Makes a root with a new key.
+pub(in crate::server) async fn rotate(server: &Server) -> Result<(), MeshError> {
+    let view = newest_view(server).await?;
+    let settings = CaSettings { private_key: String::new(), ..settings(server, &view) };
+    if !settings.root_cert.is_empty() {
+        return Err(
+            "the CA has your own RootCert: set a new one with `tribune connect ca set-config`"
+                .into(),
+        );
+    }
+    change(server, &view, view.mesh_ca().clone(), Some(settings.new_root(active(&view)?)?)).await
+}
+
+async fn change(
+    server: &Server,
+    view: &View,
+    mut ca: MeshCa,
+    root: Option<CaRoot>,
+) -> Result<(), MeshError> {
+    let (old, roots) = (active(view)?, view.connect().roots());
+    let root = root.filter(|new| new.id != old.id);
+    if let Some(new) = &root {
+        if roots.len() >= ROOTS_MAX {
+            return Err(format!("the CA has {ROOTS_MAX} roots: wait until one is removed").into());
+        }
+        if roots.iter().any(|earlier| earlier.id == new.id) {
+            return Err(
+                "this RootCert was replaced, and cannot sign again: create a new one".into()
+            );
+        }
+        // A root that has expired vouches for nothing.
+        let signer = mesh::authority(old, &old.root_cert).ok();
+        ca.cross_signed = signer.and_then(|it| it.cross_sign(&new.root_cert)).unwrap_or_default();
+    }
+    let end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
+    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s.cast_signed());
+    let is_rotation = root.is_some();
+    store(server, view, ca, root).await?;
+    if is_rotation {
+        tracing::info!(replaced = old.id, "the built-in CA has a new root");
+    }
+    Ok(())
+}
+
+pub(super) async fn store(
+    server: &Server,
+    view: &View,
+    ca: MeshCa,
+    root: Option<CaRoot>,
+) -> Result<(), MeshError> {
+    let change = CaChange { checked_at: view.connect().index, ca, root };
+    let is_stored =
+        propose(server, Command::Connect(ConnectCommand::Change(change.into()))).await?;
+    if is_stored { Ok(()) } else { Err("the CA was changed at the same time: try again".into()) }
+}
+
+/// The newest state. A datacenter that has become the primary first returns to its own root.
+pub(super) async fn signing_view(server: &Server) -> Result<View, MeshError> {
+    let view = newest_view(server).await?;
+    if server.profile.calls.secondary.is_some() || view.mesh_ca().primary.is_none() {
+        return Ok(view);
+    }
+    store(server, &view, MeshCa { primary: None, ..view.mesh_ca().clone() }, None).await?;
+    tracing::info!("this datacenter is now the primary, so its own root signs for the mesh");
+    Ok(server.view())
+}
+
+/// The time that one server needs to sign for all proxies.
+pub(super) fn rotation_spread(server: &Server) -> Duration {
+    let view = server.view();
+    signing_time(&settings(server, &view))
+        * u32::try_from(view.mesh_endpoint_count()).unwrap_or(u32::MAX)
+}
+
+fn signing_time(settings: &CaSettings) -> Duration {
+    Duration::try_from_secs_f64(settings.leaves_per_s.recip()).unwrap_or_default().min(10 * BURST)
+}
+
+fn may_sign_now(server: &Server, settings: &CaSettings) -> bool {
+    let mut until =
+        server.profile.calls.mesh.signing_until.lock().unwrap_or_else(PoisonError::into_inner);
+    let now = Instant::now();
+    let start = until.map_or(now, |until| until.max(now));
+    let has_room = start <= now + BURST;
+    *until = Some(if has_room { start + signing_time(settings) } else { start });
+    has_room
+}
+
+pub(super) async fn sign_leaf(
+    server: &Server,
+    request: &LeafRequest,
+) -> Result<MeshOutcome, MeshError> {
+    let LeafRequest { service, host_names, signing_request } = request;
+    if !(1..=NAME_BYTES_MAX).contains(&service.len()) {
+        return Err(format!("the name of a service needs 1 to {NAME_BYTES_MAX} bytes").into());
+    }
+    if !may_sign_now(server, &settings(server, &server.view())) {
+        return Ok(MeshOutcome::NotNow);
+    }
+    let view = signing_view(server).await?;
+    let (own, trust, gateway) =
+        (active(&view)?, view.trust(), view.entries().fields(kind::INGRESS, service));
+    let listed = gateway::host_names(&gateway);
+    let is_allowed = |name: &&String| {
+        listed.contains(name) || !gateway.is_null() && name.starts_with("*.ingress.")
+    };
+    if let Some(name) = host_names.iter().find(|name| !is_allowed(name)) {
+        return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());
+    }
+    let certificate = match (&server.profile.calls.secondary, &view.mesh_ca().primary) {
+        (None, _) => Some(&own.root_cert),
+        (Some(_), primary) => primary.as_ref().and_then(|trust| trust.chain.first()),
+    };
+    let Some((certificate, root)) = certificate.zip(trust.active()) else {
+        let why =
+            server.profile.calls.mesh.copy_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = if why.is_empty() { "see the leader's log" } else { &why };
+        return Err(
+            format!("the primary datacenter has not signed this one's CA yet: {why}").into()
+        );
+    };
+    let identity = ServiceIdentity {
+        trust_domain: mesh::trust_domain(&root.root_cert),
+        datacenter: server.profile.datacenter.clone(),
+        service: service.clone(),
+    };
+    let short = service.replace(|it: char| !it.is_ascii_alphanumeric(), "");
+    let spec = LeafSpec {
+        common_name: format!("{short:.36}.svc.default.{:.8}.consul", identity.trust_domain),
+        dns_names: host_names.clone(),
+        uri: Some(identity.to_string()),
+        valid_for: settings(server, &view).lifetimes.leaf,
+        ..LeafSpec::default()
+    };
+    let pem = mesh::sign(&mesh::authority(own, certificate)?, &spec, signing_request)?;
+    Ok(MeshOutcome::Signed { pem, trust, index: view.index() })
+}
+
+pub(super) async fn sign_intermediate(
+    server: &Server,
+    request: &[u8],
+) -> Result<MeshOutcome, MeshError> {
+    let view = signing_view(server).await?;
+    let root = active(&view)?;
+    let spec = LeafSpec {
+        common_name: format!("sec-{:08x}.consul.ca", random_u64() >> 32),
+        uri: Some(format!("spiffe://{}", mesh::trust_domain(&root.root_cert))),
+        used_by: LeafUse::Intermediate,
+        valid_for: settings(server, &view).intermediate_ttl,
+        ..LeafSpec::default()
+    };
+    let pem = mesh::sign(&mesh::authority(root, &root.root_cert)?, &spec, request)?;
+    Ok(MeshOutcome::Signed { pem, trust: view.trust(), index: view.index() })
+}

@@ -1,0 +1,178 @@
+//! One port of the proxy: what it serves, and whom it lets in.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, UdpSocket};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use rustls::{ServerConfig, ServerConnection};
+use serde_json::Value;
+use tokio::sync::watch;
+use tribune_balancer::proxy::router::{Router, Session};
+use tribune_mesh::chain::is_http;
+use tribune_mesh::intention::{Policy, Rule};
+use tribune_mesh::plan::{self, Role};
+
+use crate::access_log::AccessLog;
+use crate::backends::Planned;
+use crate::monitor::Monitor;
+use crate::routing::{Hygiene, Route};
+use crate::session::Connection;
+use crate::tls::{Identity, identity_of};
+
+pub(crate) struct Listener {
+    pub sites: watch::Sender<Arc<Sites>>,
+    pub monitor: Arc<Monitor>,
+    /// Each connection holds a copy.
+    connections: Arc<()>,
+}
+
+pub(crate) struct Sites {
+    pub role: Role,
+    connections_max: u64,
+    all: Vec<Arc<Site>>,
+}
+
+pub(crate) struct Site {
+    pub service: String,
+    pub server_name: String,
+    pub is_http: bool,
+    pub policy: Policy,
+    pub routes: Vec<Route>,
+    pub hygiene: Hygiene,
+    pub access_log: Option<Arc<AccessLog>>,
+    /// None without a certificate for the service.
+    tls: Option<Arc<ServerConfig>>,
+}
+
+impl Sites {
+    pub fn new(
+        planned: &plan::Listener,
+        http: &Value,
+        identities: &BTreeMap<String, Arc<Identity>>,
+        backends: &[Option<Arc<Planned>>],
+        access_log: Option<Arc<AccessLog>>,
+    ) -> Sites {
+        let plan::Listener { role, connections_max, needs_tls13, .. } = *planned;
+        let (is_mutual, open) = (role == Role::Inbound, [Rule::for_all("", true)]);
+        let site = |site: &plan::Site| {
+            let mut tls = identities
+                .get(&site.service)
+                .and_then(|own| own.server(is_mutual, needs_tls13).ok());
+            // Consul's own proxy offers HTTP/2, whatever its application speaks.
+            if let Some(tls) = tls
+                .as_mut()
+                .filter(|_| is_http(&site.protocol) && (!is_mutual || site.protocol != "http"))
+            {
+                tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            }
+            Arc::new(Site {
+                service: site.service.clone(),
+                server_name: site.server_name.clone(),
+                is_http: is_http(&site.protocol),
+                policy: Policy::new(if is_mutual { &site.intentions } else { &open }),
+                routes: site
+                    .routes
+                    .iter()
+                    .filter_map(|route| Route::new(route, backends))
+                    .collect(),
+                hygiene: Hygiene::new(http),
+                access_log: access_log.clone(),
+                tls: tls.map(Arc::new),
+            })
+        };
+        Sites { role, connections_max, all: planned.sites.iter().map(site).collect() }
+    }
+
+    /// A caller that names nothing reaches the only service there is.
+    pub fn find(&self, server_name: &str) -> Option<&Arc<Site>> {
+        let is_only = |first: &&Arc<Site>| {
+            server_name.is_empty() && self.all.iter().all(|it| it.service == first.service)
+        };
+        self.all
+            .iter()
+            .find(|site| server_name.starts_with(&site.server_name))
+            .or(self.all.first().filter(is_only))
+    }
+}
+
+impl Listener {
+    pub fn new(sites: Sites, monitor: Arc<Monitor>) -> Arc<Listener> {
+        Arc::new(Listener {
+            sites: watch::Sender::new(sites.into()),
+            monitor,
+            connections: Arc::default(),
+        })
+    }
+
+    /// What the log calls it.
+    pub fn purpose(&self) -> String {
+        let sites = self.sites.borrow();
+        match (sites.role, sites.all.first()) {
+            (Role::Upstream, Some(site)) => format!("upstream {}", site.service),
+            (role, _) => role_name(role).to_owned(),
+        }
+    }
+}
+
+pub(crate) fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Inbound => "inbound",
+        Role::Upstream => "upstream",
+        Role::Ingress | Role::TlsIngress => "ingress",
+        Role::ExposedPath | Role::ExposedCheck => "exposed",
+        Role::Metrics => "metrics",
+    }
+}
+
+impl Router for Listener {
+    fn has_tls(&self) -> bool {
+        matches!(self.sites.borrow().role, Role::Inbound | Role::TlsIngress)
+    }
+
+    fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>> {
+        self.sites.borrow().find(server_name)?.tls.clone()
+    }
+
+    fn admit(
+        self: Arc<Self>,
+        client: SocketAddr,
+        tls: io::Result<Option<&ServerConnection>>,
+    ) -> Option<Rc<dyn Session>> {
+        let (sites, ip) = (self.sites.borrow().clone(), client.ip().to_canonical());
+        let refuse = |why: &str| {
+            self.monitor.warn("refused a connection", &ip.to_string(), why);
+            None
+        };
+        let tls = match tls {
+            Ok(tls) => tls,
+            // A health check connects, and hangs up.
+            Err(error)
+                if [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset]
+                    .contains(&error.kind()) =>
+            {
+                return None;
+            }
+            Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),
+        };
+        let caller = tls.and_then(|tls| identity_of(tls.peer_certificates()?.first()?));
+        if (sites.role == Role::Inbound) != caller.is_some() {
+            return None;
+        }
+        // Only an address of this machine can be bound.
+        if sites.role == Role::ExposedCheck && UdpSocket::bind((ip, 0)).is_err() {
+            return refuse("the path of a check is open only to this machine");
+        }
+        if (1..Arc::strong_count(&self.connections) as u64).contains(&sites.connections_max) {
+            return refuse("the service has reached MaxInboundConnections");
+        }
+        let site = sites.find(tls.and_then(ServerConnection::server_name).unwrap_or_default())?;
+        Some(Rc::new(Connection::new(
+            &self,
+            (sites.role, site),
+            (client, caller),
+            self.connections.clone(),
+        )))
+    }
+}

@@ -1,0 +1,259 @@
+//! One connection to the proxy, and its requests.
+//!
+//! Invariant: each request is decided by the newest plan, and so is each one that is still open.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Instant;
+
+use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, StatusCode};
+use serde_json::json;
+use tokio::sync::watch;
+use tribune_balancer::proxy::Refusal;
+use tribune_balancer::proxy::router::{Choice, Exchange, Session};
+use tribune_mesh::identity::ServiceIdentity;
+use tribune_mesh::intention::Decision;
+use tribune_mesh::plan::Role;
+
+use crate::listener::{Listener, Site, Sites, role_name};
+use crate::monitor::{Counters, Monitor};
+use crate::routing::{Split, choose, normalize_path, with_request};
+
+pub(crate) struct Connection {
+    monitor: Arc<Monitor>,
+    changes: RefCell<watch::Receiver<Arc<Sites>>>,
+    current: RefCell<(Arc<Site>, Arc<Decision>)>,
+    /// These two stay as they were when it was accepted.
+    role: Role,
+    is_http: bool,
+    client: SocketAddr,
+    /// The service in the client's certificate; empty without one.
+    caller: String,
+    caller_header: Option<HeaderValue>,
+    counters: Arc<Counters>,
+    /// True once it has carried something.
+    was_allowed: Cell<bool>,
+    open: RefCell<Vec<Weak<OpenExchange>>>,
+    _counted: Arc<()>,
+}
+
+struct OpenExchange {
+    connection: Rc<Connection>,
+    split: Arc<Split>,
+    /// Kept only for an intention with permissions, or for the access log.
+    head: Option<Box<Parts>>,
+    began: Instant,
+    /// None until there is a response.
+    status: Cell<Option<StatusCode>>,
+}
+
+impl Connection {
+    pub fn new(
+        listener: &Listener,
+        (role, site): (Role, &Arc<Site>),
+        (client, identity): (SocketAddr, Option<ServiceIdentity>),
+        counted: Arc<()>,
+    ) -> Connection {
+        let caller_header = identity.as_ref().and_then(|it| format!("URI={it}").try_into().ok());
+        let (caller, mut changes) =
+            (identity.unwrap_or_default().service, listener.sites.subscribe());
+        changes.mark_changed();
+        Connection {
+            monitor: listener.monitor.clone(),
+            changes: changes.into(),
+            current: (site.clone(), Arc::default()).into(),
+            role,
+            is_http: site.is_http,
+            client,
+            counters: listener.monitor.counters(role, &site.service, &caller),
+            caller,
+            caller_header,
+            was_allowed: Cell::new(false),
+            open: RefCell::default(),
+            _counted: counted,
+        }
+    }
+
+    /// Takes over the newest plan. A service that the port no longer serves allows nothing.
+    fn refresh(&self) {
+        let mut changes = self.changes.borrow_mut();
+        if changes.has_changed().unwrap_or(false) {
+            let (sites, mut current) = (changes.borrow_and_update(), self.current.borrow_mut());
+            match sites.find(&current.0.server_name).filter(|_| sites.role == self.role) {
+                Some(site) => *current = (site.clone(), site.policy.of(&self.caller)),
+                None => current.1 = Arc::default(),
+            }
+        }
+    }
+
+    /// True if the intention now has permissions, and a request has begun before them.
+    fn has_unknown_requests(&self) -> bool {
+        self.refresh();
+        self.current.borrow().1.reads_requests()
+            && self.open.borrow().iter().filter_map(Weak::upgrade).any(|it| it.head.is_none())
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.refresh();
+        let (site, decision) = &*self.current.borrow();
+        // A request whose head was not kept cannot be compared, so it counts as denied.
+        let is_denied =
+            |it: Rc<OpenExchange>| !it.head.as_ref().is_some_and(|head| allows(decision, head));
+        let is_revoked = self.was_allowed.get() && !decision.allows_connection(self.is_http)
+            || decision.reads_requests()
+                && self.open.borrow().iter().filter_map(Weak::upgrade).any(is_denied);
+        if is_revoked {
+            self.monitor.denied(
+                "closed a connection",
+                [&self.caller, &site.service],
+                &decision.name,
+            );
+        }
+        is_revoked
+    }
+
+    fn authorize(
+        &self,
+        site: &Site,
+        decision: &Decision,
+        mut head: Option<&mut Parts>,
+    ) -> Result<(), Refusal> {
+        if let Some((head, caller)) = head.as_deref_mut().zip(self.caller_header.as_ref()) {
+            site.hygiene.apply(head, caller)?;
+        }
+        let is_allowed = match head.as_deref_mut().filter(|_| decision.reads_requests()) {
+            Some(head) => normalize_path(head).map(|()| allows(decision, head))?,
+            None => decision.allows_connection(false),
+        };
+        self.counters.add_request(is_allowed);
+        if is_allowed {
+            self.was_allowed.set(true);
+            return Ok(());
+        }
+        let what = if self.is_http { "denied a request" } else { "denied a connection" };
+        self.monitor.denied(what, [&self.caller, &site.service], &decision.name);
+        self.log(head.as_deref(), Some(StatusCode::FORBIDDEN), Instant::now());
+        let (source, destination) = (&self.caller, &site.service);
+        Err(Refusal::new(
+            StatusCode::FORBIDDEN,
+            format!("RBAC: access denied; see `tribune why connection {source} {destination}`"),
+        ))
+    }
+
+    fn log(&self, head: Option<&Parts>, status: Option<StatusCode>, began: Instant) {
+        let (site, decision) = &*self.current.borrow();
+        let Some(log) = &site.access_log else { return };
+        log.write(json!({
+            "proxy": self.monitor.proxy,
+            "listener": role_name(self.role),
+            "client": self.client.to_string(),
+            "source": self.caller,
+            "destination": site.service,
+            "intention": decision.name,
+            "method": head.map(|it| it.method.as_str()),
+            "path": head.map(|it| it.uri.path()),
+            "status": status.map(|it| it.as_u16()),
+            "duration_ms": tribune_runtime::clock::whole_ms(began.elapsed()),
+        }));
+    }
+}
+
+fn allows(decision: &Decision, head: &Parts) -> bool {
+    with_request(head, |request| decision.allows_request(request))
+}
+
+impl Session for Connection {
+    fn is_http(&self) -> bool {
+        self.is_http
+    }
+
+    fn names_client(&self) -> bool {
+        matches!(self.role, Role::Ingress | Role::TlsIngress)
+    }
+
+    fn route(self: Rc<Self>, mut request: Option<&mut Parts>) -> Result<Choice, Refusal> {
+        if self.role == Role::Metrics {
+            return Err(Refusal::new(StatusCode::OK, self.monitor.metrics()));
+        }
+        self.refresh();
+        let (site, decision) = &*self.current.borrow();
+        self.authorize(site, decision, request.as_deref_mut())?;
+        if let Some(head) = request
+            .as_deref_mut()
+            .filter(|_| self.role != Role::Inbound && self.role != Role::Upstream)
+        {
+            head.headers.remove(crate::routing::CLIENT_CERTIFICATE);
+        }
+        let keeps_head = decision.reads_requests() || site.access_log.is_some();
+        let (head, began) =
+            (request.as_deref().filter(|_| keeps_head).cloned().map(Box::new), Instant::now());
+        let chosen = choose(&site.routes, request, self.client.ip());
+        let (split, backend, key) =
+            chosen.inspect_err(|why| self.log(head.as_deref(), Some(why.status), began))?;
+        let exchange = Rc::new(OpenExchange {
+            connection: self.clone(),
+            split,
+            head,
+            began,
+            status: Cell::new(None),
+        });
+        let mut open = self.open.borrow_mut();
+        open.retain(|earlier| earlier.strong_count() > 0);
+        open.push(Rc::downgrade(&exchange));
+        Ok(Choice { backend, key, exchange })
+    }
+
+    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        let mut changes = self.changes.borrow().clone();
+        Box::pin(async move {
+            while self.role == Role::Inbound && changes.changed().await.is_ok() {
+                // The usual request, which new permissions find under way, ends in this time.
+                if self.has_unknown_requests() {
+                    tokio::time::sleep(GRACE_TIME).await;
+                }
+                if self.is_revoked() {
+                    return;
+                }
+            }
+            std::future::pending().await
+        })
+    }
+}
+
+impl Exchange for OpenExchange {
+    fn retries(&self, status: StatusCode, headers: &HeaderMap, count: u64) -> bool {
+        self.split.retries(status, headers, count)
+    }
+
+    fn may_retry(&self) -> bool {
+        !self.split.retry_statuses.is_empty()
+    }
+
+    fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
+        self.status.set(Some(status));
+        self.split.change_response(headers);
+        if status.is_server_error() {
+            self.connection.counters.add_error();
+        }
+        if !problem.is_empty() {
+            self.connection.monitor.warn(
+                "cannot reach a service",
+                &self.connection.current.borrow().0.service,
+                problem,
+            );
+        }
+    }
+}
+
+impl Drop for OpenExchange {
+    fn drop(&mut self) {
+        self.connection.log(self.head.as_deref(), self.status.get(), self.began);
+    }
+}
+
+const GRACE_TIME: std::time::Duration = std::time::Duration::from_millis(500);

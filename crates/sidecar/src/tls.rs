@@ -1,0 +1,249 @@
+//! Mutual TLS between services. A renewal changes the next handshake, and no open connection.
+//!
+//! Invariant: each handshake verifies the peer's chain, time and trust domain. None is resumed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::client::Resumption;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::{certified, provider};
+use tribune_mesh::identity::ServiceIdentity;
+use tribune_mesh::plan::Certificate;
+use tribune_runtime::task::{Task, boxed};
+use tribune_runtime::tls::{CertificateInfo, CheckVerifier, OwnCertificate};
+
+/// The limit for a trial connection.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The certificate of one service, and the roots of its trust domain.
+pub struct Identity {
+    pub(crate) service: String,
+    pub(crate) trust_domain: String,
+    own: Arc<OwnCertificate>,
+    roots: watch::Sender<RootCertStore>,
+}
+
+/// Whose certificate a caller accepts. An empty datacenter stands for any.
+pub(crate) struct Expected {
+    pub service: watch::Sender<String>,
+    pub datacenter: String,
+}
+
+impl Identity {
+    /// One that only verifies others.
+    pub fn trusting(trust_domain: &str, roots: &str) -> Identity {
+        let roots = watch::Sender::new(root_store(roots));
+        Identity {
+            service: String::new(),
+            trust_domain: trust_domain.to_owned(),
+            own: Arc::default(),
+            roots,
+        }
+    }
+
+    /// Puts a certificate into `old`, or returns a new identity if that does not fit.
+    pub(crate) fn renew(
+        old: Option<&Arc<Identity>>,
+        new: &Certificate,
+    ) -> Result<Option<Arc<Identity>>, String> {
+        let chain = CertificateDer::pem_slice_iter(new.chain.as_bytes()).flatten().collect();
+        let key = PrivateKeyDer::from_pem_slice(new.key.expose().as_bytes())
+            .map_err(|why| why.to_string())?;
+        let key = certified(&(chain, key)).map_err(|why| why.to_string())?;
+        let old = old.filter(|old| old.trust_domain == new.trust_domain);
+        let identity = old.cloned().unwrap_or_else(|| {
+            Identity { service: new.service.clone(), ..Identity::trusting(&new.trust_domain, "") }
+                .into()
+        });
+        identity.roots.send_replace(root_store(&new.roots));
+        identity.own.0.send_replace(Some(key.into()));
+        Ok(old.is_none().then_some(identity))
+    }
+
+    pub(crate) fn info(&self) -> Option<CertificateInfo> {
+        CertificateInfo::parse(self.own.0.borrow().as_ref()?.cert.first()?)
+    }
+
+    /// Verifies a server if a service is expected, and else a client.
+    fn verifier(self: &Arc<Self>, expected: Option<Arc<Expected>>) -> Arc<CheckVerifier> {
+        let own = self.clone();
+        CheckVerifier::new(Box::new(
+            move |leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime| {
+                let role = if expected.is_some() { Role::Server } else { Role::Client };
+                chain::verify(leaf, others, &own.roots.borrow(), role, now)?;
+                let refused = |why: String| {
+                    Error::Other(rustls::OtherError(
+                        Box::<dyn std::error::Error + Send + Sync>::from(why).into(),
+                    ))
+                };
+                let peer = identity_of(leaf).ok_or_else(|| {
+                    refused("the certificate is not that of a service".to_owned())
+                })?;
+                let is_other = |it: &&Expected| {
+                    *it.service.borrow() != peer.service
+                        || !["", &peer.datacenter].contains(&&*it.datacenter)
+                };
+                match expected.as_deref().filter(is_other) {
+                    _ if peer.trust_domain != own.trust_domain => Err(refused(format!(
+                        "the certificate is of the trust domain {}",
+                        peer.trust_domain
+                    ))),
+                    Some(_) => Err(refused(format!(
+                        "the certificate is for {:?} in {}",
+                        peer.service, peer.datacenter
+                    ))),
+                    None => Ok(()),
+                }
+            },
+        ))
+    }
+
+    pub(crate) fn server(
+        self: &Arc<Self>,
+        is_mutual: bool,
+        needs_tls13: bool,
+    ) -> Result<ServerConfig, Error> {
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(versions(needs_tls13))?
+            .with_client_cert_verifier(if is_mutual {
+                self.verifier(None)
+            } else {
+                Arc::new(NoClientAuth)
+            })
+            .with_cert_resolver(self.own.clone());
+        (config.send_tls13_tickets, config.session_storage) =
+            (0, Arc::new(NoServerSessionStorage {}));
+        Ok(config)
+    }
+
+    pub(crate) fn client(
+        self: &Arc<Self>,
+        expected: Arc<Expected>,
+        needs_tls13: bool,
+    ) -> Result<ClientConfig, Error> {
+        let mut config = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(versions(needs_tls13))?
+            .dangerous()
+            .with_custom_certificate_verifier(self.verifier(Some(expected)))
+            .with_client_cert_resolver(self.own.clone());
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+
+    /// Verifies the certificate at an address as a caller of the service would. None if the address
+    /// cannot be reached from here.
+    pub fn probe(
+        self: Arc<Self>,
+        address: String,
+        service: String,
+        server_name: String,
+    ) -> Task<Option<Result<(), String>>> {
+        let trial = async move {
+            let stream = TcpStream::connect(address).await.ok()?;
+            let expected =
+                Expected { service: watch::Sender::new(service), datacenter: String::new() };
+            let connector = tokio_rustls::TlsConnector::from(Arc::new(
+                self.client(expected.into(), false).ok()?,
+            ));
+            Some(
+                connector
+                    .connect(ServerName::try_from(server_name).ok()?, stream)
+                    .await
+                    .map(drop)
+                    .map_err(|why| why.to_string()),
+            )
+        };
+        boxed(async { tokio::time::timeout(PROBE_TIME_MAX, trial).await.ok()? })
+    }
+}
+
+/// A certificate with several ids has none.
+pub(crate) fn identity_of(leaf: &CertificateDer<'_>) -> Option<ServiceIdentity> {
+    let [uri] = &*CertificateInfo::parse(leaf)?.uris else { return None };
+    ServiceIdentity::parse(uri)
+}
+
+fn root_store(pem: &str) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+    roots
+}
+
+fn versions(needs_tls13: bool) -> &'static [&'static SupportedProtocolVersion] {
+    static NEWEST: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
+    if needs_tls13 { NEWEST } else { rustls::ALL_VERSIONS }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+    use tribune_state::Secret;
+
+    use super::*;
+
+    fn root() -> CertifiedIssuer<'static, KeyPair> {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    }
+
+    /// Whether the caller of db accepts the server, and then the server the caller.
+    async fn shake(client: &Arc<Identity>, server: &Arc<Identity>) -> (bool, bool) {
+        let expected =
+            Expected { service: watch::Sender::new("db".into()), datacenter: "dc1".into() };
+        let client = tokio_rustls::TlsConnector::from(Arc::new(
+            client.client(expected.into(), false).unwrap(),
+        ));
+        let server = tokio_rustls::TlsAcceptor::from(Arc::new(server.server(true, false).unwrap()));
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (near, far) =
+            tokio::join!(client.connect("db".try_into().unwrap(), near), server.accept(far));
+        (near.is_ok(), far.is_ok())
+    }
+
+    #[tokio::test]
+    async fn both_ends_refuse_a_foreign_an_expired_and_a_misnamed_certificate() {
+        let (ours, theirs) = (root(), root());
+        let identity = |signer: &CertifiedIssuer<'_, KeyPair>, id: &str, year| {
+            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            params.subject_alt_names =
+                vec![SanType::URI(format!("spiffe://{id}").try_into().unwrap())];
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let (chain, key) =
+                (params.signed_by(&key, signer).unwrap().pem(), Secret::new(key.serialize_pem()));
+            let certificate = Certificate {
+                service: "db".into(),
+                chain,
+                key,
+                trust_domain: "a".into(),
+                roots: ours.pem(),
+            };
+            Identity::renew(None, &certificate).unwrap().unwrap()
+        };
+        let good = identity(&ours, "a/ns/default/dc/dc1/svc/db", 3000);
+        assert_eq!(shake(&good, &good).await, (true, true));
+        // Intentions decide on a caller with a valid certificate.
+        for (signer, id, year, may_call) in [
+            (&theirs, "a/ns/default/dc/dc1/svc/db", 3000, false),
+            (&ours, "b/ns/default/dc/dc1/svc/db", 3000, false),
+            (&ours, "a/ns/default/dc/dc1/svc/db", 2001, false),
+            (&ours, "a/agent/client/dc/dc1/id/db", 3000, false),
+            (&ours, "a/ns/default/dc/dc1/svc/bank", 3000, true),
+            (&ours, "a/ns/default/dc/dc2/svc/db", 3000, true),
+        ] {
+            let bad = identity(signer, id, year);
+            assert_eq!(
+                (shake(&good, &bad).await.0, shake(&bad, &good).await.1),
+                (false, may_call),
+                "{id} {year}"
+            );
+        }
+    }
+}

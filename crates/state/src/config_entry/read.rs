@@ -1,0 +1,111 @@
+//! Reads of configuration entries, and the permissions that they need.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{EntryRow, EntryTables, WILDCARD, kind};
+use crate::acl::{Access, Denial, Resource, RowFilter};
+use crate::store::Tables;
+use crate::{Body, Index, Rights};
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum EntryQuery {
+    Get {
+        kind: String,
+        name: String,
+    },
+    /// The empty kind stands for all.
+    List(String),
+    /// What decides where traffic for these services goes, and who may call those destinations.
+    Related {
+        chains: Vec<String>,
+        destinations: Vec<String>,
+    },
+    /// The intentions that match any of these services as a destination, or else as a source.
+    Intentions {
+        services: Vec<String>,
+        by_source: bool,
+    },
+    /// Every entry, for a secondary datacenter.
+    Copies,
+}
+
+pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial> {
+    let require_all = |resource: Resource, names: &[String]| {
+        names.iter().try_for_each(|name| rights.require(resource.read(name)))
+    };
+    match query {
+        EntryQuery::Get { kind, name } => {
+            kind::need(kind, name, Access::Read).map_or(Ok(()), |need| rights.require(need))
+        }
+        EntryQuery::List(_) => Ok(()),
+        EntryQuery::Related { chains, destinations } => {
+            require_all(Resource::Service, chains)?;
+            require_all(Resource::Service, destinations)
+        }
+        EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
+        // Such a token can give itself all other permissions.
+        EntryQuery::Copies if rights.allows(Resource::Acl.write("")) => Ok(()),
+        EntryQuery::Copies => {
+            rights.require(Resource::Operator.write(""))?;
+            rights.require(Resource::Intention.read("").and_below())
+        }
+    }
+}
+
+fn index(tables: &Tables) -> Index {
+    match tables.mesh.entries.indexes.all {
+        Index(0) => tables.system.index,
+        index => index,
+    }
+}
+
+pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>) -> (Index, Body) {
+    let entries = &tables.mesh.entries;
+    let mut rows = Vec::new();
+    match query {
+        EntryQuery::Get { kind, name } => {
+            rows.extend(entries.get(kind, name).filter(|row| row.is_shown(filter)))
+        }
+        EntryQuery::List(kind) => {
+            rows = entries.list(kind);
+            rows.retain(|row| row.is_listed_in(kind) && row.is_shown(filter));
+        }
+        EntryQuery::Related { chains, destinations } => {
+            rows = of_chains(entries, chains);
+            rows.append(&mut of_destinations(entries, destinations));
+        }
+        EntryQuery::Intentions { services, by_source: false } => {
+            rows = of_destinations(entries, services)
+        }
+        EntryQuery::Intentions { services, by_source: true } => {
+            rows = entries.list(kind::INTENTIONS);
+            rows.retain(|row| row.links_to(WILDCARD) || services.iter().any(|it| row.links_to(it)));
+        }
+        EntryQuery::Copies => rows = entries.list(""),
+    }
+    (index(tables), Body::Entries(rows.into_iter().cloned().collect()))
+}
+
+fn of_destinations<'a>(entries: &'a EntryTables, names: &[String]) -> Vec<&'a Arc<EntryRow>> {
+    let all = names.iter().map(String::as_str).chain(names.first().map(|_| WILDCARD));
+    all.filter_map(|name| entries.get(kind::INTENTIONS, name)).collect()
+}
+
+fn of_chains<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {
+    let (mut open, mut seen, mut rows) = (services.to_vec(), BTreeSet::new(), Vec::new());
+    rows.extend(entries.get(kind::PROXY_DEFAULTS, kind::GLOBAL));
+    rows.extend(entries.get(kind::MESH, kind::MESH));
+    while let Some(service) = open.pop() {
+        if seen.insert(service.to_ascii_lowercase()) {
+            for row in kind::OF_CHAIN.iter().filter_map(|kind| entries.get(kind, &service)) {
+                open.extend_from_slice(&row.links);
+                rows.push(row);
+            }
+        }
+    }
+    rows
+}

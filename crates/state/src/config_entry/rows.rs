@@ -1,0 +1,110 @@
+//! The rows of configuration entries. Their names match in any case, as those of services do.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::kind;
+use crate::acl::{Access, RowFilter};
+use crate::table::Table;
+use crate::{Index, Secret};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryRow {
+    pub kind: String,
+    pub name: String,
+    /// All fields as JSON, so that a new one needs no new data format. Some kinds contain keys.
+    pub json: Secret<String>,
+    /// The services that it names, sorted.
+    pub links: Vec<String>,
+    /// The number of its service's virtual address, or 0.
+    pub address: u32,
+    pub create_index: Index,
+    pub modify_index: Index,
+}
+
+impl EntryRow {
+    pub fn key(&self) -> EntryKey {
+        EntryKey::new(&self.kind, &self.name)
+    }
+
+    pub fn fields(&self) -> Value {
+        serde_json::from_str(self.json.expose()).unwrap_or_default()
+    }
+
+    pub fn links_to(&self, service: &str) -> bool {
+        self.links.iter().any(|link| link.eq_ignore_ascii_case(service))
+    }
+
+    /// True if a list of this kind has it. The empty kind lists all that the API knows.
+    pub(crate) fn is_listed_in(&self, kind: &str) -> bool {
+        self.kind == kind || kind.is_empty() && self.kind != kind::MANUAL_ADDRESSES
+    }
+
+    pub(crate) fn is_shown(&self, filter: &RowFilter<'_>) -> bool {
+        kind::need(&self.kind, &self.name, Access::Read).is_none_or(|need| filter.allows(need))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct EntryKey {
+    pub kind: String,
+    /// In lower case.
+    pub name: String,
+}
+
+impl EntryKey {
+    pub fn new(kind: &str, name: &str) -> EntryKey {
+        EntryKey { kind: kind.to_owned(), name: name.to_ascii_lowercase() }
+    }
+}
+
+/// The newest change of any entry, and of the entry of a gateway.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryIndexes {
+    pub all: Index,
+    pub gateways: Index,
+}
+
+/// All entries, or those of an answer. A clone shares them.
+#[derive(Clone, Debug, Default)]
+pub struct EntryTables {
+    rows: Table<EntryKey, Arc<EntryRow>>,
+    pub indexes: EntryIndexes,
+}
+
+impl EntryTables {
+    pub fn of(rows: &[Arc<EntryRow>]) -> EntryTables {
+        let mut tables = EntryTables::default();
+        rows.iter().for_each(|row| drop(tables.rows.insert(row.key(), row.clone())));
+        tables
+    }
+
+    pub fn get(&self, kind: &str, name: &str) -> Option<&Arc<EntryRow>> {
+        self.rows.get(&EntryKey::new(kind, name))
+    }
+
+    /// The fields of an entry; null if it does not exist.
+    pub fn fields(&self, kind: &str, name: &str) -> Value {
+        self.get(kind, name).map(|row| row.fields()).unwrap_or_default()
+    }
+
+    /// The entries of a kind, by name. The empty kind stands for all.
+    pub fn list(&self, kind: &str) -> Vec<&Arc<EntryRow>> {
+        let rows = self.rows.range(EntryKey::new(kind, "")..).map(|(_, row)| row);
+        rows.take_while(|row| kind.is_empty() || row.kind == kind).collect()
+    }
+
+    pub fn count(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub fn put(&mut self, row: EntryRow) {
+        self.rows.insert(row.key(), Arc::new(row));
+    }
+
+    pub fn remove(&mut self, key: &EntryKey) {
+        self.rows.remove(key);
+    }
+}
