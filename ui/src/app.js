@@ -3,6 +3,7 @@ import { loadRights, onlyAtHome, token } from './api.js';
 import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
+import { MeshPage } from './mesh/page.js';
 import { AccessPage } from './pages/access.js';
 import { BalancersPage } from './pages/balancers.js';
 import { ClusterPage } from './pages/cluster.js';
@@ -40,6 +41,8 @@ function page() {
       ['nodes', name ? NodePage : NodesPage],
       ['kv', KeysPage],
       ['queries', QueriesPage],
+      ['mesh', MeshPage],
+      ['intentions', MeshPage],
       ['balancers', BalancersPage],
       ['cluster', ClusterPage],
       ['datacenters', DatacentersPage],
@@ -161,6 +164,7 @@ function App() {
   const sections = [
     ['', t('Now')],
     ['services', t('Services')],
+    ['mesh', t('Mesh')],
     ['nodes', t('Nodes')],
     ['kv', t('Keys')],
     ['queries', t('Queries')],

@@ -118,8 +118,10 @@ addEventListener('popstate', () => {
 addEventListener('click', (event) => {
   const anchor = event.target instanceof Element && event.target.closest('a');
   if (!anchor || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
-  if (anchor.getAttribute('href')?.startsWith(settings.base) && !anchor.target) {
+  // The properties of a link in a drawing are not strings.
+  const href = anchor.getAttribute('href');
+  if (href?.startsWith(settings.base) && !anchor.getAttribute('target')) {
     event.preventDefault();
-    go(anchor.href);
+    go(new URL(href, location.href).href);
   }
 });

@@ -62,6 +62,8 @@ const PAGES = {
   history: 'kv/app/?mode=history',
   applied: 'kv/app/?mode=applied',
   queries: 'queries',
+  mesh: 'mesh',
+  intentions: 'intentions',
   datacenters: 'datacenters',
   balancers: 'balancers',
   cluster: 'cluster',

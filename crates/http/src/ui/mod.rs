@@ -29,14 +29,16 @@ const INDEX: &str = "index.html";
 /// The folders of the files. A path in them is never a page.
 const FOLDERS: [&str; 2] = ["src", "vendor"];
 /// What follows the datacenter in the path of a page, as in `ui/src/app.js`.
-const SECTIONS: [&str; 11] = [
+const SECTIONS: [&str; 13] = [
     "",
     "acls",
     "balancers",
     "cluster",
     "datacenters",
+    "intentions",
     "kv",
     "login",
+    "mesh",
     "nodes",
     "overview",
     "queries",
