@@ -94,5 +94,6 @@ summary() {
         echo "CI FAILED: ${failed[*]}"
         return 1
     fi
+    [ $(($(date +%s) - run_began)) -le "$budget_s" ] || echo "CI is over its budget"
     echo "CI passed"
 }

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
+use tribune_config::RuntimeConfig;
+use tribune_config::runtime::ListenAddress;
 use tribune_http::endpoints::mesh::proxy::accept;
 use tribune_http::mesh::follow::{self, Proxy};
 use tribune_http::{Api, ApiHandle};
@@ -15,8 +18,10 @@ use tribune_mesh::entry;
 use tribune_mesh::plan::{Report, Update};
 use tribune_mesh::write::EntryWrite;
 use tribune_runtime::local::Local;
+use tribune_runtime::server::mesh::{MeshSettings, MeshState};
 use tribune_runtime::server_call::MeshCall;
 use tribune_runtime::task::{Task, boxed};
+use tribune_runtime::tls::built_in::Lifetimes;
 use tribune_sidecar::Options;
 use tribune_state::Caller;
 
@@ -27,6 +32,20 @@ const SCAN_PAUSE: Duration = Duration::from_millis(100);
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 /// An entry that cannot be written is tried again after this time.
 const BOOTSTRAP_PAUSE: Duration = Duration::from_secs(30);
+
+pub fn server_state(config: &RuntimeConfig) -> MeshState {
+    let RuntimeConfig { node, security, ca, .. } = config;
+    MeshState::new(MeshSettings {
+        is_enabled: security.connect_enabled,
+        denies_by_default: match &*security.default_intention_policy {
+            "" => security.acl_enabled && security.acl_default_policy == "deny",
+            policy => policy == "deny",
+        },
+        datacenter: node.datacenter.clone(),
+        primary: Some(node.primary_datacenter.clone()).filter(|it| *it != node.datacenter),
+        lifetimes: Lifetimes { root: ca.root_ttl, leaf: ca.leaf_ttl },
+    })
+}
 
 /// Runs a proxy for each sidecar of the agent, with the token of its registration.
 pub async fn run_sidecars(api: Arc<Api>, local: Local) {
@@ -102,7 +121,10 @@ async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::S
     loop {
         match follow::start(api.clone(), caller.clone(), Proxy::Registered(id.to_owned())).await {
             Ok(mut updates) => {
-                while let Some(update) = updates.recv().await {
+                while let Some(mut update) = updates.recv().await {
+                    if let Update::Plan(plan) = &mut update {
+                        plan.close_routes_to(&api_ports(&api.config));
+                    }
                     let _ = sender.send(update).await;
                 }
             }
@@ -113,6 +135,14 @@ async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::S
         }
         sleep(RETRY_PAUSE).await;
     }
+}
+
+fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
+    let port = |it: &ListenAddress| match it {
+        ListenAddress::Tcp(address) => Some(address.port()),
+        ListenAddress::Unix(_) => None,
+    };
+    config.network.http.iter().chain(&config.network.https).filter_map(port).collect()
 }
 
 /// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
@@ -126,7 +156,8 @@ pub async fn bootstrap_entries(handle: Arc<ApiHandle>) {
             match entry::decode(sent) {
                 Ok(row) => rows.push(row),
                 Err(why) => {
-                    tracing::error!(number, why, "an entry of config_entries.bootstrap is invalid")
+                    tracing::error!(number, why, "an entry of config_entries.bootstrap is invalid");
+                    rows.extend(denial_for(sent));
                 }
             }
         }
@@ -136,15 +167,30 @@ pub async fn bootstrap_entries(handle: Arc<ApiHandle>) {
             }
         }
         let (api, is_needed) = (handle.api(), !rows.is_empty());
+        let is_primary = api.config.node.primary_datacenter == api.config.node.datacenter;
+        if is_needed && !is_primary {
+            tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
+        }
         let write = async {
             write_missing(&api, rows).await;
             std::future::pending().await
         };
         tokio::select! {
-            () = write, if is_needed && api.config.node.primary_datacenter == api.config.node.datacenter => {}
+            () = write, if is_needed && is_primary => {}
             changed = config.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// What stands in for invalid intentions, which may have been meant to deny.
+fn denial_for(sent: &Value) -> Option<tribune_mesh::EntryRow> {
+    let field = |name| sent.as_object()?.iter().find(|it| it.0.eq_ignore_ascii_case(name));
+    let (kind, name) = (field("Kind")?.1, field("Name")?.1);
+    let why = "Its entry in config_entries.bootstrap is invalid";
+    let all = json!({ "Name": "*", "Action": "deny", "Description": why });
+    let row = entry::decode(&json!({ "Kind": kind, "Name": name, "Sources": [all] })).ok()?;
+    tracing::error!(service = row.name, "without intentions, it gets one that denies all callers");
+    Some(row)
 }
 
 /// An entry may depend on a later one, so the rounds go on while any succeeds.

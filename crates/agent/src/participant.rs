@@ -24,7 +24,6 @@ use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
 use tribune_runtime::gossip::{DiskHealth, GossipKey};
 use tribune_runtime::local::Local;
 use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::mesh::MeshState;
 use tribune_runtime::server::secondary::Secondary;
 use tribune_runtime::server::{
     self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
@@ -309,6 +308,7 @@ async fn server_config(
     let Membership { lan: pool, wan: wan_pool, .. } = &parts.membership;
     let access = &parts.security.access;
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
+    let trust_id = config.ca.cluster_id.unwrap_or(cluster_id);
     let primary = &config.node.primary_datacenter;
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
@@ -324,11 +324,7 @@ async fn server_config(
             wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, parts))),
             federation: Default::default(),
             datacenters: Default::default(),
-            mesh: MeshState::new(match &*config.security.default_intention_policy {
-                "" => config.security.acl_enabled && config.security.acl_default_policy == "deny",
-                policy => policy == "deny",
-            })
-            .into(),
+            mesh: crate::mesh::server_state(config).into(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },
         },
         joins: own_cluster::joins_others(config),
@@ -350,7 +346,7 @@ async fn server_config(
         new_cluster: server::NewCluster {
             autopilot: first_settings(&config.autopilot),
             feature_gates: config.feature_gates.clone(),
-            first: Some((cluster_id, built_in::new_root(cluster_id, config.ca.root_ttl)?)),
+            first: Some((cluster_id, built_in::new_root(trust_id, config.ca.root_ttl)?)),
         },
         snapshot_entries: config.role.snapshot_threshold.into(),
         leader_wait: config.role.rpc_hold_timeout,

@@ -66,4 +66,6 @@ pub struct RuntimeConfig {
 pub struct CaConfig {
     pub leaf_ttl: Duration,
     pub root_ttl: Duration,
+    /// The id in the trust domain of a new cluster.
+    pub cluster_id: Option<uuid::Uuid>,
 }

@@ -143,6 +143,10 @@ routes! {
     ],
     "/v1/discovery-chain/" Long [GET POST: OfPath(Service, Read) => mesh::chain::read],
     "/v1/exported-services" Quick [GET: Needs(Mesh, Read) => mesh::config::exported_services],
+    "/api/multicluster/v2/exportedservices/" Long [
+        GET: Needs(Mesh, Read) => mesh::resource::exported_services,
+        PUT DELETE: Needs(Mesh, Write) => mesh::resource::exported_services
+    ],
     "/v1/imported-services" Quick [GET: Needs(Mesh, Read) => mesh::config::imported_services],
     "/v1/peering/token" Quick [POST: Needs(Peering, Write) => "peering"],
     "/v1/peering/establish" Quick [POST: Needs(Peering, Write) => "peering"],

@@ -61,7 +61,9 @@ pub fn host_names(entry: &Value) -> Vec<String> {
         hosts
             .filter_map(|host| host.split(':').next())
             .filter(|host| *host != WILDCARD)
-            .map(str::to_lowercase),
+            .map(str::to_lowercase)
+            // Callers of the HTTPS API know an agent by this name.
+            .filter(|host| host != "localhost"),
     );
     names.sort();
     names.dedup();

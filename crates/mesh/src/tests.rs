@@ -15,13 +15,18 @@ use crate::{EntryTables, Fields, entry};
 
 fn write(entries: &mut EntryTables, sent: &Value) -> Result<(), WriteError> {
     let write = EntryWrite::Put { json: entry::decode(sent)?.json, cas: None };
-    plan(entries, &Rights::All, "dc1", &write)?.unwrap().put.into_iter().for_each(|it| entries.put(it));
+    plan(entries, &Rights::All, "dc1", &write)?
+        .unwrap()
+        .put
+        .into_iter()
+        .for_each(|it| entries.put(it));
     Ok(())
 }
 
 fn with_http() -> EntryTables {
     let mut entries = EntryTables::default();
-    write(&mut entries, &json!({ "Kind": "proxy-defaults", "Config": { "protocol": "http" } })).unwrap();
+    write(&mut entries, &json!({ "Kind": "proxy-defaults", "Config": { "protocol": "http" } }))
+        .unwrap();
     entries
 }
 
@@ -41,6 +46,25 @@ fn action(allows: bool) -> &'static str {
 }
 
 #[test]
+fn the_path_of_a_rule_may_have_any_spelling() {
+    for (rule, denied) in [
+        ("/café", "/caf%c3%a9"),
+        ("/caf%c3%a9", "/café"),
+        ("/a b", "/a%20b"),
+        ("/%7Eu", "/~u"),
+        ("/x//y", "/x/y/z"),
+        ("/.", "/.git"),
+    ] {
+        let (mut entries, deny) =
+            (with_http(), json!([{ "Action": "deny", "HTTP": { "PathPrefix": rule } }]));
+        write(&mut entries, &intentions("db", json!([{ "Name": "web", "Permissions": deny }])))
+            .unwrap();
+        assert!(!allows(&entries, true, "GET", denied, &[]), "{rule}");
+        assert!(allows(&entries, true, "GET", "/other", &[]), "{rule}");
+    }
+}
+
+#[test]
 fn no_spelling_of_a_path_or_a_header_passes_a_deny() {
     let mut entries = with_http();
     let permissions = json!([
@@ -48,7 +72,8 @@ fn no_spelling_of_a_path_or_a_header_passes_a_deny() {
         { "Action": "deny", "HTTP": { "Header": [{ "Name": "Role", "Exact": "root" }] } },
         { "Action": "deny", "HTTP": { "PathRegex": "/[a-z]+/secret" } },
     ]);
-    write(&mut entries, &intentions("db", json!([{ "Name": "web", "Permissions": permissions }]))).unwrap();
+    write(&mut entries, &intentions("db", json!([{ "Name": "web", "Permissions": permissions }])))
+        .unwrap();
     let denied = "/admin //admin /./admin /a/../admin /%61dmin /a/%2e%2E/admin /a/..%2fadmin \
                   /a\\..\\admin /a/..;x/admin /;x/admin /%2Fadmin /../admin /a//secret";
     for path in denied.split(' ') {
@@ -62,7 +87,8 @@ fn no_spelling_of_a_path_or_a_header_passes_a_deny() {
 
 #[test]
 fn a_rule_that_cannot_be_enforced_is_refused_or_denies() {
-    let (mut entries, mut sent) = (with_http(), intentions("db", json!([{ "Name": "web", "Action": "allow" }])));
+    let (mut entries, mut sent) =
+        (with_http(), intentions("db", json!([{ "Name": "web", "Action": "allow" }])));
     sent.set("JWT", json!({ "Providers": [{ "Name": "okta" }] }));
     write(&mut entries, &sent).unwrap();
     assert!(!allows(&entries, true, "GET", "/", &[]));
@@ -83,8 +109,13 @@ fn splitters_multiply_and_cannot_form_a_circle() {
     write(&mut entries, &split("a", "b")).and(write(&mut entries, &split("b", "c"))).unwrap();
     let request = crate::chain::ChainRequest { service: "a", ..Default::default() };
     let chain = crate::chain::compile(&entries, &request).unwrap();
-    assert_eq!(Vec::from_iter(chain.routes[0].1.splits.iter().map(|it| it.percent)), [50.0, 25.0, 25.0]);
-    assert!(write(&mut entries, &split("c", "a")).unwrap_err().to_string().contains("c -> a -> b -> c"));
+    assert_eq!(
+        Vec::from_iter(chain.routes[0].1.splits.iter().map(|it| it.percent)),
+        [50.0, 25.0, 25.0]
+    );
+    assert!(
+        write(&mut entries, &split("c", "a")).unwrap_err().to_string().contains("c -> a -> b -> c")
+    );
     assert_eq!(next_copy(&entries, &with_http()).unwrap().delete.len(), 2);
     assert_eq!(next_copy(&entries, &entries), None);
 }
@@ -94,7 +125,12 @@ type Permission = (bool, &'static str, &'static str, Option<&'static str>);
 type Model = std::collections::BTreeMap<[&'static str; 2], (bool, Vec<Permission>)>;
 
 fn permission() -> impl Strategy<Value = Permission> {
-    (any::<bool>(), select(&["/", "/a", "/a/b", "/c"][..]), select(&["GET", "PUT"][..]), select(&[None, Some("x"), Some("y")][..]))
+    (
+        any::<bool>(),
+        select(&["/", "/a", "/a/b", "/c"][..]),
+        select(&["GET", "PUT"][..]),
+        select(&[None, Some("x"), Some("y")][..]),
+    )
 }
 
 fn model() -> impl Strategy<Value = Model> {
@@ -111,25 +147,45 @@ fn compare(mut model: Model, (default, path, method, role): Permission) {
             let http = json!({ "PathPrefix": prefix, "Methods": method, "Header": header });
             json!({ "Action": action(*is_allowed), "HTTP": http })
         }));
-        let (mut sources, action) = (entries.fields("service-intentions", destination).list("Sources").to_vec(), all.is_empty().then(|| action(*is_allowed)));
+        let (mut sources, action) = (
+            entries.fields("service-intentions", destination).list("Sources").to_vec(),
+            all.is_empty().then(|| action(*is_allowed)),
+        );
         sources.push(json!({ "Name": source, "Action": action, "Permissions": all }));
         write(&mut entries, &intentions(destination, sources.into())).unwrap();
     }
-    let deciding = [["web", "db"], ["*", "db"], ["web", "*"], ["*", "*"]].iter().find_map(|it| model.get(it));
-    let fits = |it: &&Permission| path.starts_with(it.1) && it.2 == method && (it.3.is_none() || it.3 == role);
+    let deciding =
+        [["web", "db"], ["*", "db"], ["web", "*"], ["*", "*"]].iter().find_map(|it| model.get(it));
+    let fits = |it: &&Permission| {
+        path.starts_with(it.1) && it.2 == method && (it.3.is_none() || it.3 == role)
+    };
     let (request, connection) = match deciding {
         None => (default, default),
         Some((is_allowed, all)) if all.is_empty() => (*is_allowed, *is_allowed),
         Some((_, all)) => (all.iter().find(fits).map_or(default, |it| it.0), false),
     };
-    assert_eq!(allows(&entries, default, method, &format!("//z/..{path}"), role.as_slice()), request);
-    assert_eq!(Policy::new(&rules(&entries, "db", default)).of("web").allows_connection(false), connection);
+    assert_eq!(
+        allows(&entries, default, method, &format!("//z/..{path}"), role.as_slice()),
+        request
+    );
+    assert_eq!(
+        Policy::new(&rules(&entries, "db", default)).of("web").allows_connection(false),
+        connection
+    );
 }
 
 fn any_entry() -> impl Strategy<Value = Value> {
     let names = "Sources Routes Splits Subsets Failover Redirect Listeners Services Match HTTP \
                  Name service Action Weight Port connect_timeout Meta";
-    let plain = vec![json!(null), json!(""), json!("*"), json!("allow"), json!("5s"), json!(-1), json!(100)];
+    let plain = vec![
+        json!(null),
+        json!(""),
+        json!("*"),
+        json!("allow"),
+        json!("5s"),
+        json!(-1),
+        json!(100),
+    ];
     select(plain).prop_recursive(4, 12, 2, move |inner| {
         let object = vec((select(Vec::from_iter(names.split(' '))), inner.clone()), 0..3);
         prop_oneof![object.prop_map(Value::from_iter), vec(inner, 0..3).prop_map(Value::from)]

@@ -154,6 +154,9 @@ impl Router for Listener {
             {
                 return None;
             }
+            Err(error) if error.to_string().contains("no certificates") => {
+                return refuse("the caller has no certificate, as when `why connection` looks");
+            }
             Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),
         };
         let caller = tls.and_then(|tls| identity_of(tls.peer_certificates()?.first()?));

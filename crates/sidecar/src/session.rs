@@ -188,6 +188,9 @@ impl Session for Connection {
             .filter(|_| self.role != Role::Inbound && self.role != Role::Upstream)
         {
             head.headers.remove(crate::routing::CLIENT_CERTIFICATE);
+            if matches!(self.role, Role::Ingress | Role::TlsIngress) {
+                normalize_path(head)?;
+            }
         }
         let keeps_head = decision.reads_requests() || site.access_log.is_some();
         let (head, began) =

@@ -239,7 +239,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 11 is above 10, the highest that this program knows"
+            "the level cannot rise: level 12 is above 11, the highest that this program knows"
         );
     }
 }

@@ -281,15 +281,15 @@ impl View {
     }
 
     pub fn mesh_ca(&self) -> &connect::MeshCa {
-        &self.tables.mesh.ca
+        &self.tables.connect.mesh.ca
     }
 
     pub fn trust(&self) -> connect::Trust {
-        connect::Trust::of(&self.tables)
+        connect::Trust::of(&self.tables.connect)
     }
 
     pub fn entries(&self) -> &config_entry::EntryTables {
-        &self.tables.mesh.entries
+        &self.tables.connect.mesh.entries
     }
 
     /// The number of sidecars, and of instances that join the mesh without one.

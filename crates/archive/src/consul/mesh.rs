@@ -22,8 +22,10 @@ use crate::error::invalid;
 /// The fields of these records that hold a time.
 const TIMES: &[&str] =
     &["CreatedAt", "UpdatedAt", "LegacyCreateTime", "LegacyUpdateTime", "NotBefore", "NotAfter"];
-const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 key \
-                        is taken over";
+/// The settings that are there only for Consul, which skips this field. The API must not show them.
+const ADDED: &str = "AddedByTribune";
+const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
+                        key is taken over";
 
 /// The records that make rows only together.
 #[derive(Default)]
@@ -68,7 +70,8 @@ impl MeshRecords {
         for all in self.intentions.values() {
             let (first, sources) =
                 (all.first().unwrap_or(&Value::Null), all.iter().map(intention::source_of));
-            let fields = json!({ "Name": first.text("DestinationName"), "Sources": sources.collect::<Value>() });
+            let sources: Value = sources.collect();
+            let fields = json!({ "Name": first.text("DestinationName"), "Sources": sources });
             rows.push(entry_row(kind::INTENTIONS, &fields, first)?);
         }
         Ok(rows)
@@ -93,10 +96,12 @@ impl MeshRecords {
         let earlier =
             self.roots.iter().filter(|root| !root.has("Active")).map(|root| root_row(root, ""));
         let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));
-        let (config, cross_signed) = (
-            Secret::new(self.config.at("Config").to_string()),
-            active.texts("IntermediateCerts").concat(),
-        );
+        let mut config = self.config.at("Config").clone();
+        for added in self.config.texts(ADDED) {
+            config.as_object_mut()?.shift_remove(added);
+        }
+        let (config, cross_signed) =
+            (Secret::new(config.to_string()), active.texts("IntermediateCerts").concat());
         rows.push(Row::MeshCa(
             MeshCa { config: Some(config), cross_signed, ..MeshCa::default() }.into(),
         ));
@@ -161,9 +166,13 @@ fn entry_row(kind: &str, fields: &Value, indexes: &Value) -> io::Result<Row> {
 }
 
 pub(super) fn write_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
-    if !entry::is_kind(&row.kind) {
+    if kind::OWN.contains(&&*row.kind) {
         return Ok(());
     }
+    if row.kind == kind::INTENTIONS { Ok(()) } else { put_entry(out, row) }
+}
+
+fn put_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
     let (mut fields, mut body, mut record) = (entry::archived(row), Vec::new(), Vec::new());
     if row.kind == kind::PROXY_DEFAULTS {
         fields.set("Protocol", fields.text("Config.protocol").into());
@@ -182,10 +191,7 @@ pub(super) fn write_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
 
 /// What follows all entries and roots. Consul makes its own record of the key from the settings.
 pub(super) fn write_last(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    if rows.iter().any(|row| matches!(row, Row::Entry(row) if row.kind == kind::INTENTIONS)) {
-        out.push(SYSTEM_METADATA);
-        put(out, &json!({ "Key": "intention-format", "Value": "config-entry" }))?;
-    }
+    write_intentions(out, rows)?;
     let ca = rows
         .iter()
         .find_map(|row| if let Row::MeshCa(ca) = row { Some(*ca.clone()) } else { None })
@@ -217,13 +223,37 @@ pub(super) fn write_last(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
             let own: Value =
                 ca.config.as_ref().and_then(|it| it.expose().parse().ok()).unwrap_or_default();
             own.pairs("").into_iter().for_each(|(name, value)| config.set(name, value.clone()));
+            let is_added = |it: &&str| !own.has(it) || !own.has("RootCert");
+            let added = Vec::from_iter(["PrivateKey", "RootCert"].into_iter().filter(is_added));
             config.set("PrivateKey", root.signing_key.expose().as_str().into());
             config.set("RootCert", root.root_cert.as_str().into());
             out.push(CA_CONFIG);
-            put(out, &json!({ "ClusterID": cluster, "Provider": "consul", "Config": config }))?;
+            let mut record = json!({ "ClusterID": cluster, "Provider": "consul", ADDED: added });
+            record.set("Config", config);
+            put(out, &record)?;
         }
     }
     Ok(())
+}
+
+/// If all have an id, they get the older form, which every version of Consul reads.
+fn write_intentions(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
+    let rows = Vec::from_iter(rows.iter().filter_map(|row| match row {
+        Row::Entry(row) if row.kind == kind::INTENTIONS => Some(row.clone()),
+        _ => None,
+    }));
+    let all = Vec::from_iter(intention::Intention::all(&rows).iter().map(|it| it.shown()));
+    if all.iter().all(|it| it.has("ID")) {
+        for mut fields in all {
+            fields.as_object_mut().map(|it| it.shift_remove("Hash"));
+            out.push(INTENTION);
+            put_with_times(out, &fields)?;
+        }
+        return Ok(());
+    }
+    rows.iter().try_for_each(|row| put_entry(out, row))?;
+    out.push(SYSTEM_METADATA);
+    put(out, &json!({ "Key": "intention-format", "Value": "config-entry" }))
 }
 
 fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {

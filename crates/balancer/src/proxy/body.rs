@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use super::upload::RequestBody;
 use super::upstream::{Connection, Upstreams, cause_of};
@@ -58,7 +58,10 @@ impl AnswerBody {
 
     pub fn of_instance(body: Incoming, headers: &HeaderMap, lease: Lease) -> AnswerBody {
         let is_complete = body.is_end_stream();
-        let is_grpc = matches!(lease.connection, Connection::Http2 { .. });
+        let is_grpc = matches!(lease.connection, Connection::Http2 { .. })
+            && headers
+                .get(CONTENT_TYPE)
+                .is_none_or(|it| it.as_bytes().starts_with(b"application/grpc"));
         let needs_status = is_grpc && !is_complete && !headers.contains_key(GRPC_STATUS);
         let mut lease = Some(lease);
         if is_complete && let Some(lease) = lease.take() {

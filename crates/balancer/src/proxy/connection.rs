@@ -187,7 +187,10 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
         }
         () = async { stop.cancelled().await; sleep(END_TIME_MAX).await } => {
             end(connection.as_mut());
-            connection.await
+            tokio::select! {
+                ended = connection => ended,
+                () = client.revoked() => Ok(()),
+            }
         }
     }
 }

@@ -12,8 +12,11 @@ use crate::settings::Settings;
 use crate::tls::{self, rpc_key};
 
 /// Source: Consul 2.1 documentation, "Built-in CA".
-const DEFAULTS: CaConfig =
-    CaConfig { leaf_ttl: Duration::from_hours(72), root_ttl: Duration::from_hours(87_600) };
+const DEFAULTS: CaConfig = CaConfig {
+    leaf_ttl: Duration::from_hours(72),
+    root_ttl: Duration::from_hours(87_600),
+    cluster_id: None,
+};
 /// An agent needs some time to renew its certificate.
 const TTL_MIN: Duration = Duration::from_secs(10);
 
@@ -27,6 +30,10 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
         match (name.replace('_', "").to_lowercase().as_str(), time.filter(|it| *it >= TTL_MIN)) {
             ("leafcertttl", Some(time)) => ca.leaf_ttl = time,
             ("rootcertttl", Some(time)) => ca.root_ttl = time,
+            ("clusterid", _) => match value.as_str().and_then(|text| text.parse().ok()) {
+                Some(id) => ca.cluster_id = Some(id),
+                None => findings.warn(format!("connect.ca_config.{name} is not a UUID")),
+            },
             ("leafcertttl" | "rootcertttl", None) => findings.warn(format!(
                 "connect.ca_config.{name} has no effect: it must be a duration of at least \
                  {TTL_MIN:?}"

@@ -159,7 +159,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "peering.enabled" Bool "true" : "peering with other clusters";
     "peering.test_allow_peer_registrations" Bool "false"
         : "for tests: accept registrations of peers";
-    default_intention_policy "default_intention_policy" Text "" one_of("allow, deny")
+    default_intention_policy "default_intention_policy" Text "" one_of("allow, deny") guards
         : "the policy without a matching intention: allow or deny";
     has_central_service_config "enable_central_service_config" Bool "true"
         : "services take defaults from configuration entries";

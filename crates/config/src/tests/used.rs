@@ -63,6 +63,8 @@ const VALUES: &[(&str, &str)] = &[
     ("serf_wan_allowed_cidrs", "serf_wan_allowed_cidrs = [\"10.0.0.0/8\"]"),
     ("limits.request_limits.mode", "limits { request_limits { mode = \"enforcing\" } }"),
     ("tls.internal_rpc.tls_min_version", "tls { internal_rpc { tls_min_version = \"TLSv1_3\" } }"),
+    ("default_intention_policy", "default_intention_policy = \"deny\""),
+    ("config_entries.bootstrap", "config_entries { bootstrap = [{ kind = \"mesh\" }] }"),
     ("connect.ca_config", "connect { ca_config { leaf_cert_ttl = \"1h\" } }"),
     ("audit.sink", "audit { sink \"a\" { path = \"a\" } }"),
     ("hardened", "hardened = true encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\""),

@@ -75,7 +75,7 @@ pub(crate) struct Router {
 pub(crate) struct Caches {
     pub reads: CachedReads,
     pub fragments: Fragments,
-    pub mesh: crate::mesh::MeshCache,
+    pub mesh: crate::mesh::cache::MeshCache,
     pub summaries: summaries::Summaries,
 }
 

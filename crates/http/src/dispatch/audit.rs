@@ -47,8 +47,13 @@ const PARAMETERS: [&str; 20] = [
     "save",
 ];
 /// Reads of these return secrets, so they always get a line.
-const SECRET_READS: [&str; 3] =
-    ["/v1/snapshot", "/v1/operator/keyring", "/v1/connect/ca/configuration"];
+const SECRET_READS: [&str; 5] = [
+    "/v1/snapshot",
+    "/v1/operator/keyring",
+    "/v1/connect/ca/configuration",
+    "/v1/agent/connect/ca/leaf/",
+    "/v1/agent/connect/updates",
+];
 /// Proxies send these all the time, and they change no data. They count as reads.
 const OF_PROXIES: [&str; 3] =
     ["/v1/agent/connect/authorize", "/v1/agent/connect/report", "/v1/discovery-chain/"];

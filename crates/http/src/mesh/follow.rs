@@ -59,7 +59,15 @@ pub fn start(
         require_enabled(&api)?;
         let (updates, receiver) = mpsc::channel(UPDATES_MAX);
         let follower = Follower { api, caller, updates };
-        follower.authorize(&registration(&follower.api, &proxy).await?.0).await?;
+        let (service, _) = registration(&follower.api, &proxy).await?;
+        follower.authorize(&service).await?;
+        if !["connect-proxy", kind::INGRESS, kind::TERMINATING].contains(&service.text("Kind")) {
+            let id = service.text("ID");
+            return Err(HttpError::bad(format!(
+                "{id:?} is not a sidecar, an ingress gateway or a terminating gateway"
+            )));
+        }
+
         tokio::spawn(boxed(async move {
             tokio::select! {
                 () = follower.follow_plan(&proxy) => {}
@@ -80,11 +88,6 @@ async fn registration(api: &Api, proxy: &Proxy) -> Result<(Value, Value), HttpEr
     let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::unknown_local_service(id));
     let local = api.local.as_ref().ok_or_else(missing)?;
     let service = json!(convert::service(&*local.service(id).ok_or_else(missing)?));
-    if !["connect-proxy", kind::INGRESS, kind::TERMINATING].contains(&service.text("Kind")) {
-        return Err(HttpError::bad(format!(
-            "{id:?} is not a sidecar, an ingress gateway or a terminating gateway"
-        )));
-    }
     if !service.has("Proxy.Expose.Checks") {
         return Ok((service, Value::Null));
     }
@@ -123,7 +126,10 @@ impl Follower {
 
     async fn follow_plan(&self, proxy: &Proxy) {
         let (mut sent, mut parts, mut last_error) = (None, Vec::new(), String::new());
-        while let Ok(registered) = registration(&self.api, proxy).await {
+        let Ok(mut registered) = registration(&self.api, proxy).await else { return };
+        loop {
+            // A proxy that was deregistered still listens, so it must learn of a new deny.
+            registered = registration(&self.api, proxy).await.unwrap_or(registered);
             let mut changes = vec![self.local_change(proxy.clone(), registered.clone())];
             match self.plan(&registered, &mut changes).await {
                 Ok(plan) if sent.as_ref() == Some(&plan) => {}
@@ -157,7 +163,7 @@ impl Follower {
                         .as_ref()
                         .zip(compared.as_ref())
                         .is_some_and(|(new, old)| Arc::ptr_eq(new, old));
-                if !is_same && registration(&api, &proxy).await.as_ref() != Ok(&known) {
+                if !is_same && registration(&api, &proxy).await.is_ok_and(|new| new != known) {
                     return;
                 }
                 compared = row;
@@ -213,7 +219,7 @@ impl Follower {
         let allows_by_default = allows_by_default(api).await?;
         let (datacenter, domain) = (&api.config.node.datacenter, &api.config.dns.domain);
         let entries = &EntryTables::of(&rows);
-        plan::build(&Inputs {
+        let mut plan = plan::build(&Inputs {
             service,
             entries,
             datacenter,
@@ -223,7 +229,11 @@ impl Follower {
             wildcard: &all,
             forbidden: &forbidden,
         })
-        .map_err(HttpError::internal)
+        .map_err(HttpError::internal)?;
+        if !api.config.security.has_central_service_config {
+            plan.warnings.push("the proxy ignores enable_central_service_config".to_owned());
+        }
+        Ok(plan)
     }
 
     async fn entries(

@@ -2,10 +2,9 @@
 //!
 //! Invariant: the agent makes the key, and no server sees it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribune_runtime::clock::{wall_ms, whole_ms};
 use tribune_runtime::cluster::ClusterError;
@@ -14,48 +13,17 @@ use tribune_runtime::server_call::{LeafRequest, MeshCall, MeshOutcome};
 use tribune_runtime::task::{BoxFuture, Task, boxed};
 use tribune_runtime::tls::{CertificateInfo, built_in, keys};
 use tribune_state::acl::Resource;
-use tribune_state::cache::Cache;
 use tribune_state::connect::Trust;
-use tribune_state::{Caller, Index, Query, Rights, Secret, query};
+use tribune_state::{Caller, Query, Rights, Secret, query};
 
+use super::cache::{Leaf, Renewal, Slot};
 use super::{call, change, status};
 use crate::{Api, HttpError, access, lookup};
 
-/// The cache keeps at least half of these: more services than one machine has.
-const LEAVES_MAX: usize = 8192;
 /// While a server is at its limit, a request is repeated for this long.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The longest pause before a request is repeated.
 const PAUSE_MS_MAX: u64 = 8000;
-
-/// By the service and the host names.
-#[derive(Default)]
-pub(super) struct Leaves(Mutex<Cache<Vec<String>, Arc<Slot>, LEAVES_MAX>>);
-
-#[derive(Default)]
-struct Slot {
-    leaf: watch::Sender<Option<Arc<Leaf>>>,
-    /// Whoever holds it may renew.
-    renewal: tokio::sync::Mutex<Renewal>,
-}
-
-#[derive(Default)]
-struct Renewal {
-    /// In milliseconds since 1970.
-    due_ms: u64,
-    /// The active root for which that time was chosen.
-    root: String,
-    has_failed: bool,
-}
-
-pub(crate) struct Leaf {
-    pub chain: String,
-    pub key: Secret<String>,
-    pub info: CertificateInfo,
-    pub index: u64,
-    /// The roots when it was signed, and the index of that moment.
-    signed: (Trust, Index),
-}
 
 pub(crate) struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
@@ -94,16 +62,16 @@ pub(crate) fn current<'a>(
             .clone()
             .filter(|old| wall_ms() / 1000 < old.info.not_after_s.unsigned_abs());
         if let Some(old) = &old {
-            renewal.follow_root(api, old, &newest(old)).await;
+            follow_root(&mut renewal, api, old, &newest(old)).await;
         }
         let (leaf, is_new) = match old {
             Some(old) if wall_ms() < renewal.due_ms => (old, false),
             old => match sign(api, caller, (service, host_names), &slot).await {
                 Ok(leaf) => {
-                    *renewal = Renewal::of(&leaf);
+                    *renewal = renewal_of(&leaf);
                     (leaf, true)
                 }
-                Err(error) => (renewal.postpone(service, old, error)?, false),
+                Err(error) => (postpone(&mut renewal, service, old, error)?, false),
             },
         };
         let new_roots = change(api, &Caller::Anonymous, Query::Trust, roots.shared());
@@ -122,56 +90,43 @@ pub(crate) fn current<'a>(
     })
 }
 
-impl Leaves {
-    fn slot(&self, key: Vec<String>) -> Arc<Slot> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.find(&key, |slot| Some(slot.clone())).unwrap_or_else(|| {
-            let slot = Arc::<Slot>::default();
-            all.insert(key, slot.clone(), 1);
-            slot
-        })
+/// At 60 to 90 percent of the leaf's life.
+fn renewal_of(leaf: &Leaf) -> Renewal {
+    let life_ms = (leaf.info.not_after_s.unsigned_abs() * 1000).saturating_sub(wall_ms());
+    let due_ms = wall_ms() + (life_ms * 6 / 10 + random_below(life_ms * 3 / 10)).max(1000);
+    Renewal { due_ms, root: active_id(&leaf.signed.0).to_owned(), has_failed: false }
+}
+
+/// After a rotation, all agents together ask no faster than one server signs.
+async fn follow_root(renewal: &mut Renewal, api: &Api, leaf: &Leaf, trust: &Trust) {
+    if renewal.root != active_id(trust) {
+        let is_trusted = trust.roots.iter().any(|root| root.id == active_id(&leaf.signed.0));
+        let spread = status(api)
+            .await
+            .ok()
+            .filter(|_| is_trusted)
+            .map_or(0, |it| whole_ms(it.rotation_spread));
+        (renewal.due_ms, renewal.root) =
+            (renewal.due_ms.min(wall_ms() + random_below(spread)), active_id(trust).to_owned());
     }
 }
 
-impl Renewal {
-    /// At 60 to 90 percent of the leaf's life.
-    fn of(leaf: &Leaf) -> Renewal {
-        let life_ms = (leaf.info.not_after_s.unsigned_abs() * 1000).saturating_sub(wall_ms());
-        let due_ms = wall_ms() + (life_ms * 6 / 10 + random_below(life_ms * 3 / 10)).max(1000);
-        Renewal { due_ms, root: active_id(&leaf.signed.0).to_owned(), has_failed: false }
+fn postpone(
+    renewal: &mut Renewal,
+    service: &str,
+    old: Option<Arc<Leaf>>,
+    error: HttpError,
+) -> Result<Arc<Leaf>, HttpError> {
+    let Some(old) = old.filter(|_| error.denial.is_none()) else { return Err(error) };
+    renewal.due_ms = wall_ms() + random_below(PAUSE_MS_MAX);
+    if !std::mem::replace(&mut renewal.has_failed, true) {
+        tracing::warn!(
+            service,
+            why = &*error.text,
+            "cannot renew a service's certificate: the agent will retry"
+        );
     }
-
-    /// After a rotation, all agents together ask no faster than one server signs.
-    async fn follow_root(&mut self, api: &Api, leaf: &Leaf, trust: &Trust) {
-        if self.root != active_id(trust) {
-            let is_trusted = trust.roots.iter().any(|root| root.id == active_id(&leaf.signed.0));
-            let spread = status(api)
-                .await
-                .ok()
-                .filter(|_| is_trusted)
-                .map_or(0, |it| whole_ms(it.rotation_spread));
-            (self.due_ms, self.root) =
-                (self.due_ms.min(wall_ms() + random_below(spread)), active_id(trust).to_owned());
-        }
-    }
-
-    fn postpone(
-        &mut self,
-        service: &str,
-        old: Option<Arc<Leaf>>,
-        error: HttpError,
-    ) -> Result<Arc<Leaf>, HttpError> {
-        let Some(old) = old.filter(|_| error.denial.is_none()) else { return Err(error) };
-        self.due_ms = wall_ms() + random_below(PAUSE_MS_MAX);
-        if !std::mem::replace(&mut self.has_failed, true) {
-            tracing::warn!(
-                service,
-                why = &*error.text,
-                "cannot renew a service's certificate: the agent will retry"
-            );
-        }
-        Ok(old)
-    }
+    Ok(old)
 }
 
 async fn sign(

@@ -1,10 +1,11 @@
 //! What an agent knows of the mesh: the certificates of its services, and the plans of its proxies.
 
+pub(crate) mod cache;
 pub mod follow;
 mod instances;
 pub(crate) mod leaves;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -17,6 +18,7 @@ use tribune_runtime::task::{BoxFuture, Task, boxed};
 use tribune_state::catalog::{Instance, SERVER_SERVICE};
 use tribune_state::{Caller, Query};
 
+use self::cache::ServerStatus;
 use crate::{Api, HttpError};
 
 /// How long the status of the servers is reused.
@@ -27,18 +29,6 @@ const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause after a read has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-#[derive(Default)]
-pub(crate) struct MeshCache {
-    leaves: leaves::Leaves,
-    status: Mutex<Option<(Instant, ServerStatus)>>,
-}
-
-#[derive(Clone, Copy)]
-struct ServerStatus {
-    denies_by_default: bool,
-    rotation_spread: Duration,
-}
 
 pub(crate) fn require_enabled(api: &Api) -> Result<(), HttpError> {
     if api.config.security.connect_enabled {

@@ -1,7 +1,6 @@
 //! A discovery chain as the API returns it.
 
 use serde_json::{Map, Value};
-use sha2::{Digest, Sha256};
 
 use super::{Chain, ChainRequest, Node, Split, Target, compile};
 use crate::entry::share;
@@ -34,8 +33,8 @@ pub fn shown(
     nodes.all.sort_keys();
     let targets =
         chain.targets.iter().map(|(id, it)| (&**id, target(entries, request, it, trust_domain)));
-    let is_default =
-        start.text("").starts_with("resolver:") && entries.get(kind::RESOLVER, service).is_none();
+    let is_default = start.text("").starts_with("resolver:")
+        && sets_nothing(&entries.fields(kind::RESOLVER, service));
     Ok(object(vec![
         ("ServiceName", service.into()),
         ("Namespace", "default".into()),
@@ -51,11 +50,25 @@ pub fn shown(
     ]))
 }
 
-/// Differs between requests with different overrides; empty without any.
+/// The overrides as Go's library `hashstructure` hashes them; empty without any. Consul puts it
+/// into the names of Envoy's clusters. Source: recording discovery_chain/basic.
 fn customization(request: &ChainRequest<'_>) -> String {
-    let overrides = (request.protocol, request.gateway_mode, request.connect_timeout.0);
-    let hash = format!("{:x}", Sha256::digest(format!("{overrides:?}")));
-    hash.chars().take(if overrides == ("", "", 0) { 0 } else { 8 }).collect()
+    let ChainRequest { protocol, gateway_mode, connect_timeout, .. } = *request;
+    if (protocol, gateway_mode, connect_timeout.0) == ("", "", 0) {
+        return String::new();
+    }
+    let field = |name: &[u8], value| fnv1([fnv1(name), value].map(u64::to_le_bytes).as_flattened());
+    let gateway = fnv1(b"MeshGatewayConfig") ^ field(b"Mode", fnv1(gateway_mode.as_bytes()));
+    let hash = fnv1(b"")
+        ^ field(b"OverrideMeshGateway", gateway)
+        ^ field(b"OverrideProtocol", fnv1(protocol.as_bytes()))
+        ^ field(b"OverrideConnectTimeout", fnv1(&connect_timeout.0.to_le_bytes()));
+    format!("{hash:x}").chars().take(8).collect()
+}
+
+fn fnv1(bytes: &[u8]) -> u64 {
+    let add = |hash: u64, byte: &u8| hash.wrapping_mul(0x100_0000_01b3) ^ u64::from(*byte);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, add)
 }
 
 struct Nodes<'a> {
@@ -98,8 +111,7 @@ impl Nodes<'_> {
     fn add_resolver(&mut self, split: &Split) -> Option<Value> {
         let (id, others) = split.targets.split_first()?;
         let Target { resolver, connect_timeout, .. } = self.chain.targets.get(id)?;
-        let is_default =
-            resolver.pairs("").iter().all(|(name, _)| ["Kind", "Name", "Meta"].contains(name));
+        let is_default = sets_nothing(resolver);
         let fields = object(vec![
             ("ConnectTimeout", connect_timeout.to_string().into()),
             ("Default", is_default.into()),
@@ -144,4 +156,8 @@ fn target(
         ("SNI", or(own.text("ExternalSNI"), &name).into()),
         ("Name", name.as_str().into()),
     ])
+}
+
+fn sets_nothing(resolver: &Value) -> bool {
+    resolver.pairs("").iter().all(|(name, _)| ["Kind", "Name", "Meta"].contains(name))
 }

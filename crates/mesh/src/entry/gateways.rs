@@ -73,7 +73,8 @@ pub(super) fn terminating(entry: &Value) -> Result<(), String> {
         let files = ["CAFile", "CertFile", "KeyFile"].map(|file| service.has(file));
         require!(
             matches!(files, [_, false, false] | [true, true, true]),
-            "Service {name:?} must have a CertFile, CAFile, and KeyFile specified for TLS origination"
+            "Service {name:?} must have a CertFile, CAFile, and KeyFile specified for TLS \
+             origination"
         );
     }
     Ok(())
@@ -92,7 +93,8 @@ pub(super) fn without_effect(kind: &str, entry: &Value) -> Result<(), String> {
             let (test, path) = (it.text("Path.Match"), it.text("Path.Value"));
             require!(
                 !["exact", "prefix"].contains(&test) || path.starts_with('/'),
-                "Rule[{rule}], Match[{at}], Path, {test} type match doesn't start with '/': {path:?}"
+                "Rule[{rule}], Match[{at}], Path, {test} type match doesn't start with '/': \
+                 {path:?}"
             );
         }
     }

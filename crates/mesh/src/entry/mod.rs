@@ -60,7 +60,7 @@ const ERRORS_MAX: usize = 20;
 pub(crate) fn listed(errors: &[String]) -> Result<(), String> {
     let lines: String = errors.iter().take(ERRORS_MAX).map(|it| format!("\t* {it}\n")).collect();
     let (count, plural) = (errors.len(), if errors.len() == 1 { "" } else { "s" });
-    require!(errors.is_empty(), "{count} error{plural} occurred:\n{lines}\n");
+    require!(errors.is_empty(), "{count} error{plural} occurred:\n{lines}");
     Ok(())
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn row(fields: &Value) -> EntryRow {
         name: name.to_owned(),
         json,
         links,
-        address: 0,
+        addresses: Vec::new(),
         create_index,
         modify_index,
     }

@@ -19,8 +19,7 @@ const PROXY_SETTINGS: [&str; 7] = [
 /// What the writer of an entry should know.
 pub fn warnings(row: &EntryRow) -> Vec<String> {
     let missing = match &*row.kind {
-        kind::EXPORTS => "cluster peering",
-
+        kind::EXPORTS | kind::EXPORT_RESOURCE => "cluster peering",
         "jwt-provider" => "JWT authorization in the mesh",
         "inference-gateway" => "inference gateway",
         "api-gateway"
@@ -40,6 +39,12 @@ pub fn warnings(row: &EntryRow) -> Vec<String> {
     if reader.idle.iter().any(|path| path.ends_with("SDS")) {
         warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
     }
+    let mut permissions = fields.list("Sources").iter().flat_map(|it| it.list("Permissions"));
+    if permissions.any(|it| {
+        it.text("HTTP.PathExact").contains('?') || it.text("HTTP.PathPrefix").contains('?')
+    }) {
+        warnings.push("a path with `?` matches no request: paths have no query".to_owned());
+    }
     if fields.list("Sources").iter().any(|source| crate::intention::needs_jwt(&fields, source)) {
         warnings.push(
             "Tribune cannot verify a JWT here, so intentions that need one deny all traffic"
@@ -56,6 +61,22 @@ pub(crate) fn idle_settings(proxy: &Value) -> Vec<String> {
     let settings =
         proxy.pairs("Config").into_iter().filter(|(name, _)| !PROXY_SETTINGS.contains(name));
     modes.map(str::to_owned).chain(settings.map(|(name, _)| format!("Config.{name}"))).collect()
+}
+
+/// Those settings, and the others without effect that a registration may have.
+pub(crate) fn idle_in_registration(proxy: &Value) -> Vec<String> {
+    let mut idle = idle_settings(proxy);
+    idle.extend(proxy.has("EnvoyExtensions").then(|| "EnvoyExtensions".to_owned()));
+    for upstream in proxy.list("Upstreams") {
+        let is_used = |it: &String| {
+            ["Config.connect_timeout_ms", "Config.limits", "Config.mesh_gateway"].contains(&&**it)
+        };
+        let names = idle_settings(upstream).into_iter().filter(|it| !is_used(it));
+        idle.extend(names.map(|name| format!("Upstreams.{name}")));
+    }
+    idle.sort();
+    idle.dedup();
+    idle
 }
 
 pub(crate) fn without_effect(paths: &[String]) -> Option<String> {

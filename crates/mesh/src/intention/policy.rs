@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use serde_json::Value;
+
 use super::Rule;
 use crate::request::{Request, RequestMatch, path};
 use crate::{Fields, WILDCARD};
@@ -33,11 +35,25 @@ impl Policy {
     }
 }
 
+/// Rules see normalized paths, so their own need that form too.
+fn with_normal_path(http: &Value) -> Value {
+    let mut normal = http.clone();
+    if http.has("PathExact") {
+        normal.set("PathExact", path::normalized(http.text("PathExact")).into());
+    }
+    if http.has("PathPrefix") {
+        // The last segment is only a beginning: `/.` stands for `/.git`, not for `/`.
+        let longer = format!("{}x", http.text("PathPrefix"));
+        normal.set("PathPrefix", path::normalized(&longer).strip_suffix('x').into());
+    }
+    normal
+}
+
 impl Decision {
     fn new(Rule { name, allows, permissions, .. }: &Rule) -> Decision {
-        let all = permissions
-            .iter()
-            .map(|it| Ok((RequestMatch::new(it.at("HTTP"))?, it.text("Action") != "allow")));
+        let all = permissions.iter().map(|it| {
+            Ok((RequestMatch::new(&with_normal_path(it.at("HTTP")))?, it.text("Action") != "allow"))
+        });
         match all.collect::<Result<_, String>>() {
             Ok(permissions) => Decision { name: name.clone(), allows: *allows, permissions },
             Err(why) => Decision { name: format!("{name}: {why}"), ..Decision::default() },

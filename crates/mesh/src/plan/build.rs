@@ -59,7 +59,7 @@ pub fn build(inputs: &Inputs<'_>) -> Result<Plan, String> {
     if logs.has("Enabled") {
         plan.access_log = or(logs.text("Path"), or(logs.text("Type"), "stdout")).to_owned();
     }
-    plan.warnings.extend(support::without_effect(&support::idle_settings(proxy)));
+    plan.warnings.extend(support::without_effect(&support::idle_in_registration(proxy)));
     let forbidden = inputs.forbidden.iter();
     plan.warnings
         .extend(forbidden.map(|name| {
@@ -88,6 +88,9 @@ impl Builder<'_> {
                 .warnings
                 .push("the proxy cannot reach a Unix socket: set local_service_port".to_owned());
         } else if self.inputs.service.has("Port") {
+            if !proxy.has("LocalServicePort") {
+                self.plan.warnings.push("all calls will fail: set local_service_port".to_owned());
+            }
             let routes = vec![self.application_route(proxy.number("LocalServicePort"), &protocol)];
             let intentions = self.intentions(service);
             self.inbound(vec![Site {

@@ -199,3 +199,21 @@ pub enum SourceKind {
     /// The instances behind a terminating gateway.
     Catalog,
 }
+
+impl Plan {
+    /// Drops the listeners that would give others a way to these ports of the agent.
+    pub fn close_routes_to(&mut self, ports: &[u16]) {
+        let is_own = |at: &usize| {
+            let Some(Target { source, .. }) = self.targets.get(*at) else { return false };
+            source.kind == SourceKind::Address
+                && ports.iter().any(|port| source.name.ends_with(&format!(":{port}")))
+        };
+        self.listeners.retain(|Listener { address, sites, .. }| {
+            let mut splits = sites.iter().flat_map(|it| &it.routes).flat_map(|it| &it.splits);
+            let is_closed = splits.any(|split| split.targets.iter().any(is_own));
+            let why = || format!("{address} is closed: it would lead to the agent's own API");
+            self.warnings.extend(is_closed.then(why));
+            !is_closed
+        });
+    }
+}

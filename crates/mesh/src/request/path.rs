@@ -4,13 +4,19 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+/// With all that is not ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
+
 /// The path that the application gets: without needless escapes, backslashes, `//`, `.` and `..`.
 pub fn normalized(path: &str) -> Cow<'_, str> {
     if is_plain(path) {
         return path.into();
     }
     let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    without_dots(&unescaped(path, is_unreserved), |segment| segment).into()
+    let ascii = utf8_percent_encode(path, ESCAPED).to_string();
+    without_dots(&unescaped(&ascii, is_unreserved), |segment| segment).into()
 }
 
 /// What else an application may make of a normalized path. Some decode `%2F`, some resolve dots
@@ -39,6 +45,7 @@ pub fn with_slashes(path: &str) -> Option<String> {
 fn is_plain(path: &str) -> bool {
     path.starts_with('/')
         && !path.contains(['%', '\\', ';'])
+        && path.bytes().all(|byte| byte.is_ascii_graphic())
         && !path.contains("//")
         && !path.contains("/.")
 }

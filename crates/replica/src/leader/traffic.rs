@@ -13,6 +13,8 @@ const PERIOD_S: u64 = 10;
 const SILENT_PERIODS_MAX: u64 = 7 * 24 * 3600 / PERIOD_S;
 /// Twenty callers for each of a thousand services. Further pairs are dropped.
 const PAIRS_MAX: usize = 20_000;
+/// So that one service cannot take the room of all others.
+const CALLERS_MAX: usize = 2000;
 const NAME_BYTES_MAX: usize = 256;
 
 /// By destination and source: the counts of each recent period, the oldest first.
@@ -22,9 +24,12 @@ pub(crate) struct Traffic(BTreeMap<(String, String), Vec<(u64, Calls)>>);
 impl Traffic {
     pub fn add(&mut self, now: Duration, destination: &str, sources: &[(String, Calls)]) {
         let period = now.as_secs() / PERIOD_S;
+        let known = self.0.range((destination.to_owned(), String::new())..);
+        let others = self.0.len() - known.take_while(|(pair, _)| pair.0 == destination).count();
+        let pairs_max = PAIRS_MAX.min(others + CALLERS_MAX);
         for (source, calls) in sources {
             let pair = (destination.to_owned(), source.clone());
-            let has_room = self.0.len() < PAIRS_MAX || self.0.contains_key(&pair);
+            let has_room = self.0.len() < pairs_max || self.0.contains_key(&pair);
             if !has_room || source.len().max(destination.len()) > NAME_BYTES_MAX {
                 continue;
             }

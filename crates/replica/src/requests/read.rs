@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tribune_state::acl::Denial;
+use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::{decode_answer, encode_query};
-use tribune_state::level::LEVEL_QUERIES;
+use tribune_state::level::{LEVEL_MESH, LEVEL_QUERIES};
 use tribune_state::{LogIndex, Query, Rights, View};
 
 use super::answer_cache::CountedAnswer;
@@ -77,8 +78,15 @@ impl ReadRequest {
         // With a slow disk, the other servers can show entries that this one has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
         // A leader of an earlier version cannot read this query, and there is no such row yet.
-        let is_too_new =
-            matches!(self.query, Query::Prepared(_)) && view.system().level < LEVEL_QUERIES;
+        let is_too_new = match self.query {
+            Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
+            Query::Trust
+            | Query::Entries(_)
+            | Query::Catalog(CatalogQuery { what: Catalog::Ingress(_), .. }) => {
+                view.system().level < LEVEL_MESH && view.connect().active().is_some()
+            }
+            _ => false,
+        };
         if is_too_new && role.caught_up {
             self.is_confirmed = true;
             return self.check(server, &view);

@@ -29,7 +29,11 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         tokio::time::sleep(CATCH_UP_INTERVAL).await;
     }
     // Without access control, anybody can save a backup.
-    Export::of(server.view(), shared.role().term, shared.acl().settings.is_enabled).await
+    let view = server.view();
+    // Without access control anybody may save a backup, so it has the CA only if a mesh needs it.
+    let has_mesh =
+        view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
+    Export::of(view, shared.role().term, shared.acl().settings.is_enabled || has_mesh).await
 }
 
 /// The backups of one client agent, each with its id and the offset of its next part.

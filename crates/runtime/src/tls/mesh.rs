@@ -127,8 +127,8 @@ impl CaSettings {
     }
 }
 
-const NOT_P256: &str = "PrivateKey is not a P-256 key in PEM form: create one with `openssl ecparam \
-                        -name prime256v1 -genkey -noout`";
+const NOT_P256: &str = "PrivateKey is not a P-256 key in PEM form: create one with `openssl \
+                        ecparam -name prime256v1 -genkey -noout`";
 
 pub fn trust_domain(root: &str) -> String {
     format!("{}.consul", built_in::cluster_of(root).unwrap_or_default())

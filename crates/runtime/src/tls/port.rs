@@ -186,7 +186,8 @@ pub(super) fn verify<'a, 'der>(
     now: UnixTime,
 ) -> Result<&'a CertificateDer<'der>, TlsFault> {
     let (first, others) = chain.split_first().ok_or(TlsFault::NoCertificate)?;
-    let verified = chain::verify(first, others, roots, Role::Client, now);
+    let verified = chain::verify(first, others, roots, Role::Client, now)
+        .and_then(|()| super::verifiers::refuse_service(first));
     verified.map(|()| first).map_err(|error| TlsFault::of(&error).unwrap_or(TlsFault::Unusable))
 }
 

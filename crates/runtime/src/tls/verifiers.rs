@@ -39,6 +39,17 @@ macro_rules! verify_signatures {
     };
 }
 
+/// A service of the mesh is no agent, even if a CA file contains the root of the mesh.
+pub(super) fn refuse_service(certificate: &CertificateDer<'_>) -> Result<(), Error> {
+    let uris = super::CertificateInfo::parse(certificate).map(|it| it.uris).unwrap_or_default();
+    let mut services =
+        uris.iter().filter_map(|uri| tribune_mesh::identity::ServiceIdentity::parse(uri));
+    if services.any(|it| it.trust_domain.ends_with(".consul")) {
+        return Err(rustls::CertificateError::ApplicationVerificationFailure.into());
+    }
+    Ok(())
+}
+
 /// Verifies a server by the CA, and by its name only with `verify_server_hostname`.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
@@ -57,6 +68,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         chain::verify(certificate, others, &self.roots, Role::Server, now)?;
+        refuse_service(certificate)?;
         if self.verifies_name {
             verify_server_name(&ParsedCertificate::try_from(&readable(certificate))?, name)?;
         }
@@ -91,8 +103,8 @@ impl ClientCertVerifier for ClientVerifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        chain::verify(certificate, others, &self.roots, Role::Client, now)
-            .map(|()| ClientCertVerified::assertion())
+        chain::verify(certificate, others, &self.roots, Role::Client, now)?;
+        refuse_service(certificate).map(|()| ClientCertVerified::assertion())
     }
 
     verify_signatures!();

@@ -44,13 +44,13 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     } else if tables.history.has_begun() {
         tables.history = tables.history.emptied(index);
     }
-    let mesh = Arc::make_mut(&mut tables.mesh);
+    let mesh = Arc::make_mut(&mut tables.connect.mesh);
     if tables.system.level >= LEVEL_MESH {
-        mesh.entries = staged.mesh.entries.clone();
+        mesh.entries = staged.connect.mesh.entries.clone();
         mesh.entries.indexes = EntryIndexes { all: index, gateways: index };
     }
     if !staged.connect.roots.is_empty() {
-        mesh.ca = staged.mesh.ca.clone();
+        mesh.ca = staged.connect.mesh.ca.clone();
         (tables.connect.roots, tables.connect.index) = (staged.connect.roots, index);
     }
     (tables.coordinates, tables.prepared) = (staged.coordinates, staged.prepared);

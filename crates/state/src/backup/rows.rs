@@ -214,10 +214,10 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
         .chain(tables.history.rows().map(Box::new).map(Row::History))
         .chain(tables.prepared.iter().cloned().map(Row::Prepared))
-        .chain(tables.mesh.entries.list("").into_iter().cloned().map(Row::Entry))
+        .chain(tables.connect.mesh.entries.list("").into_iter().cloned().map(Row::Entry))
         .chain(
-            (tables.mesh.ca != MeshCa::default())
-                .then(|| Row::MeshCa(tables.mesh.ca.clone().into())),
+            (tables.connect.mesh.ca != MeshCa::default())
+                .then(|| Row::MeshCa(tables.connect.mesh.ca.clone().into())),
         )
 }
 

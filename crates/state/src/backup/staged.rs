@@ -145,7 +145,7 @@ impl StagedRestore {
             Row::Acl(row) => self.tables.acl.put(row),
             Row::History(row) => self.tables.history.load(*row).then_some(()).ok_or(UNORDERED)?,
             Row::Entry(row) => config_entry::load(&mut self.tables, Arc::unwrap_or_clone(row)),
-            Row::MeshCa(ca) => Arc::make_mut(&mut self.tables.mesh).ca = *ca,
+            Row::MeshCa(ca) => Arc::make_mut(&mut self.tables.connect.mesh).ca = *ca,
             Row::Prepared(row) => self.load_prepared(row)?,
             Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
             Row::CaRoot(root) => self.tables.connect.roots.push(root),

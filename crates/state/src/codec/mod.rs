@@ -278,7 +278,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
 }
 
 fn records_of_mesh(tables: &Tables) -> Vec<Record> {
-    let (entries, ca) = (&tables.mesh.entries, &tables.mesh.ca);
+    let (entries, ca) = (&tables.connect.mesh.entries, &tables.connect.mesh.ca);
     let mut records = Vec::from_iter(entries.list("").into_iter().cloned().map(Record::Entry));
     records.extend((entries.indexes.all.0 > 0).then_some(Record::EntryIndexes(entries.indexes)));
     records.extend((*ca != MeshCa::default()).then(|| Record::MeshCa(ca.clone().into())));
@@ -329,9 +329,11 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::LockDelay(delay) => drop(tables.sessions.lock_delays.0.insert(delay)),
         Record::PreparedIndex(index) => Arc::make_mut(&mut tables.prepared).index = index,
         Record::Prepared(row) => Arc::make_mut(&mut tables.prepared).put(row),
-        Record::EntryIndexes(indexes) => Arc::make_mut(&mut tables.mesh).entries.indexes = indexes,
+        Record::EntryIndexes(indexes) => {
+            Arc::make_mut(&mut tables.connect.mesh).entries.indexes = indexes
+        }
         Record::Entry(row) => config_entry::load(tables, Arc::unwrap_or_clone(row)),
-        Record::MeshCa(ca) => Arc::make_mut(&mut tables.mesh).ca = *ca,
+        Record::MeshCa(ca) => Arc::make_mut(&mut tables.connect.mesh).ca = *ca,
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),

@@ -17,7 +17,7 @@ fn subject(query: &CatalogQuery) -> Option<(&'static str, &ServiceName)> {
 }
 
 fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<&'a EntryRow> {
-    let all = tables.mesh.entries.list(kind).into_iter().map(|row| &**row);
+    let all = tables.connect.mesh.entries.list(kind).into_iter().map(|row| &**row);
     all.filter(|row| row.links_to(service.as_str()) || row.links_to(WILDCARD)).collect()
 }
 
@@ -48,7 +48,7 @@ fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName
 
 /// The lowest index of the answer.
 pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
-    let (entries, catalog) = (tables.mesh.entries.indexes, &tables.catalog.indexes);
+    let (entries, catalog) = (tables.connect.mesh.entries.indexes, &tables.catalog.indexes);
     match (&query.what, dependencies(tables, query)) {
         (Catalog::VirtualAddress(_), _) => entries.all,
         (what, Some(names)) => {

@@ -2,8 +2,12 @@
 //!
 //! Source: Consul 2.1 documentation, "Config HTTP API".
 
-use super::WILDCARD;
+use serde::{Deserialize, Serialize};
+
 use crate::acl::{Access, Need, Resource};
+
+/// Stands for every service.
+pub const WILDCARD: &str = "*";
 
 pub const DEFAULTS: &str = "service-defaults";
 pub const ROUTER: &str = "service-router";
@@ -17,6 +21,9 @@ pub const TERMINATING: &str = "terminating-gateway";
 pub const EXPORTS: &str = "exported-services";
 /// The addresses of `/v1/internal/service-virtual-ip`. The API has no such kind.
 pub const MANUAL_ADDRESSES: &str = "service-virtual-ips";
+pub const EXPORT_RESOURCE: &str = "exported-services-resource";
+/// Consul has no entries of these kinds.
+pub const OWN: [&str; 2] = [MANUAL_ADDRESSES, EXPORT_RESOURCE];
 
 /// The name of the only entry of `proxy-defaults`.
 pub const GLOBAL: &str = "global";
@@ -41,4 +48,17 @@ pub fn need<'a>(kind: &str, name: &'a str, access: Access) -> Option<Need<'a>> {
         (PROXY_DEFAULTS | MESH, Access::Read) => return None,
         _ => Resource::Mesh.need(access, ""),
     })
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct EntryKey {
+    pub kind: String,
+    /// In lower case.
+    pub name: String,
+}
+
+impl EntryKey {
+    pub fn new(kind: &str, name: &str) -> EntryKey {
+        EntryKey { kind: kind.to_owned(), name: name.to_ascii_lowercase() }
+    }
 }

@@ -10,14 +10,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::kind::{EntryKey, WILDCARD};
 pub use self::read::EntryQuery;
 pub(crate) use self::read::{answer, may_ask};
-pub use self::rows::{EntryIndexes, EntryKey, EntryRow, EntryTables};
+pub use self::rows::{EntryIndexes, EntryRow, EntryTables};
 use crate::store::{Tables, Writer};
 use crate::{Event, Index, Outcome, ServiceName};
-
-/// Stands for every service.
-pub const WILDCARD: &str = "*";
 
 /// Changes that a server has checked. They apply only to the table that it has checked them with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,43 +26,54 @@ pub struct EntryCommand {
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome {
-    if writer.tables.mesh.entries.indexes.all != command.checked_at {
+    if writer.tables.connect.mesh.entries.indexes.all != command.checked_at {
         return Outcome::Flag(false);
     }
+    let mut addressed = Vec::new();
     for row in &command.put {
-        let old = writer.tables.mesh.entries.get(&row.kind, &row.name);
+        let old = writer.tables.connect.mesh.entries.get(&row.kind, &row.name);
+        addressed.append(&mut old.map(|old| old.addressed()).unwrap_or_default());
         let create_index = old.map_or(writer.index, |old| old.create_index);
-        let modify_index = writer.index;
-        load(writer.tables, EntryRow { create_index, modify_index, address: 0, ..row.clone() });
+        let (modify_index, addresses) = (writer.index, Vec::new());
+        load(writer.tables, EntryRow { create_index, modify_index, addresses, ..row.clone() });
         touch(writer, row.key());
     }
     for key in &command.delete {
-        let Tables { mesh, catalog, .. } = &mut *writer.tables;
-        let entries = &mut Arc::make_mut(mesh).entries;
+        let entries = &mut Arc::make_mut(&mut writer.tables.connect.mesh).entries;
+        let old = entries.get(&key.kind, &key.name);
+        addressed.append(&mut old.map(|old| old.addressed()).unwrap_or_default());
         entries.remove(key);
-        if kind::WITH_ADDRESS.iter().all(|kind| entries.get(kind, &key.name).is_none()) {
-            let service = ServiceName::from(&*key.name).folded();
-            catalog.virtuals.unpin(&service);
-            if catalog.endpoints(&service).next().is_none() {
-                catalog.virtuals.release(&service);
-            }
-        }
         touch(writer, key.clone());
     }
+    addressed.iter().for_each(|service| release_unused(writer.tables, service));
     Outcome::Flag(true)
 }
 
-/// Puts a row in place, and reserves the virtual address of its service.
+/// Puts a row in place, and reserves the virtual addresses of its services.
 pub(crate) fn load(tables: &mut Tables, mut row: EntryRow) {
-    if kind::WITH_ADDRESS.contains(&&*row.kind) && row.name != WILDCARD {
-        let service = ServiceName::from(&*row.name).folded();
-        row.address = tables.catalog.virtuals.pin(&service, row.address);
+    let services = row.addressed();
+    row.addresses.resize(services.len(), 0);
+    for (service, number) in services.iter().zip(&mut row.addresses) {
+        *number = tables.catalog.virtuals.pin(service, *number);
     }
-    Arc::make_mut(&mut tables.mesh).entries.put(row);
+    Arc::make_mut(&mut tables.connect.mesh).entries.put(row);
+}
+
+fn release_unused(tables: &mut Tables, service: &ServiceName) {
+    let (mesh, catalog) = (&tables.connect.mesh, &mut tables.catalog);
+    if kind::WITH_ADDRESS.iter().any(|kind| mesh.entries.get(kind, service.as_str()).is_some())
+        || mesh.entries.list(kind::TERMINATING).iter().any(|row| row.links_to(service.as_str()))
+    {
+        return;
+    }
+    catalog.virtuals.unpin(service);
+    if catalog.endpoints(service).next().is_none() {
+        catalog.virtuals.release(service);
+    }
 }
 
 fn touch(writer: &mut Writer<'_>, key: EntryKey) {
-    let indexes = &mut Arc::make_mut(&mut writer.tables.mesh).entries.indexes;
+    let indexes = &mut Arc::make_mut(&mut writer.tables.connect.mesh).entries.indexes;
     indexes.all = writer.index;
     if kind::GATEWAYS.contains(&&*key.kind) {
         indexes.gateways = writer.index;

@@ -57,14 +57,14 @@ pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial>
 }
 
 fn index(tables: &Tables) -> Index {
-    match tables.mesh.entries.indexes.all {
+    match tables.connect.mesh.entries.indexes.all {
         Index(0) => tables.system.index,
         index => index,
     }
 }
 
 pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>) -> (Index, Body) {
-    let entries = &tables.mesh.entries;
+    let entries = &tables.connect.mesh.entries;
     let mut rows = Vec::new();
     match query {
         EntryQuery::Get { kind, name } => {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::kind;
+use super::{EntryKey, WILDCARD, kind};
 use crate::acl::{Access, RowFilter};
 use crate::table::Table;
-use crate::{Index, Secret};
+use crate::{Index, Secret, ServiceName};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryRow {
@@ -18,8 +18,8 @@ pub struct EntryRow {
     pub json: Secret<String>,
     /// The services that it names, sorted.
     pub links: Vec<String>,
-    /// The number of its service's virtual address, or 0.
-    pub address: u32,
+    /// The numbers of the virtual addresses of its services, once it is in the table.
+    pub addresses: Vec<u32>,
     pub create_index: Index,
     pub modify_index: Index,
 }
@@ -33,30 +33,31 @@ impl EntryRow {
         serde_json::from_str(self.json.expose()).unwrap_or_default()
     }
 
+    /// The services that get a virtual address from it.
+    pub(super) fn addressed(&self) -> Vec<ServiceName> {
+        let names = match self.kind.as_str() {
+            kind::TERMINATING => &self.links[..],
+            other if kind::WITH_ADDRESS.contains(&other) => std::slice::from_ref(&self.name),
+            _ => &[],
+        };
+        names
+            .iter()
+            .filter(|it| *it != WILDCARD)
+            .map(|it| ServiceName::from(&**it).folded())
+            .collect()
+    }
+
     pub fn links_to(&self, service: &str) -> bool {
         self.links.iter().any(|link| link.eq_ignore_ascii_case(service))
     }
 
     /// True if a list of this kind has it. The empty kind lists all that the API knows.
     pub(crate) fn is_listed_in(&self, kind: &str) -> bool {
-        self.kind == kind || kind.is_empty() && self.kind != kind::MANUAL_ADDRESSES
+        self.kind == kind || kind.is_empty() && !kind::OWN.contains(&&*self.kind)
     }
 
     pub(crate) fn is_shown(&self, filter: &RowFilter<'_>) -> bool {
         kind::need(&self.kind, &self.name, Access::Read).is_none_or(|need| filter.allows(need))
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct EntryKey {
-    pub kind: String,
-    /// In lower case.
-    pub name: String,
-}
-
-impl EntryKey {
-    pub fn new(kind: &str, name: &str) -> EntryKey {
-        EntryKey { kind: kind.to_owned(), name: name.to_ascii_lowercase() }
     }
 }
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::rows::{CaRoot, ConnectTables, PublicCaRoot};
-pub(crate) use self::trust::MeshTables;
 pub use self::trust::{CaChange, MeshCa, Trust};
 use crate::event::Event;
 use crate::ids::Index;
@@ -64,7 +63,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
     match command {
         ConnectCommand::Change(change) if change.checked_at == connect.index => {
             change.root.iter().for_each(|root| add(connect, root, index));
-            Arc::make_mut(&mut tables.mesh).ca = change.ca.clone();
+            Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
             has_changed = true;
         }
         ConnectCommand::InitialRoot(root) if count == 0 => add(connect, root, index),

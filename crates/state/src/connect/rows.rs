@@ -61,10 +61,11 @@ impl From<&CaRoot> for PublicCaRoot {
     }
 }
 
-/// The table of roots.
+/// The table of roots, and those of the mesh.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectTables {
     pub(crate) roots: Vec<Arc<CaRoot>>,
+    pub(crate) mesh: Arc<super::trust::MeshTables>,
     pub index: Index,
 }
 

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::PublicCaRoot;
+use super::{ConnectTables, PublicCaRoot};
 use crate::config_entry::EntryTables;
-use crate::store::Tables;
 use crate::{Index, Secret};
 
 /// The tables of the mesh. They change seldom, and each view clones them.
@@ -37,10 +36,10 @@ pub struct Trust {
 }
 
 impl Trust {
-    pub(crate) fn of(tables: &Tables) -> Trust {
+    pub(crate) fn of(tables: &ConnectTables) -> Trust {
         let ca = &tables.mesh.ca;
         ca.primary.clone().unwrap_or_else(|| {
-            let roots = tables.connect.public_roots();
+            let roots = tables.public_roots();
             let is_needed = roots.len() > 1 && !ca.cross_signed.is_empty();
             Trust { roots, chain: Vec::from_iter(is_needed.then(|| ca.cross_signed.clone())) }
         })

@@ -205,12 +205,12 @@ pub(crate) fn mesh_changes(tables: [&Tables; 2], events: &[Event]) -> Vec<[Optio
     let mut changes = Vec::new();
     for event in events {
         if let Event::ConfigEntry(key) = event {
-            changes.push(
-                tables.map(|it| it.mesh.entries.get(&key.kind, &key.name).cloned().map(Row::Entry)),
-            );
+            changes.push(tables.map(|it| {
+                it.connect.mesh.entries.get(&key.kind, &key.name).cloned().map(Row::Entry)
+            }));
         }
     }
-    let [before, after] = tables.map(|it| Trust::of(it).roots);
+    let [before, after] = tables.map(|it| Trust::of(&it.connect).roots);
     let new = after.iter().filter(|root| before.iter().all(|old| old.id != root.id));
     for root in before.iter().chain(new) {
         let [old, new] =

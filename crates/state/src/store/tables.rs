@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::backup::BackupTables;
-use crate::connect::{ConnectTables, MeshTables};
+use crate::connect::ConnectTables;
 use crate::event::Event;
 use crate::ids::Index;
 use crate::kv::KeyChanges;
@@ -32,7 +32,6 @@ pub struct Tables {
     pub(crate) pushes: push::PushTables,
     /// It changes seldom, and each view clones these tables.
     pub(crate) prepared: Arc<PreparedTables>,
-    pub(crate) mesh: Arc<MeshTables>,
 }
 
 /// What operators set for the whole cluster; none in a new one.

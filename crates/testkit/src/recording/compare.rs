@@ -237,7 +237,7 @@ impl Comparison<'_> {
         // A placeholder is a string even if the value is a number, as every index is.
         let begins = |starts: &[&str]| starts.iter().any(|start| recorded.starts_with(start));
         let is_index = is_placeholder(recorded) && begins(&["<i"]);
-        let may_be_number = is_placeholder(recorded) && !begins(&["<uuid", "<hash", "<time", "1."]);
+        let may_be_number = is_placeholder(recorded) && !begins(&["<uuid", "<time", "1."]);
         match real {
             Value::String(real) if !is_index => self.text(at, recorded, real),
             Value::Number(real) if may_be_number => self.text(at, recorded, &real.to_string()),

@@ -120,7 +120,7 @@ fn the_last_line_is_the_error_with_a_suggestion() {
     let check = |line: &str, last: &str| {
         assert_eq!(run(line).2.lines().last(), Some(last), "{line}");
     };
-    check("get a", "Unknown command \"get\"; did you mean \"kv get\"?");
+    check("get a", "Unknown command \"get\"; did you mean \"intention get\" or \"kv get\"?");
     check("kv register", "Unknown subcommand \"register\"; did you mean \"services register\"?");
     let after = "write the options of a command after its name";
     check("-stale kv", &format!("Unknown option \"-stale\"; {after}"));
@@ -196,7 +196,7 @@ fn no_text_from_outside_commands_a_terminal() {
 
 #[test]
 fn missing_commands_of_consul_print_one_line() {
-    for (line, name) in [("config list", "config"), ("services export -h", "services export")] {
+    for (line, name) in [("peering list", "peering"), ("peering -h", "peering")] {
         let text = format!(
             "\"{name}\" is a Consul command that Tribune does not have yet; see consul --help \
              for the available commands\n"

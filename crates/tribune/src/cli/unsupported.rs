@@ -78,8 +78,17 @@ mod tests {
         check("frobnicate", "", "\nUnknown command \"frobnicate\"");
         check("gett", "kv", "\nUnknown subcommand \"gett\"; did you mean \"kv get\"?");
         check("x", "kv", "\nUnknown subcommand \"x\"");
-        check("get", "", "\nUnknown command \"get\"; did you mean \"kv get\"?");
-        check("list", "kv", "\nUnknown subcommand \"list\"; did you mean \"session list\"?");
+        check(
+            "get",
+            "",
+            "\nUnknown command \"get\"; did you mean \"intention get\" or \"kv get\"?",
+        );
+        check(
+            "list",
+            "kv",
+            "\nUnknown subcommand \"list\"; did you mean \"config list\" or \"intention list\" or \
+             \"session list\"?",
+        );
     }
 
     #[test]

@@ -46,6 +46,7 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     let mut start = command(theirs);
     start.args(["agent", "-server", "-bootstrap", "-bind=127.0.0.1", "-data-dir=data"]);
     start.arg("-hcl=disable_update_check = true performance { raft_multiplier = 1 }");
+    start.arg("-hcl=connect { enabled = true }");
     // This version knows the management token by an older name.
     start.arg(format!("-hcl={}", acl::config().replace("initial_management", "master")));
     start.current_dir(&stage.folder);
@@ -59,6 +60,13 @@ pub fn attempt(stage: &Stage) -> Result<String> {
     acl::put(&first, "/v1/catalog/register", NODE)?;
     let management = [acl::header(acl::MANAGEMENT)];
     http::request(first.http, "POST", "/v1/query", &management, Some(QUERY))?.good()?;
+    let intention = Some(r#"{"SourceName": "web", "DestinationName": "print", "Action": "deny"}"#);
+    http::request(first.http, "POST", "/v1/connect/intentions", &management, intention)?.good()?;
+    acl::put(
+        &first,
+        "/v1/config",
+        r#"{"Kind": "service-defaults", "Name": "print", "Protocol": "http"}"#,
+    )?;
     let session = acl::put(&first, "/v1/session/create", r#"{"Node": "printer", "Checks": []}"#)?;
     let session: Value = serde_json::from_str(&session)?;
     acl::put(
@@ -93,7 +101,7 @@ pub fn attempt(stage: &Stage) -> Result<String> {
         let found = rights(agent, &token).context(name)?;
         ensure!(found == wanted, "{name}: {found} instead of {wanted}");
     }
-    Ok("keys, locks, the catalog, queries, tokens and policies are equal there and back".to_owned())
+    Ok("keys, locks, the catalog, queries, the mesh and ACLs are equal there and back".to_owned())
 }
 
 /// A token and its policy. The token must read only what the policy allows.
@@ -112,7 +120,10 @@ fn content(agent: &Agent) -> Result<Value> {
     let (health, sessions) = (get("/v1/health/service/print")?, get("/v1/session/list")?);
     let (queries, executed) = (get("/v1/query")?, get("/v1/query/any-print/execute")?);
     let pick = |row: &Value, names: &str| names.split(' ').map(|name| row[name].clone()).collect();
-    let rows: [Value; 7] = [
+    let rows: [Value; 10] = [
+        pick(&get("/v1/connect/intentions")?[0], "ID SourceName DestinationName Action"),
+        pick(&get("/v1/config/service-defaults/print")?, "Protocol"),
+        pick(&get("/v1/connect/ca/roots")?, "TrustDomain"),
         pick(&health[0]["Node"], "Node Address Datacenter Meta"),
         pick(&health[0]["Service"], "ID Service Port Tags Meta Weights"),
         pick(&health[0]["Checks"][0], "CheckID Status ServiceID Definition"),

@@ -307,6 +307,8 @@ mod tests {
         "tls.",
         "telemetry.prefix_filter",
         "connect.enabled",
+        "connect.run_sidecars",
+        "config_entries.bootstrap",
         "ui_config.content_path",
         "ui_config.read_only",
         "flap.",

@@ -17,7 +17,7 @@ use crate::options::Options;
 use crate::{Api, Call, HttpError, Reply, lookup, mesh};
 
 pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    Options::parse(&call, &api.config)?;
+    let consistency = Options::parse(&call, &api.config)?.read.consistency;
     let service = &call.rest_or("Missing chain name")?;
     let sent = if call.method == Method::POST {
         body(&mut call, "Request decoding failed").await?
@@ -39,12 +39,13 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::bad("Invalid OverrideMeshGateway.Mode parameter"));
     }
     mesh::require_enabled(&api)?;
-    let found = Entries::read(
+    let mut found = Entries::read(
         &api,
         &call,
         EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() },
     )
     .await?;
+    found.meta.effective = Some(consistency);
     let trust = lookup::ask(&api, &call.caller, query::trust()).await?;
     let address =
         *lookup::ask(&api, &call.caller, query::virtual_address(service.as_str().into())).await?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::header::HeaderName;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tribune_api::proxy::MeshGateway;
 use tribune_mesh::write::EntryWrite;
 use tribune_mesh::{Fields, entry, kind};
@@ -64,7 +64,7 @@ pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
+pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
     if why.is_empty() {
         return reply;
     }
@@ -141,7 +141,7 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
         let peers = Vec::from_iter(
             service.list("Consumers").iter().filter_map(|it| it.get("Peer")).cloned(),
         );
-        all.push(json!({ "Service": service.text("Name"), "Consumers": { "Peers": Value::from(peers) } }));
+        all.push(json!({ "Service": service.text("Name"), "Consumers": { "Peers": peers } }));
     }
     Ok(found.reply(&api, &call, &all.into()))
 }
@@ -173,7 +173,7 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         let keys = keys.iter().filter(|key| !key.name.eq_ignore_ascii_case(service));
         others.extend(keys.map(|key| json!({ "ServiceName": { "Name": key.name }, "Peer": "" })));
     }
-    let done = json!({ "Found": true, "UnassignedFrom": Value::from((!others.is_empty()).then_some(others)) });
+    let done = json!({ "Found": true, "UnassignedFrom": (!others.is_empty()).then_some(others) });
     Ok(warn(
         reply(&api, &call, &done),
         service,

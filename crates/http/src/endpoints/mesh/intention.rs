@@ -23,6 +23,7 @@ use tribune_state::query;
 use super::{Entries, fields, reply, write};
 use crate::filter::{filter, matching};
 use crate::mesh::{allows_by_default, require_enabled};
+use crate::options::Options;
 use crate::{Api, Call, HttpError, Reply, access, lookup};
 
 const FIELDS: &str = "ID Description SourceNS SourceName DestinationNS DestinationName \
@@ -68,7 +69,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let sent = fields(&mut call, FIELDS).await?;
+    let sent = sent_intention(&mut call).await?;
     if sent.has("ID") {
         return Err(HttpError::internal("ID must be empty when creating a new intention"));
     }
@@ -87,7 +88,7 @@ pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         }
         Method::DELETE => change(&api, &call, IntentionWrite::Delete, Value::Null, id).await,
         _ => {
-            let sent = fields(&mut call, FIELDS).await?;
+            let sent = sent_intention(&mut call).await?;
             change(&api, &call, IntentionWrite::Update, sent, id).await
         }
     }
@@ -112,7 +113,7 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
             return one(&api, &call, &json!(source).to_string(), &is_it).await;
         }
         Method::DELETE => (IntentionWrite::Delete, Value::Null),
-        _ => (IntentionWrite::Put, fields(&mut call, FIELDS).await?),
+        _ => (IntentionWrite::Put, sent_intention(&mut call).await?),
     };
     sent.set("SourceName", source.into());
     sent.set("DestinationName", destination.into());
@@ -186,12 +187,9 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if services.len() > NAMES_MAX {
         return Err(HttpError::bad(format!("more than {NAMES_MAX} names in one request")));
     }
-    let found = Entries::read(
-        &api,
-        &call,
-        EntryQuery::Intentions { services: services.clone(), by_source },
-    )
-    .await?;
+    let which = EntryQuery::Intentions { services: services.clone(), by_source };
+    let mut found = Entries::read(&api, &call, which).await?;
+    found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
     let (all, mut lists) = (Intention::all(&found.rows), Value::Null);
     for (given, name) in call.params.all("name").zip(&services) {
         let is_match = |it: &&Intention| if by_source { it.is_from(name) } else { it.is_to(name) };
@@ -261,4 +259,14 @@ fn service(parameter: &str, text: &str) -> Result<String, HttpError> {
         )));
     }
     Ok(text.rsplit('/').next().unwrap_or_default().to_owned())
+}
+
+/// One for another namespace must not apply to this one's service of the same name.
+async fn sent_intention(call: &mut Call) -> Result<Value, HttpError> {
+    let sent = fields(call, FIELDS).await?;
+    let scopes = ["SourceNS", "DestinationNS", "SourcePartition", "DestinationPartition"];
+    match scopes.into_iter().find(|it| !["", "default", "*"].contains(&sent.text(it))) {
+        Some(name) => Err(HttpError::bad(format!("{name} can only be \"default\""))),
+        None => Ok(sent),
+    }
 }

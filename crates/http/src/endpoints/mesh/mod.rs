@@ -6,6 +6,7 @@ pub mod config;
 pub mod gateway;
 pub mod intention;
 pub mod proxy;
+pub mod resource;
 pub mod traffic;
 
 use std::sync::Arc;

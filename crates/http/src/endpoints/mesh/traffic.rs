@@ -62,6 +62,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             intentions = Intention::to(&entries, destination);
         }
         let intention = intentions.iter().find(|it| it.is_from(source));
+        let action = intention
+            .map_or(default, |it| if it.has_permissions() { "http" } else { action(it.allows()) });
         shown.push(json!({
             "Source": source,
             "Destination": destination,
@@ -70,7 +72,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             "Requests": calls.requests,
             "Errors": calls.errors,
             "Denied": calls.denied,
-            "Action": intention.map_or(default, |it| if it.has_permissions() { "http" } else { action(it.allows()) }),
+            "Action": action,
             "Intention": intention.map(Intention::name).unwrap_or_default(),
         }));
     }

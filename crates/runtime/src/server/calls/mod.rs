@@ -33,6 +33,7 @@ use crate::gossip::keys::{self, PoolKeys};
 use crate::gossip::{EVENT_BYTES_MAX, PoolHandle};
 use crate::rpc::PortAccess;
 use crate::server_call::{CallOutcome, KeyringRequest, ServerCall};
+use crate::task::BoxFuture;
 use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
 use crate::tls::signatures::{self, Note, ServerKeys};
 
@@ -149,6 +150,27 @@ pub(super) async fn call(
             rights.require(Resource::Node.read("").and_below())?;
             keeper_note(server, certificate, rights != Rights::All).ok_or(ClusterError::NoLeader)
         }
+    }
+}
+
+impl mesh::MeshHost for Server {
+    fn state(&self) -> tribune_state::View {
+        self.view()
+    }
+
+    fn mesh(&self) -> &mesh::MeshState {
+        &self.profile.calls.mesh
+    }
+
+    fn await_upgrade(&self) -> BoxFuture<'_, bool> {
+        Box::pin(access::await_level(self, LEVEL_MESH))
+    }
+
+    fn primary(&self) -> BoxFuture<'_, Result<Arc<dyn Cluster>, ClusterError>> {
+        let secondary = self.profile.calls.secondary.as_ref();
+        Box::pin(
+            async move { secondary.ok_or(ClusterError::NoPathToDatacenter)?.cluster(self).await },
+        )
     }
 }
 

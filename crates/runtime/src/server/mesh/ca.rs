@@ -11,10 +11,9 @@ use tribune_mesh::{gateway, kind};
 use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, MeshCa, ROOTS_MAX};
 use tribune_state::{Command, Secret, View};
 
-use super::{MeshError, newest_view, propose};
+use super::{MeshError, MeshHost, newest_view, propose};
 use crate::clock::wall_ms;
 use crate::entropy::random_u64;
-use crate::server::Server;
 use crate::server_call::{LeafRequest, MeshOutcome};
 use crate::tls::mesh::{self, CaSettings};
 use crate::tls::{LeafSpec, LeafUse};
@@ -27,8 +26,8 @@ fn stored_config(view: &View) -> Option<Value> {
     serde_json::from_str(view.mesh_ca().config.as_ref()?.expose()).ok()
 }
 
-fn settings(server: &Server, view: &View) -> CaSettings {
-    let parse = |config| CaSettings::parse(&config, server.profile.calls.lifetimes);
+fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
+    let parse = |config| CaSettings::parse(&config, server.mesh().settings.lifetimes);
     parse(stored_config(view).unwrap_or_default())
         .or_else(|_| parse(Value::Null))
         .unwrap_or_default()
@@ -38,7 +37,7 @@ pub(super) fn active(view: &View) -> Result<&Arc<CaRoot>, &'static str> {
     view.connect().active().ok_or("the built-in CA has no root yet")
 }
 
-pub(super) fn configuration(server: &Server, view: &View) -> MeshOutcome {
+pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
     let CaSettings { lifetimes, intermediate_ttl, .. } = settings(server, view);
     let [intermediate, leaf, root] = [intermediate_ttl, lifetimes.leaf, lifetimes.root]
         .map(|time| GoDuration::from(time).to_string().replace("h0m0s", "h"));
@@ -47,10 +46,12 @@ pub(super) fn configuration(server: &Server, view: &View) -> MeshOutcome {
     // The settings are older than any root that they have made.
     let created =
         view.connect().roots().first().map_or(1, |root| root.create_index.0.saturating_sub(1));
+    let config = stored_config(view).unwrap_or(defaults);
     let shown = json!({
         "Provider": "consul",
-        "Config": stored_config(view).unwrap_or(defaults),
-        "State": null,
+        "Config": config,
+        // The built-in provider has no state, but returns this setting as one.
+        "State": config.get("test_state"),
         "ForceWithoutCrossSigning": false,
         "CreateIndex": created,
         "ModifyIndex": view.connect().index,
@@ -59,8 +60,11 @@ pub(super) fn configuration(server: &Server, view: &View) -> MeshOutcome {
 }
 
 /// A new key or certificate in the settings makes a new root.
-pub(super) async fn configure(server: &Server, config: Secret<String>) -> Result<(), MeshError> {
-    let (view, of_files) = (newest_view(server).await?, server.profile.calls.lifetimes);
+pub(super) async fn configure(
+    server: &dyn MeshHost,
+    config: Secret<String>,
+) -> Result<(), MeshError> {
+    let (view, of_files) = (newest_view(server).await?, server.mesh().settings.lifetimes);
     let failed = |why: String| format!("error configuring provider: {why}");
     let fields = serde_json::from_str(config.expose()).unwrap_or_default();
     let (old, new) =
@@ -83,7 +87,7 @@ pub(super) async fn configure(server: &Server, config: Secret<String>) -> Result
 }
 
 /// Makes a root with a new key.
-pub(in crate::server) async fn rotate(server: &Server) -> Result<(), MeshError> {
+pub(in crate::server) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
     let settings = CaSettings { private_key: String::new(), ..settings(server, &view) };
     if !settings.root_cert.is_empty() {
@@ -96,7 +100,7 @@ pub(in crate::server) async fn rotate(server: &Server) -> Result<(), MeshError> 
 }
 
 async fn change(
-    server: &Server,
+    server: &dyn MeshHost,
     view: &View,
     mut ca: MeshCa,
     root: Option<CaRoot>,
@@ -127,7 +131,7 @@ async fn change(
 }
 
 pub(super) async fn store(
-    server: &Server,
+    server: &dyn MeshHost,
     view: &View,
     ca: MeshCa,
     root: Option<CaRoot>,
@@ -139,19 +143,19 @@ pub(super) async fn store(
 }
 
 /// The newest state. A datacenter that has become the primary first returns to its own root.
-pub(super) async fn signing_view(server: &Server) -> Result<View, MeshError> {
+pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
-    if server.profile.calls.secondary.is_some() || view.mesh_ca().primary.is_none() {
+    if server.mesh().settings.primary.is_some() || view.mesh_ca().primary.is_none() {
         return Ok(view);
     }
     store(server, &view, MeshCa { primary: None, ..view.mesh_ca().clone() }, None).await?;
     tracing::info!("this datacenter is now the primary, so its own root signs for the mesh");
-    Ok(server.view())
+    Ok(server.state())
 }
 
 /// The time that one server needs to sign for all proxies.
-pub(super) fn rotation_spread(server: &Server) -> Duration {
-    let view = server.view();
+pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
+    let view = server.state();
     signing_time(&settings(server, &view))
         * u32::try_from(view.mesh_endpoint_count()).unwrap_or(u32::MAX)
 }
@@ -160,9 +164,8 @@ fn signing_time(settings: &CaSettings) -> Duration {
     Duration::try_from_secs_f64(settings.leaves_per_s.recip()).unwrap_or_default().min(10 * BURST)
 }
 
-fn may_sign_now(server: &Server, settings: &CaSettings) -> bool {
-    let mut until =
-        server.profile.calls.mesh.signing_until.lock().unwrap_or_else(PoisonError::into_inner);
+fn may_sign_now(server: &dyn MeshHost, settings: &CaSettings) -> bool {
+    let mut until = server.mesh().signing_until.lock().unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
     let start = until.map_or(now, |until| until.max(now));
     let has_room = start <= now + BURST;
@@ -171,14 +174,14 @@ fn may_sign_now(server: &Server, settings: &CaSettings) -> bool {
 }
 
 pub(super) async fn sign_leaf(
-    server: &Server,
+    server: &dyn MeshHost,
     request: &LeafRequest,
 ) -> Result<MeshOutcome, MeshError> {
     let LeafRequest { service, host_names, signing_request } = request;
     if !(1..=NAME_BYTES_MAX).contains(&service.len()) {
         return Err(format!("the name of a service needs 1 to {NAME_BYTES_MAX} bytes").into());
     }
-    if !may_sign_now(server, &settings(server, &server.view())) {
+    if !may_sign_now(server, &settings(server, &server.state())) {
         return Ok(MeshOutcome::NotNow);
     }
     let view = signing_view(server).await?;
@@ -191,13 +194,12 @@ pub(super) async fn sign_leaf(
     if let Some(name) = host_names.iter().find(|name| !is_allowed(name)) {
         return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());
     }
-    let certificate = match (&server.profile.calls.secondary, &view.mesh_ca().primary) {
+    let certificate = match (&server.mesh().settings.primary, &view.mesh_ca().primary) {
         (None, _) => Some(&own.root_cert),
         (Some(_), primary) => primary.as_ref().and_then(|trust| trust.chain.first()),
     };
     let Some((certificate, root)) = certificate.zip(trust.active()) else {
-        let why =
-            server.profile.calls.mesh.copy_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = server.mesh().copy_error.lock().unwrap_or_else(PoisonError::into_inner);
         let why = if why.is_empty() { "see the leader's log" } else { &why };
         return Err(
             format!("the primary datacenter has not signed this one's CA yet: {why}").into()
@@ -205,7 +207,7 @@ pub(super) async fn sign_leaf(
     };
     let identity = ServiceIdentity {
         trust_domain: mesh::trust_domain(&root.root_cert),
-        datacenter: server.profile.datacenter.clone(),
+        datacenter: server.mesh().settings.datacenter.clone(),
         service: service.clone(),
     };
     let short = service.replace(|it: char| !it.is_ascii_alphanumeric(), "");
@@ -221,7 +223,7 @@ pub(super) async fn sign_leaf(
 }
 
 pub(super) async fn sign_intermediate(
-    server: &Server,
+    server: &dyn MeshHost,
     request: &[u8],
 ) -> Result<MeshOutcome, MeshError> {
     let view = signing_view(server).await?;
@@ -234,5 +236,6 @@ pub(super) async fn sign_intermediate(
         ..LeafSpec::default()
     };
     let pem = mesh::sign(&mesh::authority(root, &root.root_cert)?, &spec, request)?;
+    tracing::info!(name = spec.common_name, "signed the CA of another datacenter");
     Ok(MeshOutcome::Signed { pem, trust: view.trust(), index: view.index() })
 }

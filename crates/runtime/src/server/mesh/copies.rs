@@ -14,7 +14,7 @@ use tribune_state::connect::{MeshCa, Trust};
 use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, Query, View, query};
 
-use super::{MeshError, ask_primary, ca, primary, propose};
+use super::{MeshError, MeshHost as _, ask_primary, ca, propose};
 use crate::clock::wall_ms;
 use crate::cluster::{ClusterError, Read, Wait};
 use crate::server::Server;
@@ -90,7 +90,7 @@ async fn round(server: &Server, token: &Caller, worked_at: &mut Instant) -> Resu
         return Ok(());
     }
     let (primary, copies, began) =
-        (primary(server).await?, query::entries(EntryQuery::Copies), Instant::now());
+        (server.primary().await?, query::entries(EntryQuery::Copies), Instant::now());
     let rows = primary.read(copies.clone(), Read::of(token)).await?;
     let trust = primary.read(query::trust(), Read::of(token)).await?;
     let (entries, took) = (EntryTables::of(&rows), began.elapsed());

@@ -11,14 +11,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tribune_mesh::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryKey;
-use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, Outcome, Source, View, query};
 
-use super::{Server, access};
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write};
 use crate::entropy::random_u64;
 use crate::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
-use crate::task::spawn_blocking;
+use crate::task::{BoxFuture, spawn_blocking};
+use crate::tls::built_in::Lifetimes;
 
 /// A write waits this long for other writes of entries.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -28,9 +27,28 @@ const CONFLICT_PAUSE_MS_MAX: u64 = 20;
 const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// What the mesh needs of its server.
+pub(super) trait MeshHost: Cluster {
+    fn state(&self) -> View;
+    fn mesh(&self) -> &MeshState;
+    /// False if a server of an earlier version is in the cluster.
+    fn await_upgrade(&self) -> BoxFuture<'_, bool>;
+    fn primary(&self) -> BoxFuture<'_, Result<Arc<dyn Cluster>, ClusterError>>;
+}
+
+#[derive(Debug, Default)]
+pub struct MeshSettings {
+    pub is_enabled: bool,
+    pub denies_by_default: bool,
+    pub datacenter: String,
+    /// None in the primary datacenter.
+    pub primary: Option<String>,
+    pub lifetimes: Lifetimes,
+}
+
 #[derive(Debug, Default)]
 pub struct MeshState {
-    denies_by_default: bool,
+    settings: MeshSettings,
     writing: tokio::sync::Mutex<()>,
     /// The time by which the recent signatures would be done at the configured rate.
     signing_until: Mutex<Option<Instant>>,
@@ -39,8 +57,8 @@ pub struct MeshState {
 }
 
 impl MeshState {
-    pub fn new(denies_by_default: bool) -> MeshState {
-        MeshState { denies_by_default, ..MeshState::default() }
+    pub fn new(settings: MeshSettings) -> MeshState {
+        MeshState { settings, ..MeshState::default() }
     }
 }
 
@@ -64,7 +82,7 @@ impl MeshError {
 }
 
 pub(super) async fn call(
-    server: &Server,
+    server: &dyn MeshHost,
     call: MeshCall,
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
@@ -72,32 +90,33 @@ pub(super) async fn call(
 }
 
 async fn carry_out(
-    server: &Server,
+    server: &dyn MeshHost,
     call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
     if call == MeshCall::Status {
-        let denies_by_default = server.profile.calls.mesh.denies_by_default;
+        let denies_by_default = server.mesh().settings.denies_by_default;
         return Ok(MeshOutcome::Status {
             denies_by_default,
             rotation_spread: ca::rotation_spread(server),
         });
     }
-    if !access::await_level(server, LEVEL_MESH).await {
+    if !server.mesh().settings.is_enabled && !matches!(call, MeshCall::Write(_)) {
+        return Err(tribune_api::messages::CONNECT_DISABLED.into());
+    }
+    if !server.await_upgrade().await {
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
-    if let (MeshCall::Write(_), Some(secondary)) = (&call, &server.profile.calls.secondary) {
+    if let (MeshCall::Write(_), Some(primary)) = (&call, &server.mesh().settings.primary) {
         return pass_on(server, call, caller).await.map_err(|error| match error {
-            MeshError::Cluster(why) if !matches!(why, ClusterError::Denied(_)) => format!(
-                "the primary datacenter {:?} must make this change: {why}",
-                secondary.primary
-            )
-            .into(),
+            MeshError::Cluster(why) if !matches!(why, ClusterError::Denied(_)) => {
+                format!("the primary datacenter {primary:?} must make this change: {why}").into()
+            }
             error => error,
         });
     }
-    let rights = access::rights(server, caller, Consistency::Default).await?;
+    let rights = server.rights(caller, Consistency::Default).await?;
     let as_operator = || rights.require(Resource::Operator.write(""));
     match call {
         MeshCall::Write(write) => timeout(TURN_WAIT_MAX, store(server, &rights, write.into()))
@@ -124,15 +143,15 @@ async fn carry_out(
 
 /// Checks a write against the newest entries, until no other write comes between.
 async fn store(
-    server: &Server,
+    server: &dyn MeshHost,
     rights: &tribune_state::Rights,
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
-    let _turn = server.profile.calls.mesh.writing.lock().await;
+    let _turn = server.mesh().writing.lock().await;
     loop {
         let entries = newest_view(server).await?.entries().clone();
         let (rights, write, datacenter) =
-            (rights.clone(), write.clone(), server.profile.datacenter.clone());
+            (rights.clone(), write.clone(), server.mesh().settings.datacenter.clone());
         let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &write));
         let command = match planned.await.or(Err(ClusterError::Stopping))? {
             Ok(Some(command)) => command,
@@ -151,14 +170,14 @@ async fn store(
 
 /// Waits for the copy too, so that the caller's next request finds it.
 async fn pass_on(
-    server: &Server,
+    server: &dyn MeshHost,
     call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    let before = server.view().entries().clone();
+    let before = server.state().entries().clone();
     let outcome = ask_primary(server, call, caller).await?;
     let is_old = |EntryKey { kind, name }: &EntryKey| {
-        server.view().entries().get(kind, name) == before.get(kind, name)
+        server.state().entries().get(kind, name) == before.get(kind, name)
     };
     let until = Instant::now() + COPY_WAIT_MAX;
     while matches!(&outcome, MeshOutcome::Written(keys) if keys.iter().any(is_old))
@@ -169,23 +188,12 @@ async fn pass_on(
     Ok(outcome)
 }
 
-async fn primary(server: &Server) -> Result<Arc<dyn Cluster>, ClusterError> {
-    server
-        .profile
-        .calls
-        .secondary
-        .as_ref()
-        .ok_or(ClusterError::NoPathToDatacenter)?
-        .cluster(server)
-        .await
-}
-
 async fn ask_primary(
-    server: &Server,
+    server: &dyn MeshHost,
     call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    match primary(server).await?.call(ServerCall::MeshOfPrimary(call.into()), caller).await? {
+    match server.primary().await?.call(ServerCall::MeshOfPrimary(call.into()), caller).await? {
         CallOutcome::Mesh(outcome) => Ok(outcome),
         CallOutcome::Failed(why) => Err(why.into()),
         _ => Err(ClusterError::UnknownRequest.into()),
@@ -193,14 +201,14 @@ async fn ask_primary(
 }
 
 /// A state that has every acknowledged write.
-async fn newest_view(server: &Server) -> Result<View, ClusterError> {
+async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
     let at = server.ask(query::trust().query, Read::of(&Caller::Server)).await?.answer().at;
     // The leader answers for a follower that is far behind.
-    Some(server.view()).filter(|view| view.at() >= at).ok_or(ClusterError::Overloaded)
+    Some(server.state()).filter(|view| view.at() >= at).ok_or(ClusterError::Overloaded)
 }
 
 /// False if another write has come first. The limits for the writes of clients apply.
-async fn propose(server: &Server, command: Command) -> Result<bool, MeshError> {
+async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshError> {
     match server.propose(command, Write { source: Source::Http, ..Write::of_server() }).await? {
         Outcome::Refused(why) => Err(why.to_string().into()),
         outcome => Ok(outcome == Outcome::Flag(true)),

@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn the_sample_answers_health_checks_and_other_requests() {
         for (path, is_healthy, status, text) in [
-            ("/", false, 200, "hello from api\n"),
+            ("/", true, 200, "hello from api\n"),
+            ("/", false, 503, "api is failing on purpose\n"),
             ("/health", true, 200, "api is well\n"),
             ("/health", false, 503, "api is failing on purpose\n"),
         ] {

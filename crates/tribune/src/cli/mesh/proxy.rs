@@ -55,17 +55,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let parameter =
         described.map_or_else(|| ("id", id.clone()), |service| ("service", service.to_string()));
     let ended = agent.runtime.block_on(async {
-        let (mut ends, (sender, updates)) = (Ends::listen().map_err(failed("Error"))?, mpsc::channel(1));
+        let (mut ends, (sender, updates)) =
+            (Ends::listen().map_err(failed("Error"))?, mpsc::channel(1));
         let options = Options { id: id.clone(), threads, is_in_agent: false };
-        let mut proxy = tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
+        let mut proxy =
+            tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
+        let refusal = stream::follow(agent.client.clone(), parameter, sender);
         let ended = tokio::select! {
-            why = stream::follow(agent.client.clone(), parameter, sender) => Err(failed("Error starting the proxy")(why)),
+            why = refusal => Err(failed("Error starting the proxy")(why)),
             () = &mut proxy => return Ok(()),
             () = ends.next() => Ok(()),
         };
         let leave = async {
             let route = "/v1/agent/service/deregister/";
-            if flags.bool("register") && let Err(error) = tribune_client::raw::send(&agent.client, "PUT", route, &id, &Value::Null).await {
+            if flags.bool("register")
+                && let Err(error) =
+                    tribune_client::raw::send(&agent.client, "PUT", route, &id, &Value::Null).await
+            {
                 console.error(&format!("Error deregistering the proxy: {error}"));
             }
             proxy.await;

@@ -17,9 +17,9 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Explains why one service can or cannot call another",
     arguments: "[options] SOURCE DESTINATION",
     help: "
-Follows a call through the mesh: the upstream, the discovery chain, the healthy
-sidecars, their certificates and the intention. It stops at the first thing
-that fails, and then exits with 2.
+Follows a call through the mesh: the upstream, the discovery chain, the
+healthy sidecars, their certificates and the intention. It stops at the first
+thing that fails, and then exits with 2.
 
     $ {program} why connection web db
 ",
@@ -141,7 +141,7 @@ impl Walk<'_> {
         }
         if self.upstream.text("DestinationType") == "prepared_query" {
             return Err(Stop::Unknown(Failure::text(format!(
-                "{destination} is a prepared query: see /v1/query/{destination}/execute?connect=true"
+                "{destination} is a query: see /v1/query/{destination}/execute?connect=true"
             ))));
         }
         match self.upstream.number("LocalBindPort") {
@@ -332,7 +332,10 @@ impl Walk<'_> {
                         "{note} needs a JWT, which Tribune cannot verify"
                     )));
                 }
-                Some(it) if it.has("Permissions") => format!("{note} decides on each request"),
+                Some(it) if it.has("Permissions") => format!(
+                    "{note} decides on each request; see `tribune config read \
+                     -kind=service-intentions -name={service}`"
+                ),
                 _ if is_allowed => note,
                 _ => {
                     return Err(Stop::Broken(format!(

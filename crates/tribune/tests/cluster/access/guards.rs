@@ -288,7 +288,7 @@ fn a_leaf_certificate_needs_the_right_each_time() {
     let (writer, reader) = (root.grant(WRITES_A), root.grant(r#"service "a" { policy = "read" }"#));
     let statuses =
         [&writer, &reader, &writer].map(|user| user.get("/v1/agent/connect/ca/leaf/a").status);
-    assert_eq!(statuses, [501, 403, 501]);
+    assert_eq!(statuses, [200, 403, 200]);
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/config/" => "service-defaults/web",
         _ if has("/node") => "node1",
         _ if has("/session/") => session,
-        _ if has("/acl/") || has("/query/") => UNKNOWN_ID,
+        _ if has("/acl/") || has("/query/") || has("/connect/intentions/") => UNKNOWN_ID,
         _ => "web",
     };
     let body = match pattern {
@@ -58,6 +58,15 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/internal/acl/authorize" | "/v1/kv-push/" | "/v1/dry-run/kv-push/" => json!([]),
         "/v1/agent/sync" => json!({ "Name": "folder", "Prefix": "web" }),
         "/v1/agent/service/register" | "/v1/query" | "/v1/query/" => json!({ "Name": "web" }),
+        "/v1/config" => json!({ "Kind": "service-defaults", "Name": "web" }),
+        "/v1/agent/connect/report" => json!({ "Calls": ["web", []] }),
+        "/v1/agent/connect/authorize" => {
+            let caller = format!("spiffe://{UNKNOWN_ID}.consul/ns/default/dc/dc1/svc/a");
+            json!({ "Target": "web", "ClientCertURI": caller })
+        }
+        _ if has("/connect/intentions") => {
+            json!({ "SourceName": "a", "DestinationName": "db", "Action": "allow" })
+        }
         _ => json!({}),
     };
     if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot", "/rotate", "/datacenter/"].into_iter().any(has) {
@@ -70,6 +79,8 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
     let more = match pattern {
         "/v1/feed" => "&topic=service:web",
         _ if has("exported") => "&peer=a",
+        "/v1/agent/connect/updates" => "&id=web",
+        _ if has("/connect/intentions/") => "&source=b&destination=db&by=source&name=db",
         _ => "",
     };
     (format!("{pattern}{rest}?enable=false&resource=key&access=read{more}"), body)
@@ -77,7 +88,7 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
 
 /// The text of the answer; of a stream, its status line.
 pub fn answer(user: &User, method: &str, (path, body): &(String, Value)) -> String {
-    if !["/v1/agent/monitor", "/v1/agent/metrics/stream", "/v1/feed"]
+    if !["/v1/agent/monitor", "/v1/agent/metrics/stream", "/v1/feed", "/v1/agent/connect/updates"]
         .iter()
         .any(|stream| path.starts_with(stream))
     {
@@ -129,8 +140,12 @@ fn is_allowed(kind: &str, (method, pattern, permission): (&str, &str, Permission
         }
         Permission::Rows(_) => true,
         _ if method == "GET" && is_empty_list => true,
-        // No query has the id of the example.
-        _ if (method, pattern) == ("DELETE", "/v1/query/") => true,
+        // No query and no intention has the id of the example.
+        _ if (method, pattern) == ("DELETE", "/v1/query/")
+            || pattern == "/v1/connect/intentions/" =>
+        {
+            true
+        }
         Permission::Needs(resource, access) | Permission::OfPath(resource, access) => {
             has(kind, &format!("{resource}:{access}"))
         }

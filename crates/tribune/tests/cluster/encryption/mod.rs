@@ -4,6 +4,7 @@ mod audit;
 mod chains;
 mod datacenters;
 mod keyring;
+mod mesh;
 mod refusals;
 mod rollout;
 mod setup;

@@ -1,6 +1,7 @@
 //! Two datacenters with TLS, a gossip key and access control, used through a client agent.
 
 mod distance;
+mod mesh;
 mod operating;
 
 use std::time::Instant;

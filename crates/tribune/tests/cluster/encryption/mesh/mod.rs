@@ -1,0 +1,94 @@
+//! Traffic through real sidecars and gateways.
+
+mod outage;
+mod routing;
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
+use tribune_testkit::{Process, free_port};
+
+use super::*;
+
+/// A web server that returns its name and the head of each request. The path `/flaky` fails every
+/// second time, and `/hold` never ends. Returns its port.
+pub(super) fn application(name: &'static str) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let count = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
+    let serve = move |stream: std::net::TcpStream| {
+        let (mut lines, mut head) = (BufReader::new(&stream), format!("{name}\n"));
+        while lines.read_line(&mut head).is_ok_and(|bytes| bytes > 0) {
+            if head.ends_with("\r\n\r\n") {
+                let fails = head.contains(" /flaky")
+                    && count.fetch_add(1, std::sync::atomic::Ordering::Relaxed).is_multiple_of(2);
+                let (status, length) = (
+                    if fails { 500 } else { 200 },
+                    head.len() + usize::from(head.contains(" /hold")),
+                );
+                let _ = (&stream).write_all(
+                    format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{head}")
+                        .as_bytes(),
+                );
+                head = format!("{name}\n");
+            }
+        }
+    };
+    std::thread::spawn(move || {
+        for (stream, serve) in listener.incoming().flatten().zip(std::iter::repeat(serve)) {
+            std::thread::spawn(move || serve(stream));
+        }
+    });
+    port
+}
+
+/// Registers an application with its sidecar. An id such as `db-2` is an instance of db.
+pub(super) fn register(agent: SocketAddr, id: &'static str, proxy: Value) {
+    let service = json!({
+        "ID": id, "Name": id.split('-').next(), "Port": application(id), "Meta": { "id": id },
+        "Connect": { "SidecarService": { "Port": free_port(), "Proxy": proxy } },
+    });
+    eventually(agent, "root", "PUT", "/v1/agent/service/register", &service.to_string());
+}
+
+/// Registers web with one upstream, and returns the address of that.
+pub(super) fn register_web(agent: SocketAddr, destination: &str) -> SocketAddr {
+    let port = free_port();
+    let upstream = json!({ "DestinationName": destination, "LocalBindPort": port });
+    register(agent, "web", json!({ "Upstreams": [upstream] }));
+    local(port)
+}
+
+fn local(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+pub(super) fn proxy(agent: SocketAddr, token: &str, flags: &str) -> Process {
+    let mut run = command(program_path());
+    run.args(format!("connect proxy -http-addr={agent} -token={token} {flags}").split(' '));
+    Process::spawn("proxy", &mut run, None).expect("a proxy")
+}
+
+/// Runs a command, such as `intention create`, with its arguments.
+pub(super) fn cli(agent: SocketAddr, name: &str, words: &str) -> Result<String, String> {
+    try_run(
+        &std::env::temp_dir(),
+        format!("{name} -http-addr={agent} -token=root {words}").trim_end(),
+    )
+}
+
+pub(super) fn write_entry(agent: SocketAddr, kind: &str, name: &str, hcl: &str) {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, format!("\u{feff}Kind = {kind:?}\r\nName = {name:?}\r\n{hcl}"))
+        .expect("a file");
+    cli(agent, "config write", &file.path().to_string_lossy()).expect("an entry");
+}
+
+fn await_output(agent: SocketAddr, name: &str, words: &str, part: &str) {
+    let look = || {
+        let (Ok(text) | Err(text)) = cli(agent, name, words);
+        anyhow::ensure!(text.contains(part), "{text}");
+        Ok(())
+    };
+    wait_until(part, look).expect("in time");
+}

@@ -1,0 +1,144 @@
+//! HTTP through sidecars that the agent runs, and through gateways.
+
+use std::io::Read as _;
+
+use tribune_testkit::recording::dig;
+
+use super::*;
+
+fn start() -> (Agent, AgentCommand) {
+    let command = AgentCommand::dev(program_path()).config(
+        r#"connect { run_sidecars = true }
+        config_entries { bootstrap { kind = "proxy-defaults" config { protocol = "http" } } }"#,
+    );
+    let agent = command.start().expect("an agent");
+    await_text(agent.http, "", "/v1/discovery-chain/db", r#""http""#);
+    (agent, command)
+}
+
+fn get(to: SocketAddr, path: &str) -> Answer {
+    send(to, "", "GET", path, "").expect("a response")
+}
+
+#[test]
+fn requests_follow_routers_splitters_and_resolvers() {
+    let (agent, _) = start();
+    let (at, upstream) = (agent.http, register_web(agent.http, "db"));
+    ["db-1", "db-2", "admin"].into_iter().for_each(|id| register(at, id, json!({})));
+    write_entry(
+        at,
+        "service-resolver",
+        "db",
+        r#"subsets "one" { filter = "Service.Meta.id == `db-1`" }
+        subsets "two" { filter = "Service.Meta.id == `db-2`" }
+        failover "two" { service = "admin" }"#,
+    );
+    write_entry(
+        at,
+        "service-splitter",
+        "db",
+        r#"splits { weight = 0 service_subset = "one" }
+        splits { weight = 100 service_subset = "two" response_headers { set { v = "2" } } }"#,
+    );
+    write_entry(
+        at,
+        "service-router",
+        "db",
+        r#"routes {
+          match { http { path_prefix = "/admin/" } }
+          destination { service = "admin" prefix_rewrite = "/" }
+        }
+        routes { destination { retry_on = ["5xx"] } }"#,
+    );
+    await_text(upstream, "", "/admin/a?b", "admin\nGET /a?b ");
+    await_text(upstream, "", "/", "db-2\n");
+    for answer in ["/", "/flaky", "/", "/flaky"].map(|path| get(upstream, path)) {
+        assert!(answer.good().unwrap().starts_with("db-2\n") && answer.header("v") == Some("2"));
+        assert!(answer.text().contains("/ns/default/dc/dc1/svc/web\r\n"), "{}", answer.text());
+    }
+    agent.put("/v1/agent/service/maintenance/db-2?enable=true", "").unwrap();
+    await_text(upstream, "", "/", "admin\n");
+    await_output(at, "why connection", "web db", "by failover");
+    await_output(at, "intention suggest", "", " intention create web admin\n");
+}
+
+#[test]
+fn permissions_see_normalized_paths_and_end_open_requests() {
+    let (agent, _) = start();
+    let (at, upstream, metrics) = (agent.http, register_web(agent.http, "db"), local(free_port()));
+    register(at, "db", json!({ "Config": { "envoy_prometheus_bind_addr": metrics } }));
+    let deny = |path: &str| {
+        let rule = format!(r#"action = "deny" http {{ path_prefix = {path:?} }}"#);
+        write_entry(
+            at,
+            "service-intentions",
+            "db",
+            &format!("sources {{ name = \"web\" permissions {{ {rule} }} }}"),
+        );
+    };
+    deny("/admin");
+    await_text(upstream, "", "/admin", "RBAC: access denied");
+    for path in ["//admin", "/a/../admin", "/%61dmin", "/a/..%2Fadmin"] {
+        assert_eq!(get(upstream, path).status, 403, "{path}");
+    }
+    assert!(get(upstream, "/a//b/../c").text().starts_with("db\nGET /a/c "));
+    await_text(
+        metrics,
+        "",
+        "/metrics",
+        r#"denied_total{listener="inbound",source="web",destination="db"} 5"#,
+    );
+
+    let mut held = std::net::TcpStream::connect(upstream).unwrap();
+    held.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    held.write_all(b"GET /hold HTTP/1.1\r\nhost: db\r\n\r\n").unwrap();
+    held.read_exact(&mut [0; 12]).unwrap();
+    deny("/hold");
+    held.read_to_end(&mut Vec::new()).unwrap();
+}
+
+#[test]
+fn an_exposed_path_and_a_check_need_no_certificate() {
+    let ports = [free_port(), free_port()];
+    let config = format!(
+        "connect {{ run_sidecars = true }} ports {{ expose_min_port = {0} expose_max_port = {0} }}",
+        ports[1]
+    );
+    let (agent, port) =
+        (AgentCommand::dev(program_path()).config(&config).start().unwrap(), application("db"));
+    let paths = json!([{ "Path": "/open", "ListenerPort": ports[0], "LocalPathPort": port }]);
+    register(agent.http, "db", json!({ "Expose": { "Checks": true, "Paths": paths } }));
+    let url = format!("http://127.0.0.1:{port}/health");
+    let check = json!({ "Name": "c", "ServiceID": "db", "HTTP": url, "Interval": "1s" });
+    agent.put("/v1/agent/check/register", &check.to_string()).unwrap();
+    await_text(agent.http, "", "/v1/health/state/passing", &format!(":{}/health", ports[1]));
+    await_text(local(ports[0]), "", "/open", "db\n");
+    assert_eq!(ports.map(|port| get(local(port), "/open/../other").status), [404, 404]);
+}
+
+#[test]
+fn a_request_enters_and_leaves_through_gateways() {
+    let (agent, command) = start();
+    let (at, edge) = (agent.http, local(free_port()));
+    for name in ["other", "legacy"] {
+        agent
+            .put(
+                "/v1/agent/service/register",
+                &json!({ "Name": name, "Port": application(name) }).to_string(),
+            )
+            .unwrap();
+    }
+    let _gateways = ["ingress -service=edge", "terminating -service=exit"]
+        .map(|it| proxy(at, "", &format!("-gateway={it} -register -listen=:{}", free_port())));
+    let flags = "-ingress-gateway=edge -service=legacy -protocol=http -host=*";
+    cli(at, "connect expose", &format!("{flags} -port={}", edge.port())).unwrap();
+    await_text(edge, "", "/", "no instance of legacy");
+    write_entry(at, "terminating-gateway", "exit", r#"services { name = "*" }"#);
+    await_text(edge, "", "/", "legacy\n");
+    assert!(get(edge, "/").text().contains("x-forwarded-for: 127.0.0.1"));
+    await_text(at, "", "/v1/health/ingress/legacy?passing", "edge");
+    assert!(dig(command.dns(), "legacy.ingress.consul A").unwrap().concat().contains("127.0.0.1"));
+    await_output(at, "why connection", "edge legacy", "edge can call legacy");
+    cli(at, "intention create", "-replace -deny edge legacy").unwrap();
+    await_text(edge, "", "/", "RBAC: access denied");
+}
