@@ -57,7 +57,7 @@ const START_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     // A later flag wins.
     let demo_flags =
-        ["-dev", "-log-level=warn", "-hcl=connect { run_sidecars = true }"].map(str::to_owned);
+        ["-dev", "-log-level=error", "-hcl=connect { run_sidecars = true }"].map(str::to_owned);
     let words: Vec<String> = demo_flags.iter().chain(words).cloned().collect();
     let args = parse_agent_args(&words).map_err(|error| Failure::with_usage(error.to_string()))?;
     let loaded = load(&args, &Machine).map_err(|errors| Failure::text(errors.to_string()))?;
@@ -168,7 +168,8 @@ fn text(program: &str, http: &str, config: &RuntimeConfig, samples: &[Sample]) -
     text.push('\n');
     if !http.starts_with("unix://") {
         text.push_str(&format!("Web UI:   http://{http}{}\n", config.ui.content_path));
-        text.push_str(&format!("Mesh:     http://{http}{}mesh\n", config.ui.content_path));
+        let (base, datacenter) = (&config.ui.content_path, &config.node.datacenter);
+        text.push_str(&format!("Mesh:     http://{http}{base}{datacenter}/mesh\n"));
         text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
     }
     if let Some(dns) = config.network.dns.first() {
