@@ -459,8 +459,7 @@ export default {
   'by request': '按请求决定',
   'Allow': '允许',
   'Deny': '拒绝',
-  'It matches {n} call of the last minute.|It matches {n} calls of the last minute.':
-    '它匹配最近一分钟内的 {n} 次调用。',
+  'It matches {n} calls of the last minute.': '它匹配最近一分钟内的 {n} 次调用。',
   'The most specific intention decides. A denial also closes open connections.':
     '最具体的访问意图生效。拒绝也会关闭已建立的连接。',
   'This removes its rules for paths, methods and headers.': '这会删除其路径、方法和请求头规则。',

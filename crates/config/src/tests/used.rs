@@ -64,7 +64,6 @@ const VALUES: &[(&str, &str)] = &[
     ("limits.request_limits.mode", "limits { request_limits { mode = \"enforcing\" } }"),
     ("tls.internal_rpc.tls_min_version", "tls { internal_rpc { tls_min_version = \"TLSv1_3\" } }"),
     ("default_intention_policy", "default_intention_policy = \"deny\""),
-    ("config_entries.bootstrap", "config_entries { bootstrap = [{ kind = \"mesh\" }] }"),
     ("connect.ca_config", "connect { ca_config { leaf_cert_ttl = \"1h\" } }"),
     ("audit.sink", "audit { sink \"a\" { path = \"a\" } }"),
     ("hardened", "hardened = true encrypt = \"pUqJrVyVRj5jsiYEkM/tFQ==\""),
@@ -121,6 +120,7 @@ const HIDDEN: &[(&str, &str)] = &[
     ("watches", "watches"),
     ("sync", "syncs"),
     ("encrypt", "encrypt"),
+    ("config_entries.bootstrap", "bootstrap_entries"),
 ];
 
 #[test]

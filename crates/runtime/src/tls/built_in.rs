@@ -198,6 +198,31 @@ mod tests {
     }
 
     #[test]
+    fn a_service_is_no_agent_even_if_its_root_is_trusted() {
+        use crate::tls::{mesh, port};
+        let (root, mut roots) = (
+            new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(),
+            rustls::RootCertStore::empty(),
+        );
+        let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+        roots.add(der(&root.root_cert)).unwrap();
+        let signer = mesh::authority(&root, &root.root_cert).unwrap();
+        let is_admitted = |path: &str| {
+            let spec = LeafSpec {
+                uri: Some(format!("spiffe://a.consul/{path}")),
+                valid_for: Duration::from_hours(1),
+                ..LeafSpec::default()
+            };
+            let leaf = der(&mesh::sign(&signer, &spec, &new_key().unwrap().1).unwrap());
+            port::verify(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
+        };
+        assert_eq!(
+            ["agent/client/dc/dc1/id/a", "ns/default/dc/dc1/svc/a"].map(is_admitted),
+            [true, false]
+        );
+    }
+
+    #[test]
     fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
         let root = new_root(Uuid::from_u128(7), DAY).unwrap();
         let mut wish = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();

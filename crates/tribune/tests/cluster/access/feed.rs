@@ -25,6 +25,26 @@ fn a_reader_gets_only_its_rows_and_loses_them_with_its_right() {
 }
 
 #[test]
+fn a_reader_gets_only_the_entries_of_its_services() {
+    let (agent, root) = closed("");
+    let user = root.grant(r#"service "db" { policy = "read" }"#);
+    let mut readers =
+        ["config", "intentions"].map(|it| Reader::new(agent.http, &user.secret, &[it]));
+    assert_eq!(readers.each_mut().map(|it| it.next(2)), ["reset start, ready"; 2]);
+    for name in ["bank", "db"] {
+        root.write("/v1/config", &json!({ "Kind": "service-defaults", "Name": name }));
+        root.write(
+            &format!("/v1/connect/intentions/exact?source=web&destination={name}"),
+            &json!({ "Action": "deny" }),
+        );
+    }
+    assert_eq!(
+        readers.map(|mut it| it.next(1)),
+        ["config service-defaults/db", "config service-intentions/db"]
+    );
+}
+
+#[test]
 fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
     let dir = temp_dir();
     let servers = [AgentCommand::server(program_path(), &dir.path().join("server")).config(CLOSED)];
