@@ -31,9 +31,11 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     // Without access control, anybody can save a backup.
     let view = server.view();
     // Without access control anybody may save a backup, so it has the CA only if a mesh needs it.
+    // Tokens show that the data is from a closed cluster, whose secrets stay hidden.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
-    Export::of(view, shared.role().term, shared.acl().settings.is_enabled || has_mesh).await
+    let needs_ca = has_mesh && view.acl().all().next().is_none();
+    Export::of(view, shared.role().term, shared.acl().settings.is_enabled || needs_ca).await
 }
 
 /// The backups of one client agent, each with its id and the offset of its next part.

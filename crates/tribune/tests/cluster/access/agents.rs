@@ -146,7 +146,7 @@ fn archives_have_the_tokens_in_both_formats() {
     snapshot(&User::of(&open, ""), &["save"]);
     let rows = program(&["snapshot", "inspect", "file"]).current_dir(&dir).output().unwrap().stdout;
     let rows = String::from_utf8_lossy(&rows);
-    assert!(rows.contains("KVS") && !rows.contains("ACL"), "{rows}");
+    assert!(rows.contains("KVS") && !rows.contains("ACL") && !rows.contains("ConnectCA"), "{rows}");
 }
 
 #[test]
