@@ -24,7 +24,8 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let ((found, links), datacenter) = (links(&api, &call).await?, &api.config.node.datacenter);
+    let ((found, links), datacenter) =
+        (links_for_ui(&api, &call).await?, &api.config.node.datacenter);
     let (all, mut shown) =
         (lookup::ask(&api, &call.caller, query::all_instances()).await?, Vec::new());
     for summary in summaries(&all, datacenter) {
@@ -51,11 +52,21 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (found, links) = links(&api, &call).await?;
+    let (found, links) = links_for_ui(&api, &call).await?;
     let is_linked = |it: &&Intention| links.iter().any(|link| it.is_to(link.text("Service.Name")));
     let shown =
         Intention::all(&found.rows).iter().filter(is_linked).map(Intention::shown).collect();
     Ok(found.reply(&api, &call, &shown))
+}
+
+/// An empty list has the index 1, as in the recording internal/ui. A client that goes on to wait
+/// gets the real one, or it would never block.
+async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<Value>), HttpError> {
+    let (mut found, links) = links(api, call).await?;
+    if links.is_empty() && call.params.find("index").is_none() {
+        found.meta.index = 1;
+    }
+    Ok((found, links))
 }
 
 /// All entries, and the links of the gateway in the path.
