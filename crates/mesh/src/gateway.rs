@@ -9,7 +9,7 @@ use crate::{EntryRow, Fields, WILDCARD, entry, kind};
 #[derive(Debug)]
 pub struct Link<'a> {
     pub service: &'a str,
-    /// Its fields in the entry, or those of the wildcard.
+    /// The service's settings in the entry, or the wildcard's settings.
     pub fields: &'a Value,
     /// The entry itself for a terminating gateway.
     pub listener: &'a Value,

@@ -224,7 +224,7 @@ fn with_dependants(routing: &[&Arc<EntryRow>], name: &str) -> Vec<String> {
     found
 }
 
-/// The next step that makes the entries equal to those of the primary datacenter; none if they are.
+/// The next change that syncs the entries with the primary datacenter; none if they are in sync.
 pub fn next_copy(own: &EntryTables, primary: &EntryTables) -> Option<EntryCommand> {
     let mut command = EntryCommand { checked_at: own.indexes.all, ..EntryCommand::default() };
     let mut bytes = 0;

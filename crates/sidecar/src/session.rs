@@ -79,7 +79,7 @@ impl Connection {
         }
     }
 
-    /// Takes over the newest plan. A service that the port no longer serves allows nothing.
+    /// Applies the newest plan. If that lacks the service on this port, all calls are denied.
     fn refresh(&self) {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {

@@ -30,7 +30,7 @@ const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in 
 /// The records that make rows only together.
 #[derive(Default)]
 pub(super) struct MeshRecords {
-    /// Those of Consul 1.8, by destination.
+    /// Intentions in the format of Consul 1.8, by destination.
     intentions: BTreeMap<String, Vec<Value>>,
     roots: Vec<Value>,
     keys: Vec<Value>,

@@ -211,7 +211,7 @@ impl Client {
         }
     }
 
-    /// Ends when its router no longer allows it.
+    /// Completes when the router denies this connection.
     pub async fn revoked(&self) {
         match &self.session {
             Some(session) => session.revoked().await,

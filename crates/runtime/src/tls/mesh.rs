@@ -1,4 +1,4 @@
-//! The certificates of the mesh: those of services, of secondary datacenters, and new roots.
+//! Issues the mesh's certificates: service leaves, intermediates for secondaries, and new roots.
 //!
 //! Invariant: of a signing request, only the key enters the certificate.
 
@@ -32,7 +32,7 @@ pub(crate) struct CaSettings {
 }
 
 impl CaSettings {
-    /// `lifetimes` are those of the server's files.
+    /// `lifetimes` are the defaults from the configuration files.
     pub fn parse(config: &Value, lifetimes: Lifetimes) -> Result<CaSettings, String> {
         let mut settings = CaSettings {
             lifetimes,

@@ -1,4 +1,4 @@
-//! The rows of configuration entries. Their names match in any case, as those of services do.
+//! The rows of configuration entries. Their names are case-insensitive, like service names.
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub struct EntryIndexes {
     pub gateways: Index,
 }
 
-/// All entries, or those of an answer. A clone shares them.
+/// All entries, or the subset that a query returned. Clones share the rows.
 #[derive(Clone, Debug, Default)]
 pub struct EntryTables {
     rows: Table<EntryKey, Arc<EntryRow>>,

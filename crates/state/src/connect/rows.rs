@@ -61,7 +61,7 @@ impl From<&CaRoot> for PublicCaRoot {
     }
 }
 
-/// The table of roots, and those of the mesh.
+/// The CA's roots and the mesh's tables.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectTables {
     pub(crate) roots: Vec<Arc<CaRoot>>,

@@ -93,7 +93,7 @@ pub(crate) fn block(rows: &[(&str, String)]) -> String {
     table(&rows.iter().map(cells).collect::<Vec<_>>())
 }
 
-/// A text as one word for a shell.
+/// Quotes a string as a single shell argument.
 pub(crate) fn shell_word(word: &str) -> String {
     if word.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign)) {
         return word.to_owned();
