@@ -218,7 +218,7 @@ impl Session {
             }
             _ => return None,
         };
-        Some(Arc::new(empty.into()))
+        Some(Arc::new(Resource { is_placeholder: true, ..empty.into() }))
     }
 
     /// True if there is nothing to wait for before traffic goes to a cluster.
@@ -233,7 +233,13 @@ impl Session {
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
-        has(Clusters) && (has(Endpoints) || !resource.needs_endpoints || is_rejected)
+        // A cluster that was gone for a moment may have been given an empty list.
+        let held = self.subscriptions.get(&Endpoints).and_then(|it| it.held.get(cluster));
+        let stand_in = held.and_then(|it| it.resource.as_ref()).filter(|it| it.is_placeholder);
+        let current = snapshot.of(Endpoints).get(cluster).map(|it| &it.version);
+        let has_endpoints =
+            has(Endpoints) && stand_in.is_none_or(|it| current == Some(&it.version));
+        has(Clusters) && (has_endpoints || !resource.needs_endpoints || is_rejected)
     }
 
     fn has_current_routes(&self, snapshot: &Snapshot) -> bool {

@@ -73,6 +73,23 @@ fn a_route_moves_after_its_new_cluster_is_ready_and_before_the_old_one_goes() {
 }
 
 #[test]
+fn a_route_does_not_move_to_a_returning_cluster_before_its_endpoints() {
+    let (mut session, mut back) = (envoy(false), leading_to("b"));
+    assert_eq!(answer(&mut session, &back, None), "clusters +b");
+    subscribe(&mut session, Endpoints, &["b"], &[]);
+    let detour = leading_to("c");
+    assert_eq!(answer(&mut session, &detour, None), "clusters +c endpoints +b");
+    subscribe(&mut session, Endpoints, &["c"], &[]);
+    let Response { kind, nonce, .. } = session.respond(&detour).remove(0);
+    back.add("b", message!(Assignment { cluster_name: "with instances" }).packed().into());
+    assert_eq!(answer(&mut session, &back, None), "");
+    session.receive(Request { kind: Some(kind), nonce, ..Request::default() }).unwrap();
+    for expected in ["endpoints +b", "routes +r"] {
+        assert_eq!(answer(&mut session, &back, None), expected);
+    }
+}
+
+#[test]
 fn rejected_routes_keep_their_cluster_until_a_retry_succeeds() {
     let (mut session, new) = (envoy(false), leading_to("b"));
     subscribe(&mut session, Endpoints, &["b"], &[]);
