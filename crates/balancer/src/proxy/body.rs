@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use super::upload::RequestBody;
-use super::upstream::{Connection, Upstreams, cause_of};
+use super::upstream::{BoxError, InstanceBody, Upstreams, cause_of};
 use crate::target::OpenRequest;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -21,8 +21,8 @@ pub enum AnswerBody {
     Text(Option<Bytes>),
     /// It comes from an instance.
     Instance {
-        body: Incoming,
-        lease: Option<Lease>,
+        body: InstanceBody,
+        lease: Lease,
         /// True if the client of gRPC still waits for the status of its call.
         needs_status: bool,
     },
@@ -31,24 +31,11 @@ pub enum AnswerBody {
 /// What an answer needs until its end.
 pub struct Lease {
     pub upstreams: Rc<Upstreams>,
-    pub address: String,
-    pub connection: Connection,
+
     /// The request, if the instance has refused it. After a success it may still read the rest.
     pub refused: Option<RequestBody>,
     /// Counts as a request under way until this is dropped.
     pub _open: OpenRequest,
-}
-
-impl Lease {
-    /// The answer is complete: its connection can carry the next request, unless the instance has
-    /// refused a part of this one.
-    fn end(self) {
-        if self.refused.is_none_or(|request| request.is_complete()) {
-            self.upstreams.keep(&self.address, self.connection);
-        } else {
-            self.connection.abort();
-        }
-    }
 }
 
 impl AnswerBody {
@@ -56,18 +43,39 @@ impl AnswerBody {
         AnswerBody::Text(Some(text.into()))
     }
 
-    pub fn of_instance(body: Incoming, headers: &HeaderMap, lease: Lease) -> AnswerBody {
-        let is_complete = body.is_end_stream();
-        let is_grpc = matches!(lease.connection, Connection::Http2 { .. })
+    pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> AnswerBody {
+        let is_open = matches!(&body, InstanceBody::Http2 { body, .. } if !body.is_end_stream());
+        let needs_status = is_open
             && headers
                 .get(CONTENT_TYPE)
-                .is_none_or(|it| it.as_bytes().starts_with(b"application/grpc"));
-        let needs_status = is_grpc && !is_complete && !headers.contains_key(GRPC_STATUS);
-        let mut lease = Some(lease);
-        if is_complete && let Some(lease) = lease.take() {
-            lease.end();
+                .is_none_or(|it| it.as_bytes().starts_with(b"application/grpc"))
+            && !headers.contains_key(GRPC_STATUS);
+        let mut body = AnswerBody::Instance { body, lease, needs_status };
+        if body.is_end_stream() {
+            body.end();
         }
-        AnswerBody::Instance { body, lease, needs_status }
+        body
+    }
+
+    /// The answer is complete: its connection can carry the next request, unless the instance has
+    /// refused a part of this one.
+    fn end(&mut self) {
+        let AnswerBody::Instance { body: InstanceBody::Http1(connection), lease, .. } =
+            std::mem::take(self)
+        else {
+            return;
+        };
+        if lease.refused.is_none_or(|request| request.is_complete()) {
+            lease.upstreams.keep(connection);
+        } else {
+            connection.abort_upload();
+        }
+    }
+}
+
+impl Default for AnswerBody {
+    fn default() -> AnswerBody {
+        AnswerBody::Text(None)
     }
 }
 
@@ -85,45 +93,56 @@ fn is_reset(error: &hyper::Error) -> bool {
     cause_of(error).is_some_and(|cause| cause.is_reset() && cause.is_remote())
 }
 
+/// Adds the status of a gRPC call that ends without one.
+fn with_status(
+    frame: Option<hyper::Result<Frame<Bytes>>>,
+    needs_status: &mut bool,
+) -> Option<hyper::Result<Frame<Bytes>>> {
+    let is_broken = match &frame {
+        Some(Ok(frame)) => {
+            *needs_status &= !frame.is_trailers();
+            false
+        }
+        Some(Err(error)) => !is_reset(error),
+        None => true,
+    };
+    if is_broken && std::mem::take(needs_status) { Some(Ok(unavailable())) } else { frame }
+}
+
 impl Body for AnswerBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
     fn poll_frame(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        match self.get_mut() {
-            AnswerBody::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
-            AnswerBody::Instance { body, lease, needs_status } => {
-                let frame = ready!(Pin::new(&mut *body).poll_frame(context));
-                if (frame.is_none() || body.is_end_stream())
-                    && let Some(lease) = lease.take()
-                {
-                    lease.end();
-                }
-                let is_broken = match &frame {
-                    Some(Ok(frame)) => {
-                        *needs_status &= !frame.is_trailers();
-                        false
-                    }
-                    Some(Err(error)) => !is_reset(error),
-                    None => true,
-                };
-                if is_broken && std::mem::take(needs_status) {
-                    return Poll::Ready(Some(Ok(unavailable())));
-                }
-                Poll::Ready(frame)
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let frame = match &mut *self {
+            AnswerBody::Text(text) => text.take().map(Frame::data),
+            AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
+                ready!(connection.poll_frame(context)).transpose()?
             }
+            AnswerBody::Instance {
+                body: InstanceBody::Http2 { body, .. }, needs_status, ..
+            } => {
+                with_status(ready!(Pin::new(body).poll_frame(context)), needs_status).transpose()?
+            }
+        };
+        if frame.is_none() || self.is_end_stream() {
+            self.end();
         }
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             AnswerBody::Text(text) => text.is_none(),
-            AnswerBody::Instance { body, needs_status, .. } => {
-                body.is_end_stream() && !needs_status
+            AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
+                connection.bytes_left() == Some(0)
             }
+            AnswerBody::Instance {
+                body: InstanceBody::Http2 { body, .. }, needs_status, ..
+            } => body.is_end_stream() && !needs_status,
         }
     }
 
@@ -132,7 +151,10 @@ impl Body for AnswerBody {
             AnswerBody::Text(text) => {
                 SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64))
             }
-            AnswerBody::Instance { body, .. } => body.size_hint(),
+            AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
+                connection.bytes_left().map_or_else(SizeHint::default, SizeHint::with_exact)
+            }
+            AnswerBody::Instance { body: InstanceBody::Http2 { body, .. }, .. } => body.size_hint(),
         }
     }
 }

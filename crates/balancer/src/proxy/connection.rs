@@ -36,7 +36,7 @@ use super::room::Permit;
 use super::router::{Exchange, Session};
 use super::services::random;
 use super::tls::{self, ClientStream};
-use super::upstream::LocalExecutor;
+use super::upstream::{BoxError, LocalExecutor};
 
 /// The connection of a client.
 pub struct Client {
@@ -298,13 +298,13 @@ impl Drop for ClientRequest {
 
 impl Body for ClientBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
     /// hyper asks for the next part when the client has room for it.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.request.set_read();
         let frame = Pin::new(&mut self.body).poll_frame(context);
         if frame.is_ready() {

@@ -7,9 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING,
-};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Uri, Version};
@@ -19,9 +17,9 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::attempt::{Attempt, head_of};
+use super::attempt::Attempt;
 use super::body::{AnswerBody, Lease};
-use super::client_io::InterimPath;
+use super::client_io::InterimAnswers;
 use super::connection::{Client, Clients};
 use super::forwarded::{ClientInfo, origin};
 use super::headers::{has_other_coding, prepare_answer, prepare_request};
@@ -30,8 +28,8 @@ use super::refusal::Refusal;
 use super::router::{Backend, Exchange, requests};
 use super::rules::Rules;
 use super::services::{self, Service, random};
-use super::upload::RequestBody;
-use super::upstream::Upstreams;
+use super::upload::{RequestBody, head_of};
+use super::upstream::{InstanceBody, Upstreams};
 use crate::selection::{self, Policy, Selection};
 use crate::target::{OpenRequest, RequestResult, Target};
 
@@ -158,11 +156,8 @@ impl Worker {
         {
             return Ok(answer);
         }
-        let interim = match parts.version {
-            Version::HTTP_11 => Some(InterimPath::new(client.interim.clone()).await),
-            // Older clients take the first answer for the last.
-            _ => None,
-        };
+        // Older clients take the first answer for the last.
+        let interim = (parts.version == Version::HTTP_11).then_some(&*client.interim);
         let (route, current) = match client.session.clone() {
             Some(session) => {
                 let (backend, route) = requests::prepare(session, &mut parts, client)?;
@@ -179,20 +174,16 @@ impl Worker {
             let invalid =
                 |error: hyper::Error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string());
             Box::pin(body.gather()).await.map_err(invalid)?;
-            match body.size_hint().exact() {
-                Some(length) => parts.headers.insert(CONTENT_LENGTH, length.into()),
-                // Otherwise hyper expects no body of some methods.
-                None => {
-                    let chunked = HeaderValue::from_static("chunked");
-                    parts.headers.insert(TRANSFER_ENCODING, chunked)
-                }
-            };
+            // Even an empty body is announced.
+            parts
+                .headers
+                .extend(body.size_hint().exact().map(|length| (CONTENT_LENGTH, length.into())));
         }
-        let request = Request::from_parts(parts, body);
+        let mut request = Request::from_parts(parts, body);
         if exchange.as_ref().is_some_and(|it| it.may_retry()) {
             return Box::pin(self.exchange_with_retries(&current, route, request, client)).await;
         }
-        self.exchange(&current, route, request, (client, interim)).await
+        self.exchange(&current, route, &mut request, (client, interim)).await
     }
 
     /// Sends a request again while its router asks for that, and its body is at hand.
@@ -206,7 +197,7 @@ impl Worker {
         let mut count = 0;
         loop {
             let (head, body) = (head_of(&request), request.body().clone());
-            let result = self.exchange(current, route.clone(), request, (client, None)).await;
+            let result = self.exchange(current, route.clone(), &mut request, (client, None)).await;
             let is_wanted = route.exchange.as_ref().is_some_and(|it| match &result {
                 Ok(answer) => it.retries(answer.status(), answer.headers(), count),
                 Err(refusal) => it.retries(refusal.status, &HeaderMap::new(), count),
@@ -222,8 +213,8 @@ impl Worker {
         &self,
         current: &Current,
         route: Route,
-        mut request: Request<RequestBody>,
-        (client, interim): (&Rc<Client>, Option<InterimPath>),
+        request: &mut Request<RequestBody>,
+        (client, interim): (&Rc<Client>, Option<&InterimAnswers>),
     ) -> Result<Response<AnswerBody>, Refusal> {
         let Route { service, key, upgrade, exchange, rewrites_host } = route;
         let Current { rules, upstreams } = current;
@@ -238,12 +229,12 @@ impl Worker {
             };
             let (open, body) = (target.begin(), request.body().clone());
             let (address, times) = (&*target.instance.address, rules.settings.times());
-            let attempt = Attempt { upstreams, address, times, interim: interim.as_ref() };
+            let attempt = Attempt { upstreams, address, times, interim };
             if rewrites_host {
-                requests::rewrite_host(&mut request, address);
+                requests::rewrite_host(request, address);
             }
             let failed = match attempt.send(request).await {
-                Ok((answer, connection)) => {
+                Ok(answer) => {
                     let result = match answer.status().as_u16() {
                         502..=504 => RequestResult::Failed,
                         _ => RequestResult::Good,
@@ -253,9 +244,9 @@ impl Worker {
                     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
                         return self.switch(answer, upgrade, target, (open, exchange));
                     }
-                    let (upstreams, address) = (upstreams.clone(), address.to_owned());
+
                     let refused = (!answer.status().is_success()).then_some(body);
-                    let lease = Lease { upstreams, address, connection, refused, _open: open };
+                    let lease = Lease { upstreams: upstreams.clone(), refused, _open: open };
                     return pass_on(answer, lease);
                 }
                 Err(failed) => failed,
@@ -270,39 +261,40 @@ impl Worker {
             let has_budget = || failed.is_refused || service.retries.spend();
             let may_repeat = |_: &_| tried.len() <= rules.settings.retries as usize && has_budget();
             match failed.again.filter(may_repeat) {
-                Some(again) => request = again,
+                Some(body) => *request.body_mut() = body,
                 None => return Err(refusal),
             }
-            last = Some((refusal, failed.is_refused));
+            // A router has its own rules for retries on the same instance.
+            last = Some((refusal, failed.is_refused || failed.was_idle && exchange.is_none()));
         }
     }
 
     /// Connects a client to an instance for another protocol.
     fn switch(
         &self,
-        mut answer: Response<Incoming>,
+        answer: Response<InstanceBody>,
         upgrade: Option<(OnUpgrade, Rc<Client>)>,
         target: &Target,
         open: (OpenRequest, Option<Rc<dyn Exchange>>),
     ) -> Result<Response<AnswerBody>, Refusal> {
-        let Some((of_client, client)) = upgrade else {
+        let (head, body) = answer.into_parts();
+        let (Some((of_client, client)), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
             let text = format!("{}: it switched protocols without being asked", target.instance.id);
             return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
         };
-        let of_instance = hyper::upgrade::on(&mut answer);
+
         self.connections.spawn_local(async move {
             let revoked = client.revoked();
-            if let (Ok(client), Ok(instance)) = (of_client.await, of_instance.await) {
-                let (mut client, mut instance) = (TokioIo::new(client), TokioIo::new(instance));
+            if let Ok(client) = of_client.await {
                 // Either side may end the connection at any time.
                 tokio::select! {
-                    _ = tokio::io::copy_bidirectional(&mut client, &mut instance) => {}
+                    _ = instance.tunnel(TokioIo::new(client)) => {}
                     () = revoked => {}
                 }
             }
             drop(open);
         });
-        Ok(answer.map(|_| AnswerBody::default()))
+        Ok(Response::from_parts(head, AnswerBody::default()))
     }
 }
 
@@ -382,16 +374,16 @@ pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     kind.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
 }
 
-/// An instance for a request. One that did not begin with it may take it later, if there is no
-/// other.
+/// An instance for a request. If there is no other, one that refused it or closed an idle
+/// connection may get it again.
 fn select<'a>(
     selection: &'a Selection,
     choice: &selection::Request<'_>,
     last: Option<&(Refusal, bool)>,
 ) -> Option<&'a Target> {
-    let was_refused = last.is_some_and(|(_, is_refused)| *is_refused);
+    let may_return = last.is_some_and(|(_, may_return)| *may_return);
     let any = selection::Request { tried: &[], ..*choice };
-    selection.select(choice).or_else(|| selection.select(&any).filter(|_| was_refused))
+    selection.select(choice).or_else(|| selection.select(&any).filter(|_| may_return))
 }
 
 /// Learns from a request that an instance got at this time.
@@ -418,7 +410,10 @@ fn learn(
 }
 
 /// The answer of an instance, for the client.
-fn pass_on(mut answer: Response<Incoming>, lease: Lease) -> Result<Response<AnswerBody>, Refusal> {
+fn pass_on(
+    mut answer: Response<InstanceBody>,
+    lease: Lease,
+) -> Result<Response<AnswerBody>, Refusal> {
     if has_other_coding(answer.headers(), &["chunked", "identity"]) {
         let text = "the instance's response uses a transfer coding other than chunked";
         return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
@@ -429,12 +424,6 @@ fn pass_on(mut answer: Response<Incoming>, lease: Lease) -> Result<Response<Answ
     parts.version = Version::HTTP_11;
     let body = AnswerBody::of_instance(body, &parts.headers, lease);
     Ok(Response::from_parts(parts, body))
-}
-
-impl Default for AnswerBody {
-    fn default() -> AnswerBody {
-        AnswerBody::Text(None)
-    }
 }
 
 const GRPC: &[u8] = b"application/grpc";

@@ -13,7 +13,7 @@ mod grpc_tests;
 mod headers;
 mod hops;
 mod http;
-mod instance_io;
+mod http1;
 mod limits;
 mod refusal;
 mod room;

@@ -52,14 +52,14 @@ impl World {
         World { proxy, web, _services: services, addresses }
     }
 
-    fn connect(&self) -> TcpStream {
+    pub(super) fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.proxy.address()).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         stream
     }
 
     /// Sends a request on a new connection. Returns everything until the balancer closes it.
-    fn request(&self, request: &str) -> String {
+    pub(super) fn request(&self, request: &str) -> String {
         let mut stream = self.connect();
         stream.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
@@ -68,7 +68,7 @@ impl World {
         answer
     }
 
-    fn get(&self) -> String {
+    pub(super) fn get(&self) -> String {
         self.request("GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n")
     }
 }

@@ -9,20 +9,21 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http2;
 use hyper::rt::Executor;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::io::Errno;
 use tokio::net::TcpStream;
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::timeout;
 use tokio_util::either::Either;
 
-use super::instance_io::InstanceIo;
-use super::limits::{HEAD_BYTES_MAX, HEADER_LIST_BYTES_MAX, limit_silence};
+use super::client_io::InterimAnswers;
+use super::http1::{Http1, Http1Error};
+use super::limits::{HEADER_LIST_BYTES_MAX, limit_silence};
 use super::tls::{InstanceStream, InstanceTls};
-use super::upload::RequestBody;
+use super::upload::{RequestBody, head_of};
 
 /// The connections to all instances.
 pub struct Upstreams {
@@ -34,45 +35,45 @@ pub struct Upstreams {
 }
 
 #[derive(Clone, Debug)]
-struct Http2 {
+pub struct Http2 {
     sender: http2::SendRequest<RequestBody>,
     requests: Rc<()>,
 }
 
-#[derive(Debug)]
 struct Idle {
-    connection: Http1,
+    connection: Box<Http1>,
     since: Instant,
 }
 
-#[derive(Debug)]
-pub struct Http1 {
-    sender: http1::SendRequest<RequestBody>,
-    task: AbortHandle,
+/// A connection to an instance.
+pub enum Connection {
+    Http1(Box<Http1>),
+    Http2(Http2),
 }
 
-/// A connection to an instance.
-#[derive(Debug)]
-pub enum Connection {
-    Http1(Http1),
+/// Where the body of an answer comes from.
+pub enum InstanceBody {
+    Http1(Box<Http1>),
     Http2 {
-        sender: http2::SendRequest<RequestBody>,
-        /// Counts as a request until this is dropped.
-        _request: Rc<()>,
+        body: Incoming,
+        /// Counts as a request of its connection until this is dropped.
+        _connection: Http2,
     },
 }
+
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a request has no answer.
 #[derive(Debug)]
 pub enum SendError {
     /// It was not sent. It can be repeated, whatever it does.
-    NotSent(Box<Request<RequestBody>>),
+    NotSent,
     /// The instance says that it has not begun with it.
     Refused(hyper::Error),
-    /// The client did not send all of it, or not correctly.
-    Client(hyper::Error),
+    /// The client did not send all of it or not correctly, or asked for what is not supported.
+    Client(BoxError),
     /// It may have been carried out.
-    Unclear(hyper::Error),
+    Unclear(BoxError),
 }
 
 impl Upstreams {
@@ -88,7 +89,7 @@ impl Upstreams {
             // Two are this copy and that of the map.
             let has_room = Rc::strong_count(&requests) - 2 < STREAMS_MAX;
             let is_usable = has_room && !sender.is_closed();
-            return is_usable.then_some(Connection::Http2 { sender, _request: requests });
+            return is_usable.then_some(Connection::Http2(Http2 { sender, requests }));
         }
         let mut idle = self.idle.borrow_mut();
         let idle = idle.get_mut(address)?;
@@ -96,7 +97,7 @@ impl Upstreams {
         // its answer.
         let now = Instant::now();
         let is_usable =
-            |idle: &Idle| idle.connection.sender.is_ready() && now < idle.since + IDLE_TIME_MAX;
+            |idle: &Idle| idle.connection.has_sent() && now < idle.since + IDLE_TIME_MAX;
         let usable = idle.iter().rposition(is_usable)?;
         Some(Connection::Http1(idle.remove(usable).connection))
     }
@@ -125,28 +126,22 @@ impl Upstreams {
             let requests = Rc::new(());
             let newest = Http2 { sender: sender.clone(), requests: requests.clone() };
             self.http2.borrow_mut().insert(address.to_owned(), newest);
-            return Ok(Connection::Http2 { sender, _request: requests });
+            return Ok(Connection::Http2(Http2 { sender, requests }));
         }
-        let made = http1::Builder::new()
-            .max_buf_size(HEAD_BYTES_MAX)
-            .allow_spaces_after_header_name_in_responses(true)
-            .ignore_invalid_headers_in_responses(true)
-            .handshake(TokioIo::new(InstanceIo::new(stream)))
-            .await;
-        let (sender, connection) = made.map_err(|error| ConnectError::of(&error))?;
-        let task = spawn_local(connection.with_upgrades()).abort_handle();
-        Ok(Connection::Http1(Http1 { sender, task }))
+        Ok(Connection::Http1(Http1::new(address, stream)))
     }
 
     /// Keeps a connection whose request is over.
-    pub fn keep(&self, address: &str, connection: Connection) {
-        let Connection::Http1(connection) = connection else { return };
+    pub fn keep(&self, mut connection: Box<Http1>) {
+        if !connection.is_open() {
+            return;
+        }
         let kept = Idle { connection, since: Instant::now() };
         let mut idle = self.idle.borrow_mut();
-        match idle.get_mut(address) {
+        match idle.get_mut(&kept.connection.address) {
             Some(idle) if idle.len() < IDLE_MAX => idle.push(kept),
             Some(_) => {}
-            None => drop(idle.insert(address.to_owned(), vec![kept])),
+            None => drop(idle.insert(kept.connection.address.clone(), vec![kept])),
         }
     }
 
@@ -154,8 +149,8 @@ impl Upstreams {
     /// usual.
     pub fn retain(&self, addresses: &BTreeSet<String>) {
         self.idle.borrow_mut().retain(|address, idle| {
-            idle.retain(|idle| {
-                !idle.connection.sender.is_closed() && idle.since.elapsed() < IDLE_TIME_MAX
+            idle.retain_mut(|idle| {
+                idle.connection.is_open() && idle.since.elapsed() < IDLE_TIME_MAX
             });
             addresses.contains(address)
         });
@@ -164,51 +159,49 @@ impl Upstreams {
 }
 
 impl Connection {
-    /// False if it cannot carry another request.
-    pub fn is_usable(&self) -> bool {
-        match self {
-            Connection::Http1(connection) => connection.sender.is_ready(),
-            Connection::Http2 { sender, .. } => !sender.is_closed(),
-        }
-    }
-
-    /// Ends it, although a request is under way. With HTTP/2, it has others too.
-    pub fn abort(self) {
-        if let Connection::Http1(connection) = self {
-            connection.task.abort();
-        }
-    }
-
     /// Sends a request, and waits for the head of the answer.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is none. The head of the request is then unchanged.
     pub async fn send(
-        &mut self,
-        request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, SendError> {
-        let sent = match self {
-            Connection::Http1(Http1 { sender, .. }) => {
-                if sender.ready().await.is_err() {
-                    return Err(SendError::NotSent(Box::new(request)));
-                }
-                sender.try_send_request(request).await
-            }
-            Connection::Http2 { sender, .. } => {
-                if sender.ready().await.is_err() {
-                    return Err(SendError::NotSent(Box::new(request)));
-                }
-                sender.try_send_request(request).await
-            }
+        self,
+        request: &mut Request<RequestBody>,
+        interim: Option<&InterimAnswers>,
+    ) -> Result<Response<InstanceBody>, SendError> {
+        let mut connection = match self {
+            Connection::Http1(connection) => connection,
+            // Boxed, so that other requests do not carry its memory.
+            Connection::Http2(connection) => return Box::pin(connection.send(request)).await,
         };
-        sent.map_err(|mut error| match error.take_message() {
-            Some(request) => SendError::NotSent(Box::new(request)),
-            None => match error.into_error() {
-                error if error.is_user() => SendError::Client(error),
+        if !connection.is_open() {
+            return Err(SendError::NotSent);
+        }
+        match connection.send(request, interim).await {
+            Ok(head) => Ok(head.map(|()| InstanceBody::Http1(connection))),
+            Err(error @ (Http1Error::RequestBody | Http1Error::Tunnel)) => {
+                Err(SendError::Client(error.into()))
+            }
+            Err(error) => Err(SendError::Unclear(error.into())),
+        }
+    }
+}
+
+impl Http2 {
+    async fn send(
+        mut self,
+        request: &Request<RequestBody>,
+    ) -> Result<Response<InstanceBody>, SendError> {
+        self.sender.ready().await.map_err(|_| SendError::NotSent)?;
+        let copy = head_of(request).map(|()| request.body().clone());
+        match self.sender.try_send_request(copy).await {
+            Ok(answer) => Ok(answer.map(|body| InstanceBody::Http2 { body, _connection: self })),
+            Err(error) if error.message().is_some() => Err(SendError::NotSent),
+            Err(error) => Err(match error.into_error() {
+                error if error.is_user() => SendError::Client(error.into()),
                 error if is_refused(&error) => SendError::Refused(error),
-                error => SendError::Unclear(error),
-            },
-        })
+                error => SendError::Unclear(error.into()),
+            }),
+        }
     }
 }
 

@@ -4,17 +4,16 @@
 
 mod request_lines;
 
-use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
+use hyper::StatusCode;
 use hyper::header::HeaderMap;
-use hyper::{Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -47,37 +46,11 @@ pub struct InterimAnswers {
     is_writing: AtomicBool,
 }
 
-/// Passes the interim answers to one request on.
-#[derive(Clone, Debug)]
-pub struct InterimPath {
-    answers: Arc<InterimAnswers>,
-    /// Wakes the task that serves the client.
-    waker: Waker,
-}
-
-impl InterimPath {
-    /// For the client that the current task serves.
-    pub async fn new(answers: Arc<InterimAnswers>) -> InterimPath {
-        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-        InterimPath { answers, waker }
-    }
-
-    /// Passes on what an instance answers to this request before its last answer.
+impl InterimAnswers {
+    /// The task that serves the client must call this: it sends the answer before it waits again.
     ///
     /// Source: RFC 9110, section 15.2.
-    pub fn follow<B>(self, request: &mut Request<B>) {
-        hyper::ext::on_informational(request, move |answer| {
-            // The balancer itself asks clients to continue.
-            if answer.status() != StatusCode::CONTINUE {
-                self.answers.add(answer.status(), answer.headers().clone());
-                self.waker.wake_by_ref();
-            }
-        });
-    }
-}
-
-impl InterimAnswers {
-    fn add(&self, status: StatusCode, mut headers: HeaderMap) {
+    pub fn add(&self, status: StatusCode, mut headers: HeaderMap) {
         remove_connection_headers(&mut headers);
         let reason = status.canonical_reason().unwrap_or_default();
         let mut answer = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
@@ -102,9 +75,10 @@ impl InterimAnswers {
     }
 
     fn take(&self) -> Bytes {
-        if !self.has_some.swap(false, Relaxed) {
+        if !self.has_some.load(Relaxed) {
             return Bytes::new();
         }
+        self.has_some.store(false, Relaxed);
         std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner)).into()
     }
 }

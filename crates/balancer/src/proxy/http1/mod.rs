@@ -1,0 +1,169 @@
+//! An HTTP/1.1 connection to an instance. The client's task drives it, so a request crosses no
+//! channel and needs no copy (ADR 15).
+//!
+//! Invariant: a connection is reused only if both messages are complete and no byte follows them.
+
+#[cfg(test)]
+mod exchange_tests;
+mod framing;
+mod head;
+mod reader;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::body::{Body as _, Frame};
+use hyper::{Request, Response};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadHalf};
+use tokio::task::{JoinHandle, spawn_local};
+
+use self::reader::Reader;
+use self::writer::Writer;
+use super::client_io::InterimAnswers;
+use super::tls::InstanceStream;
+use super::upload::RequestBody;
+
+pub struct Http1 {
+    pub address: String,
+    reader: Reader<ReadHalf<InstanceStream>>,
+    /// Empty while a request is being written, and after that has failed.
+    writer: Rc<RefCell<Option<Writer>>>,
+    /// Sends the rest of a request whose response has already begun.
+    upload: Option<JoinHandle<Result<(), Http1Error>>>,
+}
+
+/// Why there is no complete response.
+#[derive(Debug, thiserror::Error)]
+pub enum Http1Error {
+    #[error("connection closed before message completed")]
+    Closed,
+    #[error("connection error: {0}")]
+    Io(#[from] io::Error),
+    #[error("its response is not valid HTTP: {0}")]
+    Syntax(#[from] httparse::Error),
+    #[error("its response has {0}")]
+    Invalid(&'static str),
+    #[error("it accepted CONNECT, but tunnels need the protocol \"tcp\"")]
+    Tunnel,
+    #[error("the request body is incomplete or invalid")]
+    RequestBody,
+}
+
+impl Http1 {
+    pub fn new(address: &str, stream: InstanceStream) -> Box<Http1> {
+        let (reading, writing) = tokio::io::split(stream);
+        let writer = Rc::new(RefCell::new(Some(Writer::new(writing))));
+        let (address, reader) = (address.to_owned(), Reader::new(reading));
+        Box::new(Http1 { address, reader, writer, upload: None })
+    }
+
+    /// True once the whole request is written.
+    pub fn has_sent(&self) -> bool {
+        self.writer.borrow().is_some()
+    }
+
+    /// False if the instance has closed the connection, is about to, or has sent stray bytes.
+    pub fn is_open(&mut self) -> bool {
+        self.reader.is_open()
+    }
+
+    /// Sends a request, and waits for the head of the response, which reuses the memory of the
+    /// request's headers.
+    ///
+    /// # Errors
+    /// If there is no valid head. The request is then unchanged.
+    pub async fn send(
+        &mut self,
+        request: &mut Request<RequestBody>,
+        interim: Option<&InterimAnswers>,
+    ) -> Result<Response<()>, Http1Error> {
+        let mut writer = self.writer.take().ok_or(Http1Error::Closed)?;
+        let body_format = writer.begin(request);
+        if request.body().is_end_stream() {
+            // An instance that has stopped reading may still have said why.
+            if writer.flush().await.is_ok() {
+                self.writer.replace(Some(writer));
+            }
+            return self.reader.head(request, interim).await;
+        }
+        let (slot, mut body) = (self.writer.clone(), request.body().clone());
+        let mut upload = Box::pin(async move {
+            match writer.send_body(&mut body, body_format).await {
+                Ok(()) => drop(slot.replace(Some(writer))),
+                // Many clients read the response only after they have sent everything.
+                Err(Http1Error::Io(_)) => {
+                    while let Some(Ok(_)) = poll_fn(|it| Pin::new(&mut body).poll_frame(it)).await {
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+            Ok(())
+        });
+        let mut head = pin!(self.reader.head(request, interim));
+        tokio::select! {
+            biased;
+            head = &mut head => head.inspect(|_| self.upload = Some(spawn_local(upload))),
+            sent = &mut upload => {
+                sent?;
+                head.await
+            }
+        }
+    }
+
+    /// The next part of the response's body. It fails if the request's body does.
+    pub fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Http1Error>>> {
+        if let Some(Poll::Ready(ended)) = self.upload.as_mut().map(|it| Pin::new(it).poll(context))
+        {
+            self.upload = None;
+            ended.unwrap_or(Ok(()))?;
+        }
+        self.reader.poll_frame(context)
+    }
+
+    /// The bytes that are left of the response's body, if that is known.
+    pub fn bytes_left(&self) -> Option<u64> {
+        self.reader.bytes_left()
+    }
+
+    pub fn abort_upload(&self) {
+        self.upload.iter().for_each(JoinHandle::abort);
+    }
+
+    /// After `101 Switching Protocols`, copies bytes both ways until both sides have closed.
+    ///
+    /// # Errors
+    /// If either connection breaks.
+    pub async fn tunnel(
+        &mut self,
+        mut client: impl AsyncRead + AsyncWrite + Unpin,
+    ) -> io::Result<()> {
+        if let Some(upload) = self.upload.take() {
+            // After a failure there is no writer.
+            let _ = upload.await;
+        }
+        let mut writer = self.writer.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let (unread, reading) = self.reader.rest();
+        let mut instance = tokio::io::join(unread.chain(reading), &mut writer.stream);
+        tokio::io::copy_bidirectional(&mut client, &mut instance).await.map(drop)
+    }
+}
+
+impl Drop for Http1 {
+    /// Only an instance whose response is complete gets the rest of its request.
+    fn drop(&mut self) {
+        if self.bytes_left() != Some(0) {
+            self.abort_upload();
+        }
+    }
+}

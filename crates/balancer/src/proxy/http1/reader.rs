@@ -1,0 +1,144 @@
+//! Reads the responses of an instance.
+//!
+//! Invariant: at most `HEAD_BYTES_MAX` bytes wait to be parsed.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use hyper::body::Frame;
+use hyper::{Request, Response, StatusCode};
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
+use tokio::task::coop::unconstrained;
+
+use super::Http1Error;
+use super::framing::Framing;
+use super::head::{self, Head};
+use crate::proxy::client_io::InterimAnswers;
+use crate::proxy::limits::HEAD_BYTES_MAX;
+
+/// Reads grow from this size while they fill the buffer.
+const READ_BYTES_MIN: usize = 4 << 10;
+
+pub struct Reader<S> {
+    stream: S,
+    unread: Bytes,
+    /// Room for the next read. While that waits, the unread bytes are here.
+    buffer: BytesMut,
+    read_bytes: usize,
+    framing: Framing,
+    keeps_alive: bool,
+    /// An error that the next poll reports.
+    failure: Option<Http1Error>,
+}
+
+impl<S: AsyncRead + Unpin> Reader<S> {
+    pub fn new(stream: S) -> Reader<S> {
+        let (unread, buffer, failure) = Default::default();
+        let (read_bytes, framing) = (READ_BYTES_MIN, Framing::Length(0));
+        Reader { stream, unread, buffer, read_bytes, framing, keeps_alive: true, failure }
+    }
+
+    /// Between responses, the instance must be silent. This usually needs no system call.
+    pub fn is_open(&mut self) -> bool {
+        let stream = &mut self.stream;
+        // An exhausted budget of the task must not look like silence.
+        let read = unconstrained(poll_fn(|context| {
+            Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
+        }));
+        self.keeps_alive = self.keeps_alive
+            && self.unread.is_empty()
+            && pin!(read).poll(&mut Context::from_waker(Waker::noop())).is_pending();
+        self.keeps_alive
+    }
+
+    /// Waits for the final head of a response, and passes interim ones on.
+    ///
+    /// # Errors
+    /// If there is no valid one.
+    pub async fn head<B>(
+        &mut self,
+        request: &mut Request<B>,
+        interim: Option<&InterimAnswers>,
+    ) -> Result<Response<()>, Http1Error> {
+        loop {
+            poll_fn(|context| self.poll_more(context)).await?;
+            while let Some(head) = head::take(&mut self.unread, request)? {
+                match (head, interim) {
+                    (Head::Final { response, framing, keeps_alive }, _) => {
+                        (self.framing, self.keeps_alive) = (framing, keeps_alive);
+                        return Ok(response);
+                    }
+                    // The balancer itself asks clients to continue.
+                    (Head::Interim(StatusCode::CONTINUE, _), _) | (_, None) => {}
+                    (Head::Interim(status, headers), Some(interim)) => interim.add(status, headers),
+                }
+            }
+            // Endless interim responses must not keep the task from its timer.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    pub fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Http1Error>>> {
+        if let Some(error) = self.failure.take() {
+            return Poll::Ready(Some(Err(error)));
+        }
+        match ready!(self.poll_body(context)) {
+            Ok(frame) => Poll::Ready(frame.map(Ok)),
+            // hyper drops what it has buffered for the client when a body fails. A pause lets it
+            // write that first.
+            Err(error) => {
+                self.failure = Some(error);
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+
+    pub fn bytes_left(&self) -> Option<u64> {
+        if let Framing::Length(left) = self.framing { Some(left) } else { None }
+    }
+
+    /// What has arrived after a response, and the stream with the rest.
+    pub fn rest(&mut self) -> (&[u8], &mut S) {
+        (&self.unread, &mut self.stream)
+    }
+
+    fn poll_body(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Frame<Bytes>>, Http1Error>> {
+        loop {
+            let frame = self.framing.take(&mut self.unread)?;
+            if frame.is_some() || self.bytes_left() == Some(0) {
+                return Poll::Ready(Ok(frame));
+            }
+            match ready!(self.poll_more(context)) {
+                Err(Http1Error::Closed) if self.framing == Framing::UntilClose => {
+                    self.framing = Framing::Length(0);
+                }
+                read => read?,
+            }
+        }
+    }
+
+    /// Adds at least one byte to the unread ones.
+    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
+        self.buffer.extend_from_slice(&std::mem::take(&mut self.unread));
+        let room = self.read_bytes.min(HEAD_BYTES_MAX - self.buffer.len());
+        if room == 0 {
+            return Poll::Ready(Err(Http1Error::Invalid("more than 64 KiB of headers")));
+        }
+        self.buffer.reserve(room);
+        let mut limited = (&mut self.buffer).limit(room);
+        let count = ready!(pin!(self.stream.read_buf(&mut limited)).poll(context))?;
+        self.read_bytes =
+            (2 * count).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, HEAD_BYTES_MAX);
+        self.unread = self.buffer.split().freeze();
+        Poll::Ready(if count == 0 { Err(Http1Error::Closed) } else { Ok(()) })
+    }
+}

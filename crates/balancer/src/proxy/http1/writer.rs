@@ -1,0 +1,171 @@
+//! Writes requests to an instance.
+//!
+//! Invariant: only this file says where a body ends, whatever the request's headers claim.
+//! Source: RFC 9112, sections 3, 6 and 7.1.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use hyper::Request;
+use hyper::body::Body as _;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, WriteHalf};
+
+use super::Http1Error;
+use super::head::list_items;
+use crate::proxy::tls::InstanceStream;
+use crate::proxy::upload::RequestBody;
+
+/// Shorter parts of a body are joined, if they have already arrived.
+const WRITE_BYTES_MIN: usize = 8 << 10;
+
+/// An instance might act on these, although no rule has seen them. Source: RFC 9110, 6.5.1.
+static NOT_IN_TRAILERS: [HeaderName; 12] = [
+    header::AUTHORIZATION,
+    header::CACHE_CONTROL,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::CONTENT_RANGE,
+    header::CONTENT_TYPE,
+    header::HOST,
+    header::MAX_FORWARDS,
+    header::SET_COOKIE,
+    header::TE,
+    header::TRAILER,
+    header::TRANSFER_ENCODING,
+];
+
+pub struct Writer {
+    pub stream: WriteHalf<InstanceStream>,
+    buffer: Vec<u8>,
+}
+
+/// What the head of a request has announced.
+pub enum BodyFormat {
+    Length(u64),
+    Chunked { trailers: Vec<HeaderName> },
+}
+
+impl Writer {
+    pub fn new(stream: WriteHalf<InstanceStream>) -> Writer {
+        Writer { stream, buffer: Vec::new() }
+    }
+
+    /// Puts the head of a request in the buffer.
+    pub fn begin(&mut self, request: &Request<RequestBody>) -> BodyFormat {
+        let (method, uri) = (request.method().as_str(), request.uri());
+        self.put([method.as_bytes(), b" ", uri.path().as_bytes()]);
+        if let Some(query) = uri.query() {
+            self.put([b"?", query.as_bytes()]);
+        }
+        self.put([b" HTTP/1.1\r\n"]);
+        let mut announces_body = false;
+        for (name, value) in request.headers() {
+            if name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING {
+                announces_body = true;
+            } else {
+                self.put_field(name, value);
+            }
+        }
+        let Some(length) = request.body().size_hint().exact() else {
+            self.put([b"transfer-encoding: chunked\r\n\r\n"]);
+            return BodyFormat::Chunked { trailers: allowed_trailers(request.headers()) };
+        };
+        if length > 0 || announces_body {
+            self.put_field(&header::CONTENT_LENGTH, &length.into());
+        }
+        self.put([b"\r\n"]);
+        BodyFormat::Length(length)
+    }
+
+    /// Sends the buffer, and then the body as it arrives.
+    ///
+    /// # Errors
+    /// If the client's body is broken, or the instance stops reading.
+    pub async fn send_body(
+        &mut self,
+        body: &mut RequestBody,
+        mut format: BodyFormat,
+    ) -> Result<(), Http1Error> {
+        let mut fields = HeaderMap::new();
+        while !matches!(format, BodyFormat::Length(0)) {
+            if self.buffer.len() >= WRITE_BYTES_MIN {
+                self.flush().await?;
+            }
+            let mut next = |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
+            let frame = match poll_fn(|context| Poll::Ready(next(context))).await {
+                Poll::Ready(frame) => frame,
+                Poll::Pending => {
+                    self.flush().await?;
+                    poll_fn(next).await
+                }
+            };
+            let Some(frame) = frame else { break };
+            match frame.map_err(|_| Http1Error::RequestBody)?.into_data() {
+                Ok(data) => self.put_data(&data, &mut format)?,
+                Err(frame) => fields = frame.into_trailers().unwrap_or_default(),
+            }
+        }
+        match format {
+            BodyFormat::Length(0) => {}
+            BodyFormat::Chunked { trailers } if body.is_end_stream() => {
+                self.put([b"0\r\n"]);
+                for (name, value) in fields.iter().filter(|(name, _)| trailers.contains(name)) {
+                    self.put_field(name, value);
+                }
+                self.put([b"\r\n"]);
+            }
+            // It is too short, or a retry has taken it over.
+            _ => return Err(Http1Error::RequestBody),
+        }
+        self.flush().await?;
+        self.buffer.shrink_to(WRITE_BYTES_MIN);
+        Ok(())
+    }
+
+    /// # Errors
+    /// If the connection is broken.
+    pub async fn flush(&mut self) -> io::Result<()> {
+        self.stream.write_all(&self.buffer).await?;
+        self.buffer.clear();
+        self.stream.flush().await
+    }
+
+    fn put_data(&mut self, data: &[u8], format: &mut BodyFormat) -> Result<(), Http1Error> {
+        match format {
+            BodyFormat::Length(left) => {
+                *left = left.checked_sub(data.len() as u64).ok_or(Http1Error::RequestBody)?;
+                self.put([data]);
+            }
+            // An empty chunk would end the body.
+            BodyFormat::Chunked { .. } if data.is_empty() => {}
+            BodyFormat::Chunked { .. } => {
+                self.put([format!("{:X}\r\n", data.len()).as_bytes(), data, b"\r\n"]);
+            }
+        }
+        Ok(())
+    }
+
+    fn put_field(&mut self, name: &HeaderName, value: &HeaderValue) {
+        self.put([name.as_ref(), b": ", value.as_bytes(), b"\r\n"]);
+    }
+
+    fn put<const N: usize>(&mut self, parts: [&[u8]; N]) {
+        parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
+    }
+}
+
+impl Drop for Writer {
+    /// Ends TLS cleanly, if that needs no waiting.
+    fn drop(&mut self) {
+        let _ = Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
+fn allowed_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
+    let names = headers.get_all(header::TRAILER).iter().flat_map(|it| list_items(it.as_bytes()));
+    let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
+    names.filter(|name| !NOT_IN_TRAILERS.contains(name)).collect()
+}
