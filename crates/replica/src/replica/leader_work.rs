@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribune_state::Command::{Acl, Backup, History, Push};
 use tribune_state::backup::BackupCommand::{Cancel, Part};
 use tribune_state::stamp::Origin;
-use tribune_state::{Outcome, command, level};
+use tribune_state::{Outcome, command};
 
 use super::open_requests::client_effect;
 use super::state::ReplicaState;
@@ -22,14 +22,10 @@ use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOu
 pub(super) fn request(
     replica: &mut ReplicaState,
     request: RequestId,
-    mut work: LeaderWork,
+    work: LeaderWork,
     origin: Option<Origin>,
     effects: &mut Vec<Effect>,
 ) {
-    let level = replica.log.view().system().level;
-    if let LeaderWork::Write(_, options) = &mut work {
-        options.note.take_if(|_| level < level::LEVEL_HISTORY);
-    }
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
         // The only server of a cluster never loses its leadership.
@@ -45,7 +41,7 @@ pub(super) fn request(
             command,
             Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_) | History(_) | Push(_)
         )
-        && let Err(why) = command::may_write(level, command)
+        && let Err(why) = command::may_write(replica.log.view().system().level, command)
     {
         return effects
             .push(client_effect(ClientAnswer::Write(request, Ok(Outcome::Refused(why)))));
