@@ -18,7 +18,7 @@ use crate::state::State;
 pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {
     let concerns =
         |check: &&Check| check.persisted.service == *service || check.persisted.service.is_empty();
-    let checks = state.checks.by_id().values().filter(concerns);
+    let checks = state.checks.by_id().values().map(Box::as_ref).filter(concerns);
     checks.map(|check| (check.row.id.clone(), runs(state, now, check))).collect()
 }
 

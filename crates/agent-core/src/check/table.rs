@@ -11,7 +11,8 @@ use super::plan::Run;
 
 #[derive(Debug, Default)]
 pub(crate) struct CheckTable {
-    by_id: BTreeMap<CheckId, Check>,
+    /// Boxed, because a check is large and the tree moves its values.
+    by_id: BTreeMap<CheckId, Box<Check>>,
     /// The checks of the node have the empty id.
     by_service: BTreeSet<(ServiceId, CheckId)>,
     pub aliases: Aliases,
@@ -29,20 +30,20 @@ pub(crate) struct Aliases {
 }
 
 impl CheckTable {
-    pub fn by_id(&self) -> &BTreeMap<CheckId, Check> {
+    pub fn by_id(&self) -> &BTreeMap<CheckId, Box<Check>> {
         &self.by_id
     }
 
     pub fn get(&self, id: &CheckId) -> Option<&Check> {
-        self.by_id.get(id)
+        self.by_id.get(id).map(Box::as_ref)
     }
 
     pub fn get_mut(&mut self, id: &CheckId) -> Option<&mut Check> {
-        self.by_id.get_mut(id)
+        self.by_id.get_mut(id).map(Box::as_mut)
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Check> {
-        self.by_id.values_mut()
+        self.by_id.values_mut().map(Box::as_mut)
     }
 
     pub fn of_service(&self, service: &ServiceId) -> Vec<CheckId> {
@@ -63,7 +64,7 @@ impl CheckTable {
         }
         self.exposes.check_moved(&service);
         self.by_service.insert((service, id.clone()));
-        self.by_id.insert(id, check);
+        self.by_id.insert(id, check.into());
     }
 
     /// Removes a check; false if there is none.

@@ -313,8 +313,8 @@ fn state_line(state: &State, id: &CheckId) -> Option<Line> {
 }
 
 fn write_line(line: &Line, out: &mut Vec<u8>) {
-    let text = serde_json::to_vec(line).unwrap_or_default();
-    assert!(!text.is_empty(), "a line encodes: its types have no failing serialiser");
-    out.extend_from_slice(&text);
+    let written = serde_json::to_writer(&mut *out, line);
+    assert!(written.is_ok(), "a line encodes: its types have no failing serialiser");
+
     out.push(b'\n');
 }

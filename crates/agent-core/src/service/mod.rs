@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tribune_api::address::host_and_port;
 use tribune_api::agent::ServiceDefinition;
 use tribune_api::catalog::{NodeService, ServiceAddress};
-use tribune_api::json::recode;
 use tribune_api::proxy::ServiceConnect;
 use tribune_state::Tags;
 use tribune_state::catalog::{Address, ServiceRow};
@@ -120,11 +119,53 @@ impl Service {
 /// The prefix of the tags of addresses that servers add, such as virtual ones.
 const SERVER_ADDRESS_PREFIX: &str = "consul-";
 
-/// The catalog's form of a definition, with the defaults filled in. Most fields have the same name
-/// in both.
+/// The fields of a definition that the catalog has too.
+fn catalog_fields(definition: &ServiceDefinition) -> NodeService {
+    let ServiceDefinition {
+        kind,
+        id,
+        name,
+        tags,
+        address,
+        tagged_addresses,
+        meta,
+        port,
+        ports,
+        socket_path,
+        weights,
+        enable_tag_override,
+        locality,
+        proxy,
+        connect,
+        ai,
+        check: _,
+        checks: _,
+        token: _,
+    } = definition.clone();
+    NodeService {
+        kind,
+        id,
+        service: name,
+        tags,
+        address,
+        tagged_addresses,
+        meta,
+        port,
+        ports,
+        socket_path,
+        weights,
+        enable_tag_override,
+        locality,
+        ai,
+        proxy: proxy.unwrap_or_default(),
+        connect: connect.unwrap_or_default(),
+        ..NodeService::default()
+    }
+}
+
+/// The catalog's form of a definition, with the defaults filled in.
 fn to_catalog(definition: &ServiceDefinition) -> NodeService {
-    let mut sent: NodeService = recode(definition);
-    sent.service.clone_from(&definition.name);
+    let mut sent = catalog_fields(definition);
     let named = definition.ports.as_deref().unwrap_or_default();
     sent.port = named.iter().find(|port| port.default).map_or(definition.port, |port| port.port);
     // The service's own address also gets the tags `lan` and `wan` that clients use.

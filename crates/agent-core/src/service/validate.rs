@@ -4,7 +4,6 @@
 
 use tribune_api::agent::ServiceDefinition;
 use tribune_api::catalog::rules::{self, is_unspecified, weights_complaint};
-use tribune_api::json::recode;
 use tribune_api::{messages, metadata};
 
 use crate::error::RequestError;
@@ -27,11 +26,7 @@ pub(crate) fn service(definition: &ServiceDefinition) -> Result<(), RequestError
     if let Some(complaint) = definition.meta.as_ref().and_then(metadata::complaint) {
         return Err(RequestError::Invalid(messages::invalid_service_meta(&complaint)));
     }
-    // The remaining rules concern only these fields, and need a costly conversion.
-    if definition.kind.is_empty() && definition.ports.is_none() && definition.connect.is_none() {
-        return Ok(());
-    }
-    let mut mistakes = rules::mistakes(&recode(definition));
+    let mut mistakes = rules::mistakes(&super::catalog_fields(definition));
     wrong_sidecar(definition, &mut mistakes);
     if mistakes.is_empty() {
         return Ok(());
