@@ -41,7 +41,7 @@ pub async fn run(server: Server, configs: Configs, registry: Registry, long_work
     });
     tokio::join!(
         make_backups(&server, &configs, &registry, &long_work),
-        warn_if_late(&server),
+        warn_if_late(&server, &configs),
         warn_if_none(&server, &configs)
     );
 }
@@ -147,9 +147,16 @@ async fn attempt(
     }
 }
 
-async fn warn_if_late(server: &Server) {
+async fn warn_if_late(server: &Server, configs: &Configs) {
     let mut was_late = false;
     loop {
+        let config = configs.borrow().backup.clone();
+        if !has_destination(&config) && server.view().backup_schedule().is_none() {
+            // Backups are off, but another server may still begin a schedule.
+            let _ = timeout(WARNING_INTERVAL, config_changed(configs, &config)).await;
+            continue;
+        }
+
         let late = server.view().backup_schedule().filter(|schedule| schedule.is_late(wall_ms()));
         let late = late.filter(|_| server.status().is_leader);
         // A server that has just begun to lead gets a moment to make one.
