@@ -47,10 +47,10 @@ fn a_directory_of_every_format_opens_and_becomes_a_cluster() {
         });
         agent.process.wait_for_log("voters=\"node1, node2, node3\"").expect("all are voters");
         others.iter().for_each(|other| check(other, format));
-        // The session ends with its node, so only the keys are certain from here on.
+        // The session ends with its node, so it is not checked again.
         drop(agent);
         for other in &others {
-            assert_eq!(other.get("/v1/kv/golden/cas?raw").expect("a key"), "second");
+            check_keys_and_services(other, format);
         }
     }
 }
@@ -133,6 +133,11 @@ fn write_token_and_history(agent: &Agent, (prefix, secret): (&str, &str)) {
 
 /// Checks the data of a golden directory.
 fn check(agent: &Agent, format: &str) {
+    check_keys_and_services(agent, format);
+    assert!(agent.get("/v1/session/list").expect("a list").contains("golden-session"), "{format}");
+}
+
+fn check_keys_and_services(agent: &Agent, format: &str) {
     let mut client = agent.connect().expect("a connection");
     let mut read = |path| client.send("GET", path, b"").expect("an answer");
     let cas = read("/v1/kv/golden/cas?raw");
@@ -140,7 +145,6 @@ fn check(agent: &Agent, format: &str) {
     assert!(cas.index() > 1, "{format}");
     assert_eq!(read("/v1/kv/golden/deleted").status, 404, "{format}");
     for (path, expected) in [
-        ("/v1/session/list", "golden-session"),
         ("/v1/kv/golden/txn?raw", "x"),
         ("/v1/health/service/golden?passing", "\"Weights\":{\"Passing\":7,\"Warning\":2}"),
         ("/v1/health/checks/golden", "\"Name\":\"c\""),
