@@ -21,7 +21,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Parser, Subcommand};
 
-use self::cases::{CASES, NAMED_CASES};
+use self::cases::{CASES, NAMED_CASES, SINGLE_ROUND};
 use self::report::Report;
 
 #[derive(Parser)]
@@ -59,7 +59,7 @@ struct Options {
     /// Only cases whose name contains one of these; with --counts, only these paths
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Rounds; the cases alternate, and medians are printed
+    /// Rounds; the cases alternate, and medians are printed; "fleet" and "growth" run once
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds that a throughput case loads the server in each round
@@ -131,7 +131,7 @@ fn run(mut options: Options) -> Result<()> {
 
     let mut report = Report::default();
     for round in 0..options.rounds {
-        for case in &chosen {
+        for case in chosen.iter().filter(|case| round == 0 || !SINGLE_ROUND.contains(&case.name)) {
             eprintln!("round {} of {}: {}", round + 1, options.rounds, case.name);
             runtime.block_on((case.run)(&options, &mut report))?;
         }

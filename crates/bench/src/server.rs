@@ -1,5 +1,6 @@
 //! The measured servers as processes: agents, and this program in other roles.
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
@@ -120,6 +121,10 @@ impl Server {
         self.process.cpu()
     }
 
+    pub fn wake_ups(&self) -> Result<u32> {
+        wake_ups(&self.process.pid().to_string())
+    }
+
     /// The present memory of the server, in bytes.
     pub fn rss(&self) -> Result<f64> {
         Ok(f64::from(u32::try_from(self.process.memory_kib("VmRSS")?)?) * 1024.0)
@@ -130,4 +135,15 @@ impl Server {
 pub fn data_directory() -> Result<TempDir> {
     let own_program = std::env::current_exe()?;
     Ok(TempDir::new_in(own_program.parent().context("a program without a directory")?)?)
+}
+
+/// How often the living threads of a process have slept.
+pub fn wake_ups(pid: &str) -> Result<u32> {
+    let of_thread = |thread: fs::DirEntry| {
+        let status = fs::read_to_string(thread.path().join("status")).ok()?;
+        status
+            .lines()
+            .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:")?.trim().parse::<u32>().ok())
+    };
+    Ok(fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(of_thread).sum())
 }

@@ -41,6 +41,10 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 impl Process {
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Starts a command. Its output goes to the file `NAME.log` of a folder, or into memory.
     ///
     /// # Errors

@@ -85,3 +85,6 @@ cases! { NAMED_CASES:
     "balancer-changes" => balancer::faults::many_changes,
     "balancer-restart" => balancer::restart::under_load,
 }
+
+/// One round of these takes minutes.
+pub const SINGLE_ROUND: [&str; 2] = ["fleet", "growth"];

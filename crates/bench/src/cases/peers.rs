@@ -80,12 +80,17 @@ async fn write_to<C: Client>(
     tokio::time::sleep(SETTLE).await;
     let cpu = || servers.iter().map(Server::cpu).sum::<Result<Duration>>();
     let (before, mut ticks, writes) = (cpu()?, interval(QUIET_INTERVAL), options.size(600));
+    let wake_ups = || servers.iter().map(Server::wake_ups).sum::<Result<u32>>();
+    let woken_before = wake_ups()?;
     for request in (0..writes).map(put_request("a")) {
         ticks.tick().await;
         clients[0].call(request).await?;
     }
     let each = cpu()?.saturating_sub(before) / u32::try_from(writes)?;
     report.note(format!("{name}: {QUIET_CPU}"), "ms", millis(each));
+    let woken =
+        f64::from(wake_ups()?.saturating_sub(woken_before)) / f64::from(u32::try_from(writes)?);
+    report.note(format!("{name}: three servers, wake-ups per write"), "x", woken);
     let load = load::run_on(clients, Until::Elapsed(options.span()), put_request("b")).await?;
     report.note(format!("{name}: {CLUSTER_PUTS}"), "/s", load.rate);
     Ok(())

@@ -13,6 +13,8 @@ use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 use tribune_testkit::command;
 
+use crate::server::wake_ups;
+
 const CALLGRIND: &str = "valgrind --quiet --tool=callgrind --collect-systime=yes \
     --compress-strings=no --fair-sched=yes --callgrind-out-file=\"$0.out\"";
 
@@ -95,16 +97,6 @@ impl Meter {
         self.profile.iter().try_for_each(|path| fs::write(path, &text))?;
         read_profile(&text).context("callgrind's profile has no totals")
     }
-}
-
-fn wake_ups(pid: &str) -> Result<u32> {
-    let of_thread = |thread: fs::DirEntry| {
-        let status = fs::read_to_string(thread.path().join("status")).ok()?;
-        status
-            .lines()
-            .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:")?.trim().parse::<u32>().ok())
-    };
-    Ok(fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(of_thread).sum())
 }
 
 fn read_profile(text: &str) -> Option<Counts> {

@@ -49,8 +49,11 @@ fn with_profile(architecture: Architecture, folder: &Path) -> Result<PathBuf> {
     compile(architecture, folder, FULL, &[&format!("profile-use={}", profile.display())])
 }
 
-/// The tool that merges the counts. It must be that of the compiler's LLVM.
+/// The tool that merges the counts. It must have the version of the compiler's LLVM.
 pub fn merge_tool() -> Result<PathBuf> {
+    if let Some(path) = std::env::var_os("LLVM_PROFDATA") {
+        return Ok(path.into());
+    }
     let library = tool(&workspace::root(), "rustc", &["--print=target-libdir"])?;
     Ok(Path::new(library.trim()).with_file_name("bin").join("llvm-profdata"))
 }

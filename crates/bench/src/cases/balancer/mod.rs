@@ -23,6 +23,8 @@ const CLIENTS: usize = 64;
 const ANSWER_BYTES: usize = 1024;
 /// Opens the connections to the instance.
 const WARM_UP: usize = 2_000;
+/// The balancers take turns within a round, because the machine's speed changes in seconds.
+const TURNS: u32 = 3;
 const BALANCER_CORE: &str = "0";
 /// taskset leaves out the cores that a machine does not have.
 const OTHER_CORES: &str = "1-1023";
@@ -40,21 +42,22 @@ pub async fn tcp(options: &Options, report: &mut Report) -> Result<()> {
 pub async fn alone(options: &Options, report: &mut Report) -> Result<()> {
     let origin = Server::bare(ANSWER_BYTES)?;
     for protocol in ["http", "tcp"] {
-        let measured = through_tribune(protocol, origin.http, options).await?;
+        let (balancer, _agent) = tribune_with_agent(protocol, origin.http, options).await?;
+        let measured = load(&balancer, options).await?;
         note(&format!("{protocol}, Tribune alone"), &measured, report);
     }
     Ok(())
 }
 
-async fn through_tribune(
+async fn tribune_with_agent(
     protocol: &str,
     origin: SocketAddr,
     options: &Options,
-) -> Result<Measured> {
+) -> Result<(Server, Server)> {
     let agent = Server::agent(&options.program, Mode::Dev)?;
     register(agent.http, "web", origin).await?;
     let arguments = ["-service=web", &format!("-protocol={protocol}")];
-    load(&tribune(&options.program, agent.http, free_address(), &arguments)?, options).await
+    Ok((tribune(&options.program, agent.http, free_address(), &arguments)?, agent))
 }
 
 async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Result<()> {
@@ -63,13 +66,17 @@ async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Resu
     if protocol == "http" {
         others.push(("nginx", nginx(origin.http, folder.path())?));
     }
-    let through_tribune = through_tribune(protocol, origin.http, options).await?;
-    note(&format!("{protocol}, Tribune"), &through_tribune, report);
-    for (name, server) in others {
-        let other = load(&server, options).await?;
-        note(&format!("{protocol}, {name}"), &other, report);
-        let ratio = through_tribune.cpu_us_each / other.cpu_us_each;
-        report.note(format!("{protocol}, core time per request: ratio to {name}"), "x", ratio);
+    let (balancer, _agent) = tribune_with_agent(protocol, origin.http, options).await?;
+    let options = &Options { seconds: options.seconds / f64::from(TURNS), ..options.clone() };
+    for _ in 0..TURNS {
+        let through_tribune = load(&balancer, options).await?;
+        note(&format!("{protocol}, Tribune"), &through_tribune, report);
+        for (name, server) in &others {
+            let other = load(server, options).await?;
+            note(&format!("{protocol}, {name}"), &other, report);
+            let ratio = through_tribune.cpu_us_each / other.cpu_us_each;
+            report.note(format!("{protocol}, core time per request: ratio to {name}"), "x", ratio);
+        }
     }
     Ok(())
 }
