@@ -63,7 +63,7 @@ fn traffic_outlasts_a_rotation_the_agent_and_the_servers_but_not_a_deny() {
     await_output(at, "why connection", "web db", "the default policy denies");
     assert!(send(upstream, "", "GET", "/", "").is_err());
     cli(at, "intention create", "web db").unwrap();
-    await_text(upstream, "", "/", "db\n");
+    await_text(upstream, "", "/", "db\nGET ");
     let saved = path.join("saved").display().to_string();
     cli(at, "snapshot save", &saved).unwrap();
 
@@ -92,7 +92,7 @@ fn traffic_outlasts_a_rotation_the_agent_and_the_servers_but_not_a_deny() {
         .unwrap();
     assert!(held.send("GET", "/", b"").is_err());
     cli(of_server.http(), "snapshot restore", &saved).unwrap();
-    await_text(upstream, "", "/", "db\n");
+    await_text(upstream, "", "/", "db\nGET ");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_sidecar_that_was_deregistered_still_obeys_a_new_deny() {
     let upstream = register_web(agent.http, "db");
     let [_web, mut db] =
         ["web", "db"].map(|it| proxy(agent.http, "", &format!("-sidecar-for={it}")));
-    await_text(upstream, "", "/", "db\n");
+    await_text(upstream, "", "/", "db\nGET ");
     let mut held = Connection::open(upstream).unwrap();
     held.send("GET", "/", b"").unwrap();
     cli(agent.http, "services deregister", "-id=db").unwrap();

@@ -51,13 +51,13 @@ fn requests_follow_routers_splitters_and_resolvers() {
         routes { destination { retry_on = ["5xx"] } }"#,
     );
     await_text(upstream, "", "/admin/a?b", "admin\nGET /a?b ");
-    await_text(upstream, "", "/", "db-2\n");
+    await_text(upstream, "", "/", "db-2\nGET ");
     for answer in ["/", "/flaky", "/", "/flaky"].map(|path| get(upstream, path)) {
         assert!(answer.good().unwrap().starts_with("db-2\n") && answer.header("v") == Some("2"));
         assert!(answer.text().contains("/ns/default/dc/dc1/svc/web\r\n"), "{}", answer.text());
     }
     agent.put("/v1/agent/service/maintenance/db-2?enable=true", "").unwrap();
-    await_text(upstream, "", "/", "admin\n");
+    await_text(upstream, "", "/", "admin\nGET ");
     await_output(at, "why connection", "web db", "by failover");
     await_output(at, "intention suggest", "", " intention create web admin\n");
 }
@@ -112,7 +112,7 @@ fn an_exposed_path_and_a_check_need_no_certificate() {
     let check = json!({ "Name": "c", "ServiceID": "db", "HTTP": url, "Interval": "1s" });
     agent.put("/v1/agent/check/register", &check.to_string()).unwrap();
     await_text(agent.http, "", "/v1/health/state/passing", &format!(":{}/health", ports[1]));
-    await_text(local(ports[0]), "", "/open", "db\n");
+    await_text(local(ports[0]), "", "/open", "db\nGET ");
     assert_eq!(ports.map(|port| get(local(port), "/open/../other").status), [404, 404]);
 }
 
@@ -134,7 +134,7 @@ fn a_request_enters_and_leaves_through_gateways() {
     cli(at, "connect expose", &format!("{flags} -port={}", edge.port())).unwrap();
     await_text(edge, "", "/", "no instance of legacy");
     write_entry(at, "terminating-gateway", "exit", r#"services { name = "*" }"#);
-    await_text(edge, "", "/", "legacy\n");
+    await_text(edge, "", "/", "legacy\nGET ");
     assert!(get(edge, "/").text().contains("x-forwarded-for: 127.0.0.1"));
     await_text(at, "", "/v1/health/ingress/legacy?passing", "edge");
     assert!(dig(command.dns(), "legacy.ingress.consul A").unwrap().concat().contains("127.0.0.1"));
