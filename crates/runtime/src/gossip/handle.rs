@@ -7,6 +7,7 @@ use tribune_state::coordinate::Coordinate;
 
 use super::driver::Request;
 use super::known_agents::KnownServer;
+use crate::task::ask;
 
 /// A pool, as long as this agent is in it.
 #[derive(Clone, Debug)]
@@ -69,8 +70,6 @@ impl PoolHandle {
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,
     ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.requests.send(request(answer)).await.ok()?;
-        answered.await.ok()
+        ask(&self.requests, request).await
     }
 }

@@ -34,7 +34,7 @@ use self::follow::NodeWatches;
 use crate::clock::wall_ms;
 use crate::cluster::Cluster;
 use crate::disk::FileDisk;
-use crate::task::boxed;
+use crate::task::{ask, boxed};
 
 /// Runs probes. The crate `agent` implements it.
 pub trait Prober: Send + Sync + 'static {
@@ -174,10 +174,7 @@ impl Local {
         &self,
         message: impl FnOnce(oneshot::Sender<T>) -> Message,
     ) -> Result<T, RequestError> {
-        let (sender, answer) = oneshot::channel();
-        let sent = self.messages.send(message(sender)).await;
-        sent.map_err(|_| RequestError::Stopping)?;
-        answer.await.map_err(|_| RequestError::Stopping)
+        ask(&self.messages, message).await.ok_or(RequestError::Stopping)
     }
 
     /// The services by id.
