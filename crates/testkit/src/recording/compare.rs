@@ -1,6 +1,7 @@
 //! Compares one answer with the recorded one, and lists the differences line by line. It also
 //! stores the values of placeholders, by the rules of transcripts/README.md.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use serde_json::{Map, Value};
@@ -77,22 +78,49 @@ impl Comparison<'_> {
         fits
     }
 
-    /// Compares two lists as sets: each recorded element claims the first real one that fits.
-    /// Returns the recorded ones that found none, and the real ones that are left.
+    /// Compares two lists as sets: each recorded element claims a real one that fits. Returns the
+    /// recorded ones that found none, and the real ones that are left.
     fn claim<'v, T>(
         &mut self,
         recorded: &'v [T],
         real: &'v [T],
         compare: impl Fn(&mut Comparison<'_>, &T, &T),
     ) -> (Vec<&'v T>, Vec<&'v T>) {
-        let (mut missing, mut free) = (Vec::new(), Vec::from_iter(real));
+        let (mut missing, mut owners) = (Vec::new(), vec![None; real.len()]);
         for wanted in recorded {
-            match free.iter().position(|real| self.fits(|attempt| compare(attempt, wanted, real))) {
-                Some(claimed) => drop(free.remove(claimed)),
-                None => missing.push(wanted),
+            if !self.assign(wanted, real, &mut owners, &mut BTreeSet::new(), &compare) {
+                missing.push(wanted);
             }
         }
-        (missing, free)
+        let free = real.iter().zip(owners).filter(|(_, owner)| owner.is_none());
+        (missing, free.map(|(real, _)| real).collect())
+    }
+
+    /// Makes `wanted` the owner of a real element. If no free one fits, it takes one whose owner
+    /// can move: `<duration>` may have claimed the only `0s`.
+    fn assign<'v, T>(
+        &mut self,
+        wanted: &'v T,
+        real: &[T],
+        owners: &mut [Option<&'v T>],
+        visited: &mut BTreeSet<usize>,
+        compare: &impl Fn(&mut Comparison<'_>, &T, &T),
+    ) -> bool {
+        let mut candidates = Vec::from_iter(0..real.len());
+        candidates.sort_by_key(|at| owners[*at].is_some());
+        let found = candidates.into_iter().find(|&at| {
+            self.fits(|attempt| {
+                compare(attempt, wanted, &real[at]);
+                if let Some(owner) = owners[at]
+                    && attempt.differences.is_empty()
+                    && !(visited.insert(at)
+                        && attempt.assign(owner, real, owners, visited, compare))
+                {
+                    attempt.note("claimed by another element".to_owned());
+                }
+            })
+        });
+        found.inspect(|at| owners[*at] = Some(wanted)).is_some()
     }
 
     fn http(&mut self, recorded: &[String], real: &http::Answer) {

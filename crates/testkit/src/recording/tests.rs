@@ -259,6 +259,16 @@ fn cli(exit: i32, out: &str, err: &str) -> Answer {
 }
 
 #[test]
+fn a_placeholder_leaves_a_line_to_the_one_that_needs_it() {
+    let recorded = "! sorted\n> CLI a\n< exit 0\n< out: <n> <n>\n< out: 1 <n>\n< out: 1 1\n";
+    for real in ["1 1\n1 2\n2 2", "1 2\n1 1\n2 2", "1 1\n2 2\n1 2", "2 2\n1 2\n1 1"] {
+        assert_eq!(play(recorded, &[cli(0, real, "")])[0], [""; 0], "{real}");
+    }
+    let differences = &play(recorded, &[cli(0, "1 1\n2 2\n3 3", "")])[0];
+    assert_eq!(differences, &[r#"out: missing "1 1""#, r#"out: not recorded "3 3""#]);
+}
+
+#[test]
 fn a_command_lines_exit_code_and_lines_are_compared() {
     let recorded = "> CLI kv get a\n< exit 1\n< out: Key   Value\n< out: a     1\n\
                     < err: Usage: x\n< err: ...\n";
