@@ -314,9 +314,7 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
     };
     let (status, output) = past.unwrap_or_else(|| (first(), String::new()));
     let generation = state.checks.next_generation();
-    if state.checks.get(&id).is_some() {
-        state.remove_check(&id);
-    }
+    state.remove_check(&id);
     let row = CheckRow {
         node: state.settings.node.node.clone(),
         id: id.clone(),

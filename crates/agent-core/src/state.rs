@@ -99,7 +99,10 @@ impl State {
 
     /// Removes a check with its timers; false if there is none.
     pub fn remove_check(&mut self, id: &CheckId) -> bool {
-        self.schedule.forget_check(id);
-        self.checks.remove(id)
+        let existed = self.checks.remove(id);
+        if existed {
+            self.schedule.forget_check(id);
+        }
+        existed
     }
 }
