@@ -89,10 +89,14 @@ pub fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
     headers.get_all(TRANSFER_ENCODING).iter().any(|coding| !is_known(coding.as_bytes()))
 }
 
+/// The comma-separated items of a header.
+pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
+}
+
 /// True for HTTP/2 without TLS. Its later requests would not pass the balancer.
 fn is_http2(protocol: &HeaderValue) -> bool {
-    let names = protocol.as_bytes().split(|byte| *byte == b',');
-    names.map(<[u8]>::trim_ascii).any(|name| name.to_ascii_lowercase().starts_with(b"h2"))
+    list_items(protocol.as_bytes()).any(|name| name.to_ascii_lowercase().starts_with(b"h2"))
 }
 
 /// HTTP/2 may send each cookie in a header of its own.
@@ -119,8 +123,8 @@ pub fn prepare_answer(headers: &mut HeaderMap) {
     if let Some(first) = lengths.next()
         && (lengths.next().is_some() || first.as_bytes().contains(&b','))
     {
-        let length = first.as_bytes().split(|byte| *byte == b',').next().unwrap_or_default();
-        let length = HeaderValue::from_bytes(length.trim_ascii());
+        let length = list_items(first.as_bytes()).next().unwrap_or_default();
+        let length = HeaderValue::from_bytes(length);
         headers.remove(CONTENT_LENGTH);
         headers.extend(length.ok().map(|length| (CONTENT_LENGTH, length)));
     }

@@ -12,6 +12,7 @@ use hyper::{Method, Request, Response, StatusCode};
 
 use super::Http1Error;
 use super::framing::Framing;
+use crate::proxy::headers::list_items;
 
 /// In a head, and in trailers.
 pub const FIELDS_MAX: usize = 100;
@@ -102,9 +103,4 @@ pub fn header_map(mut map: HeaderMap, fields: &[Header<'_>], source: &Bytes) -> 
 fn items_of<'a>(fields: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
     let named = fields.iter().filter(|field| field.name.eq_ignore_ascii_case(name));
     named.flat_map(|field| list_items(field.value))
-}
-
-/// The comma-separated items of a header.
-pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
-    value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }

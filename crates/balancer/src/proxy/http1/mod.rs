@@ -53,7 +53,7 @@ pub enum Http1Error {
     Invalid(&'static str),
     #[error("it accepted CONNECT, but tunnels need the protocol \"tcp\"")]
     Tunnel,
-    #[error("the request body is incomplete or invalid")]
+    #[error("the client sent an incomplete or invalid body")]
     RequestBody,
 }
 
