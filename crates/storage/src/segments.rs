@@ -142,8 +142,7 @@ impl Segments {
             && self.active.end_offset >= self.active.capacity_bytes / 2;
         let number = self.active.number + 1;
         let salt = segment_file::salt_of(options.salt, number);
-        let segment = Segment::new(number, salt, self.next_size(options));
-        wanted.then_some(SegmentPlan { segment })
+        wanted.then(|| SegmentPlan { segment: Segment::new(number, salt, self.next_size(options)) })
     }
 
     /// Adopts a prefilled segment. If the log has already created that segment itself, removes the
