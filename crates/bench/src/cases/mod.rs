@@ -43,7 +43,7 @@ macro_rules! cases {
 }
 
 cases! { CASES:
-    "start" => run::start,
+    "startup" => run::start,
     "kv-put" => kv::put,
     "kv-get" => kv::get,
     "kv-list" => kv::list,

@@ -23,7 +23,7 @@ const TRAINING: [&[&str]; 2] = [
         "--seconds=3",
         "--only=kv-put,kv-get,kv-list,health,register,dns,acl,tls,watch,balancer-alone",
     ],
-    &["--smoke", "--only=start,memory,feed-readers,checks,backup,views,mixed"],
+    &["--smoke", "--only=startup,memory,feed-readers,checks,backup,views,mixed"],
 ];
 
 /// The programs in the order of the architectures. The link-time optimisation of one uses a single
