@@ -49,8 +49,8 @@ impl fmt::Display for Author {
     }
 }
 
-/// Keys that one author creates in the same millisecond share this.
-#[derive(Debug, PartialEq, Eq)]
+/// When a key was created, and by whom.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Creation {
     pub wall_ms: u64,
     pub by: Arc<Authorship>,
@@ -60,7 +60,7 @@ pub(crate) struct Creation {
 /// all slots are equal.
 #[derive(Clone, Default, derive_more::Debug)]
 #[debug("..")]
-pub(crate) struct CreationSlot(pub OnceLock<Arc<Creation>>);
+pub(crate) struct CreationSlot(pub OnceLock<Creation>);
 
 impl PartialEq for CreationSlot {
     fn eq(&self, _: &CreationSlot) -> bool {

@@ -58,7 +58,7 @@ impl<O: Order> RowSet<O> {
         self.0.get(&Lookup(key)).map(|it| &it.0)
     }
 
-    /// The first row from a key on. This is cheaper than an iterator.
+    /// The first row from a key on.
     pub fn first_from(&self, key: O::Key<'_>) -> Option<&Arc<O::Row>> {
         self.0.get_next(&Lookup(key)).map(|it| &it.0)
     }

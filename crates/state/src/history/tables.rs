@@ -37,7 +37,6 @@ pub(crate) struct HistoryTables {
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// Changes of one author share this.
     last_by: Option<Arc<Authorship>>,
-    last_creation: Option<Arc<Creation>>,
     /// The notes in all current rows after this index still count, which spares a scan its lookups.
     notes_dropped_through: Index,
 }
@@ -153,7 +152,7 @@ impl HistoryTables {
     /// Stores the changes of a key. `row` is its current one.
     fn store(&mut self, key: &[u8], row: Option<&Arc<KvRow>>, changes: Changes) {
         if let (Some(row), [change]) = (row, &*changes)
-            && self.note_creation(row, change)
+            && Self::note_creation(row, change)
         {
             return group_of(&mut self.groups, key).into_iter().for_each(|it| it.put_created(row));
         }
@@ -165,7 +164,7 @@ impl HistoryTables {
     }
 
     /// True if the row can stand for this change, because it was the key's first.
-    fn note_creation(&mut self, row: &KvRow, change: &Change) -> bool {
+    fn note_creation(row: &KvRow, change: &Change) -> bool {
         let Change { index, previous: Index(0), before: Before::Absent, is_quick: false, .. } =
             change
         else {
@@ -175,9 +174,7 @@ impl HistoryTables {
             return false;
         }
         let creation = Creation { wall_ms: change.wall_ms, by: change.by.clone() };
-        self.last_creation.take_if(|last| **last != creation);
-        let creation = self.last_creation.get_or_insert_with(|| creation.into());
-        row.creation.0.get_or_init(|| creation.clone()) == creation
+        *row.creation.0.get_or_init(|| creation.clone()) == creation
     }
 
     /// Gives a key a list of changes, if this row stands for its history.

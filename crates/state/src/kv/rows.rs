@@ -14,13 +14,12 @@ use crate::table::{Set, Table, compare_by_key};
 
 /// One key with its value.
 ///
-/// The offset of the value, the tenancy, the key and the value are one allocation, in this order.
-/// Tenancy and key are the row's key in the table, so that a lookup compares plain bytes.
+/// The offset of the key's end, the tenancy, the key, the flags, the lock and the value are one
+/// allocation, in this order. Tenancy and key are the row's key in the table, so that a lookup
+/// compares plain bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KvRow {
     bytes: Box<[u8]>,
-    /// None without flags and without a lock, as for most keys.
-    rare: Option<Box<RareFields>>,
     /// The index of its creation.
     pub create_index: Index,
     /// The index of its last change.
@@ -37,17 +36,8 @@ pub struct Lock {
     pub lock_index: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct RareFields {
-    flags: u64,
-    lock: Lock,
-}
-
-impl RareFields {
-    fn of(flags: u64, lock: Lock) -> Option<Box<RareFields>> {
-        (flags != 0 || lock != Lock::default()).then(|| Box::new(RareFields { flags, lock }))
-    }
-}
+/// The encoded flags and lock of most keys, which have neither.
+const NO_FLAGS_OR_LOCK: [u8; 3] = [0; 3];
 
 const OFFSET_BYTES: usize = size_of::<u32>();
 
@@ -57,12 +47,8 @@ const TENANCY_BYTES: usize = 4;
 impl KvRow {
     /// A row without lock and with both indexes at `index`.
     pub fn new(tenancy: Tenancy, key: &[u8], value: &[u8], flags: u64, index: Index) -> KvRow {
-        let offset = u32::try_from(OFFSET_BYTES + TENANCY_BYTES + key.len()).unwrap_or(u32::MAX);
-        assert!(offset < u32::MAX, "a key is bounded by the size of an entry");
-        let bytes = [&offset.to_ne_bytes(), &tenancy.0.to_be_bytes(), key, value].concat().into();
         KvRow {
-            bytes,
-            rare: RareFields::of(flags, Lock::default()),
+            bytes: pack(&tenancy.0.to_be_bytes(), key, (flags, Lock::default()), value),
             create_index: index,
             modify_index: index,
             creation: CreationSlot::default(),
@@ -82,20 +68,26 @@ impl KvRow {
 
     /// The value; empty is the same as none.
     pub fn value(&self) -> &[u8] {
-        self.bytes.get(self.value_offset()..).unwrap_or_default()
+        let (_, value) = self.after_key();
+        value
     }
 
     pub fn lock(&self) -> Lock {
-        self.rare.as_ref().map(|rare| rare.lock).unwrap_or_default()
+        let ((_, lock), _) = self.after_key();
+        lock
     }
 
     /// The user's number.
     pub fn flags(&self) -> u64 {
-        self.rare.as_ref().map_or(0, |rare| rare.flags)
+        let ((flags, _), _) = self.after_key();
+        flags
     }
 
     pub fn set_lock(&mut self, lock: Lock) {
-        self.rare = RareFields::of(self.flags(), lock);
+        if lock != self.lock() {
+            let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
+            self.bytes = pack(tenancy, self.key(), (self.flags(), lock), self.value());
+        }
     }
 
     /// The session that holds its lock.
@@ -106,9 +98,9 @@ impl KvRow {
     /// The row with an empty value.
     #[must_use]
     pub(crate) fn without_value(&self) -> KvRow {
+        let value_offset = self.bytes.len() - self.value().len();
         KvRow {
-            bytes: self.bytes.get(..self.value_offset()).unwrap_or_default().into(),
-            rare: self.rare.clone(),
+            bytes: self.bytes.get(..value_offset).unwrap_or_default().into(),
             create_index: self.create_index,
             modify_index: self.modify_index,
             creation: CreationSlot::default(),
@@ -117,13 +109,33 @@ impl KvRow {
 
     #[inline]
     fn full_key(&self) -> &[u8] {
-        self.bytes.get(OFFSET_BYTES..self.value_offset()).unwrap_or_default()
+        self.bytes.get(OFFSET_BYTES..self.key_end()).unwrap_or_default()
     }
 
     #[inline]
-    fn value_offset(&self) -> usize {
+    fn key_end(&self) -> usize {
         self.bytes.first_chunk().map_or(0, |offset| u32::from_ne_bytes(*offset) as usize)
     }
+
+    /// The flags and the lock, and the value.
+    #[inline]
+    #[expect(clippy::expect_used, reason = "only `pack` writes these bytes")]
+    fn after_key(&self) -> ((u64, Lock), &[u8]) {
+        let rest = self.bytes.get(self.key_end()..).unwrap_or_default();
+        match rest.strip_prefix(&NO_FLAGS_OR_LOCK) {
+            Some(value) => ((0, Lock::default()), value),
+            None => postcard::take_from_bytes(rest).expect("flags and a lock follow the key"),
+        }
+    }
+}
+
+/// The bytes of a [`KvRow`].
+#[expect(clippy::expect_used, reason = "the size of an entry limits a key; the buffer is ample")]
+fn pack(tenancy: &[u8], key: &[u8], flags_and_lock: (u64, Lock), value: &[u8]) -> Box<[u8]> {
+    let key_end = u32::try_from(OFFSET_BYTES + TENANCY_BYTES + key.len()).expect("a short key");
+    let mut buffer = [0; 64];
+    let encoded = postcard::to_slice(&flags_and_lock, &mut buffer).expect("two numbers and an id");
+    [&key_end.to_ne_bytes(), tenancy, key, encoded, value].concat().into()
 }
 
 /// A row in a snapshot: key and value are copied once, into the snapshot.
@@ -147,8 +159,9 @@ impl<'de> Deserialize<'de> for KvRow {
         type Parts<'a> = (&'a [u8], &'a [u8], u64, Option<Lock>, (Index, Index));
         let (key, value, flags, lock, (create_index, modify_index)) =
             Parts::deserialize(deserializer)?;
-        let row = KvRow::new(Tenancy::default(), key, value, 0, modify_index);
-        Ok(KvRow { rare: RareFields::of(flags, lock.unwrap_or_default()), create_index, ..row })
+        let mut row = KvRow::new(Tenancy::default(), key, value, flags, modify_index);
+        row.set_lock(lock.unwrap_or_default());
+        Ok(KvRow { create_index, ..row })
     }
 }
 
@@ -347,3 +360,37 @@ fn full_key(key: &[u8]) -> SmallVec<[u8; 128]> {
 
 /// The keys that an entry has changed, each before and after.
 pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn number() -> impl Strategy<Value = u64> {
+        prop_oneof![Just(0), Just(u64::MAX), 0..300_u64]
+    }
+
+    proptest! {
+        #[test]
+        fn a_row_returns_the_fields_that_it_was_given(
+            [key, value] in prop::array::uniform2(prop::collection::vec(0..2_u8, 0..5)),
+            (flags, lock_index) in (number(), number()),
+            session in prop::option::of(number()),
+        ) {
+            let session = session.map(|it| SessionId(uuid::Uuid::from_u64_pair(it, it)));
+            let lock = Lock { session, lock_index };
+            let unlocked = KvRow::new(Tenancy::default(), &key, &value, flags, Index(7));
+            let mut row = unlocked.clone();
+            row.set_lock(lock);
+            for (row, value) in [(&row, &value[..]), (&row.without_value(), &[])] {
+                assert_eq!((row.key(), row.value()), (&key[..], value));
+                assert_eq!((row.flags(), row.lock()), (flags, lock));
+            }
+            let encoded = postcard::to_allocvec(&row).unwrap();
+            assert_eq!(postcard::from_bytes::<KvRow>(&encoded).unwrap(), row);
+            row.set_lock(Lock::default());
+            assert_eq!(row, unlocked);
+        }
+    }
+}
