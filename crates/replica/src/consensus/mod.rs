@@ -10,6 +10,8 @@ pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod reads;
 pub(crate) mod tail;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 
@@ -342,13 +344,16 @@ impl Consensus {
     }
 
     /// Appends an entry to the log and returns its index and term; none if this server does not
-    /// lead.
+    /// lead. The next poll sends the new entries together. `RawNode::propose` would use up a
+    /// follower's [`MESSAGES_INFLIGHT_MAX`] with one entry each, and leave the rest waiting.
     pub fn propose(&mut self, data: Vec<u8>) -> Option<(u64, u64)> {
-        if !self.is_elected() {
+        let is_member = self.node.raft.prs().get(self.node.raft.id).is_some();
+        if !self.is_elected() || !is_member || self.is_handing_over() {
             return None;
         }
         let bytes = data.len();
-        self.node.propose(Vec::new(), data).ok()?;
+        let entry = Entry { data: data.into(), ..Entry::default() };
+        self.node.raft.append_entry(&mut [entry]).then_some(())?;
         self.unsynced.proposed_bytes += bytes;
         Some((self.last_index(), self.term()))
     }
@@ -403,6 +408,11 @@ impl Consensus {
     pub fn poll(&mut self, applied: u64) -> ConsensusOutput {
         let mut output = ConsensusOutput::default();
         self.node.advance_apply_to(applied);
+        let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
+        if self.is_elected() {
+            let messages = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
+            (0..messages).for_each(|_| self.node.raft.bcast_append());
+        }
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             for entry in ready.take_committed_entries() {
@@ -437,7 +447,6 @@ impl Consensus {
             self.pending_number = number;
             self.node.advance_append_async(ready);
         }
-        self.unsynced.proposed_bytes = 0;
         if self.in_flight.is_none() && !self.pending.is_empty() {
             self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
             let mut batch = std::mem::take(&mut self.pending);
