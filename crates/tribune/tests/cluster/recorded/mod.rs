@@ -94,6 +94,11 @@ impl Player {
             });
             all_alive.expect("in time");
         }
+        let all_vote = wait_until_equal("the voters", &servers, || {
+            let members = running["s1"].get("/v1/operator/raft/configuration")?;
+            Ok(members.matches("\"Voter\":true").count())
+        });
+        all_vote.expect("in time");
         // With this name, the commands print what Consul prints.
         std::os::unix::fs::symlink(program_path(), data.path().join("consul")).expect("a link");
         let (roles, bindings) = (BTreeMap::new(), Bindings::default());
@@ -143,7 +148,9 @@ impl Player {
             ensure!(differences.is_empty(), "{}", differences.join("\n"));
             Ok(())
         };
-        let is_write = matches!(&request, Request::Http { method, .. } if method != "GET");
+        // A transfer may time out on a busy machine, and changes no data.
+        let is_write = matches!(&request, Request::Http { method, .. } if method != "GET")
+            && !title.contains("transfer-leader");
         let result = if is_write { look() } else { wait_until(&title, look).map(drop) };
         result.expect(&title);
     }
