@@ -215,6 +215,9 @@ fn only_a_server_that_is_gone_can_be_forced_to_leave() {
 #[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_an_operator_removed_disturbs_nobody_and_needs_new_data() {
     let mut cluster = cluster(3);
+    // Real clusters have an id. Without one, a new leader of two servers waits for a third.
+    let id = SystemCommand::ClusterId(uuid::Uuid::from_u128(1));
+    command(&mut cluster, 1, Command::System(id)).expect("a leader");
     cluster.is_writing = true;
     // The leader itself.
     let removed = cluster.leader();
