@@ -49,7 +49,7 @@ impl fmt::Display for Author {
     }
 }
 
-/// When a key was created, and by whom.
+/// The time and author of a key's creation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Creation {
     pub wall_ms: u64,

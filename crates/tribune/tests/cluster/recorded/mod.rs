@@ -148,9 +148,7 @@ impl Player {
             ensure!(differences.is_empty(), "{}", differences.join("\n"));
             Ok(())
         };
-        // A transfer may time out on a busy machine, and changes no data.
-        let is_write = matches!(&request, Request::Http { method, .. } if method != "GET")
-            && !title.contains("transfer-leader");
+        let is_write = matches!(&request, Request::Http { method, .. } if method != "GET");
         let result = if is_write { look() } else { wait_until(&title, look).map(drop) };
         result.expect(&title);
     }
