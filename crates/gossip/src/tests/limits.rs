@@ -119,6 +119,7 @@ fn impossible_times_and_long_events_are_refused() {
 }
 
 #[test]
+#[ignore = "a load test: needs ten seconds in a debug build"]
 fn a_flood_of_nodes_stays_within_the_limits() {
     let mut world = quiet_world();
     let node = &mut world.nodes[0];

@@ -656,6 +656,7 @@ fn intents_before_a_node_is_known_count_later() {
 }
 
 #[test]
+#[ignore = "a load test: needs ten seconds in a debug build"]
 fn a_thousand_nodes_notice_a_failure() {
     let mut world = World::converged(0, 1000, config);
     world.run(seconds(3.0));

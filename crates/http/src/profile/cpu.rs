@@ -4,7 +4,7 @@
 //! Invariant: the handler of the signal neither allocates nor waits for a lock.
 #![expect(unsafe_code, reason = "signal handlers and interval timers have no safe interface")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, ptr};
@@ -14,20 +14,16 @@ use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction
 use tokio::time::{Instant, sleep_until};
 use tribune_runtime::task::spawn_blocking;
 
-use super::{Name, Profile};
+use super::stack::{self, DEPTH_MAX, Stack};
+use super::{Name, Profile, symbols};
 
 /// The processor time between two samples.
 const PERIOD_US: u32 = 10_000;
-/// The innermost calls of a sample.
-const DEPTH_MAX: usize = 64;
 /// How often the samples are counted, and how many can wait for that.
 const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 const WAITING_MAX: usize = 1024;
 /// The most different stacks, which need 16 MiB. Further ones count without a name.
 const STACKS_MAX: usize = 32_768;
-
-/// Addresses in the program, filled up with zeros.
-type Stack = [usize; DEPTH_MAX];
 
 /// The samples that are not counted yet; none while no profile is made.
 static SAMPLES: Mutex<Option<Vec<Stack>>> = Mutex::new(None);
@@ -53,28 +49,18 @@ pub async fn profile(duration: Duration) -> io::Result<Profile> {
 }
 
 fn with_names(counts: BTreeMap<Stack, u64>) -> Vec<(Vec<Name>, u64)> {
-    let mut known = BTreeMap::new();
-    let mut name_at = |address| known.entry(address).or_insert_with(|| name(address)).clone();
+    let mut addresses = BTreeSet::new();
+    addresses.extend(counts.keys().flatten().filter(|address| **address != 0));
+    let known = symbols::names(&addresses);
     let samples = counts.into_iter().map(|(stack, count)| {
-        let names = stack.into_iter().take_while(|address| *address != 0).map(&mut name_at);
+        let names = stack.iter().map_while(|address| known.get(address).cloned());
         let mut names: Vec<Name> = names.collect();
         // The handler, and the call of the system that returns from it.
         let handler = names.iter().rposition(|name| name.ends_with("cpu::take_sample"));
         names.drain(..handler.map_or(0, |at| names.len().min(at + 2)));
         (names, count * u64::from(PERIOD_US) * 1000)
     });
-    let samples = samples.collect();
-    backtrace::clear_symbol_cache();
-    samples
-}
-
-fn name(address: usize) -> Name {
-    let mut found = None;
-    // The last one is the function itself, after those that were inlined into it.
-    backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
-        found = symbol.name().map(|name| format!("{name:#}"));
-    });
-    found.unwrap_or_else(|| format!("{address:#x}")).into()
+    samples.collect()
 }
 
 /// The timer runs while this exists.
@@ -88,7 +74,7 @@ impl Sampling {
         }
         let sampling = Sampling;
         // The first walk of a stack may allocate.
-        backtrace::trace(|_| true);
+        stack::current();
         let handler = SigHandler::Handler(take_sample);
         let action = SigAction::new(handler, SaFlags::SA_RESTART, SigSet::empty());
         // SAFETY: the handler keeps the invariant of this file. It stays installed, since a late
@@ -118,13 +104,5 @@ extern "C" fn take_sample(_signal: libc::c_int) {
     // If another thread has the lock, or the code that was interrupted, this sample is lost.
     let Ok(mut samples) = SAMPLES.try_lock() else { return };
     let Some(samples) = samples.as_mut().filter(|all| all.len() < WAITING_MAX) else { return };
-    let mut stack = [0; DEPTH_MAX];
-    let mut free = stack.iter_mut();
-    // SAFETY: the lock admits one walk at a time.
-    unsafe {
-        backtrace::trace_unsynchronized(|frame| {
-            free.next().map(|slot| *slot = frame.ip().addr()).is_some()
-        });
-    }
-    samples.push(stack);
+    samples.push(stack::current());
 }

@@ -3,6 +3,8 @@
 //! Source: the specification `profile.proto` of the pprof project.
 
 pub mod cpu;
+mod stack;
+mod symbols;
 pub mod threads;
 
 use std::collections::BTreeMap;

@@ -23,11 +23,15 @@ static SMALL_WORLDS: LazyLock<Vec<(WorldName, [WorldResult; 6])>> = LazyLock::ne
 fn the_rules_hold_in_a_tiny_world_of_each_kind() {
     let scenario = Scenario { servers: Some(3), ..Scenario::default() };
     let scale = Scale { duration: Duration::from_secs(60), operations: 300, scenario };
-    for world in WORLDS {
-        let finished = run(world, 1, scale, None);
-        assert_eq!(finished.violation, None, "{world:?}");
-        assert!(finished.stats.acknowledged() > 0, "{world:?}");
-    }
+    std::thread::scope(|scope| {
+        for world in WORLDS {
+            scope.spawn(move || {
+                let finished = run(world, 1, scale, None);
+                assert_eq!(finished.violation, None, "{world:?}");
+                assert!(finished.stats.acknowledged() > 0, "{world:?}");
+            });
+        }
+    });
 }
 
 #[test]

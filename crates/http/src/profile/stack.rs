@@ -1,0 +1,66 @@
+//! The calls that the current thread is in, from the unwinder that the standard library links.
+//!
+//! Source: the Itanium C++ ABI, "Exception Handling", and the Linux Standard Base 5.0, "libgcc_s".
+#![expect(unsafe_code, reason = "the unwinder has no safe interface that avoids allocations")]
+
+use std::ffi::{c_int, c_void};
+use std::slice::IterMut;
+
+/// The most calls in a stack. The outermost ones are cut off.
+pub const DEPTH_MAX: usize = 64;
+
+/// An address within each function, the innermost first, padded with zeros.
+pub type Stack = [usize; DEPTH_MAX];
+
+/// Only the first call in a process may allocate, so a signal handler can make later ones.
+pub fn current() -> Stack {
+    let mut stack = [0; DEPTH_MAX];
+    let mut free = stack.iter_mut();
+    // SAFETY: `record_frame` gets the iterator that it expects, and only during this call.
+    unsafe { _Unwind_Backtrace(record_frame, (&raw mut free).cast()) };
+    stack
+}
+
+extern "C" fn record_frame(frame: *mut c_void, free: *mut c_void) -> c_int {
+    // SAFETY: `current` passes this type, and does not use it meanwhile.
+    let free = unsafe { &mut *free.cast::<IterMut<'_, usize>>() };
+    let Some(slot) = free.next() else { return END_OF_STACK };
+    let mut is_interrupted = 0;
+    // SAFETY: the unwinder has passed the frame.
+    let address = unsafe { _Unwind_GetIPInfo(frame, &raw mut is_interrupted) };
+    // A return address follows its call, so it may belong to the next function.
+    *slot = if is_interrupted == 0 { address.saturating_sub(1) } else { address };
+    CONTINUE
+}
+
+const CONTINUE: c_int = 0;
+const END_OF_STACK: c_int = 5;
+
+unsafe extern "C" {
+    fn _Unwind_Backtrace(
+        visit: extern "C" fn(*mut c_void, *mut c_void) -> c_int,
+        argument: *mut c_void,
+    ) -> c_int;
+    fn _Unwind_GetIPInfo(frame: *mut c_void, is_interrupted: *mut c_int) -> usize;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::profile::symbols;
+
+    #[inline(never)]
+    fn nested(depth: usize) -> Stack {
+        std::hint::black_box(if depth == 0 { current() } else { nested(depth - 1) })
+    }
+
+    #[test]
+    fn a_stack_has_the_innermost_calls() {
+        for (depth, expected) in [(2, 3), (100, DEPTH_MAX - 1)] {
+            let stack = nested(depth);
+            let names = symbols::names(&stack.into());
+            let calls = stack.iter().filter(|address| names[address].ends_with("tests::nested"));
+            assert_eq!(calls.count(), expected, "{names:?}");
+        }
+    }
+}
