@@ -97,6 +97,17 @@ impl WorldName {
 }
 
 impl Workload {
+    /// A few worlds, each a fraction of the size.
+    pub fn shortened(self) -> Workload {
+        let Scale { duration, operations, scenario } = self.scale();
+        Workload {
+            worlds: SHORT_WORLDS,
+            duration: duration * SHORT_WORLDS / SHORT_DIVISOR,
+            operations: operations * u64::from(SHORT_WORLDS) / u64::from(SHORT_DIVISOR),
+            scenario,
+        }
+    }
+
     /// The size of each world.
     pub fn scale(&self) -> Scale {
         let worlds = self.worlds.max(1);
@@ -107,3 +118,7 @@ impl Workload {
         }
     }
 }
+
+/// With these, a debug build simulates all kinds of world in about a minute.
+const SHORT_WORLDS: u32 = 4;
+const SHORT_DIVISOR: u32 = 5;

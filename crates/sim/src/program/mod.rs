@@ -32,6 +32,9 @@ pub struct Options {
     /// Acknowledged operations, in all; 2.5 million of servers and 1 million of agents
     #[arg(long)]
     ops: Option<u64>,
+    /// A few small worlds of each kind, without the seeds that once failed; suits a debug build
+    #[arg(long, conflicts_with_all = ["seeds", "hours", "ops"])]
+    short: bool,
     #[command(flatten)]
     scenario: Scenario,
     /// Real minutes after which no further world begins
@@ -68,7 +71,7 @@ impl Options {
 
     /// The number of worlds, hours and operations for one kind of world.
     fn workload(&self, world: WorldName) -> Result<Workload> {
-        let usual = world.workload();
+        let usual = if self.short { world.workload().shortened() } else { world.workload() };
         Ok(Workload {
             worlds: self.seeds.unwrap_or(usual.worlds),
             duration: match self.hours {

@@ -139,7 +139,8 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
 /// the worlds of this scale, which need not run again.
 fn stories(options: &Options, world: WorldName, scale: Scale) -> (Part, Vec<WorldResult>) {
     let (mut part, mut of_scale) = (Part::default(), Vec::new());
-    let mut stories = seeds::stories().into_iter().filter(|story| story.world == world);
+    let mut stories =
+        seeds::stories().into_iter().filter(|story| story.world == world && !options.short);
     let next = |finished: Option<(FailedSeed, WorldResult)>| {
         if let Some((story, finished)) = finished {
             if finished.violation.is_some() {
