@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Runs the parts of CI side by side, and sums them up. A failed part does not stop the others.
-# The caller sets `budget_s` and `limit_s`, for the whole run.
+# Runs the parts of a tier side by side, and sums them up. A failed part stops only those that need it.
+# The caller sets `budget_s` and `limit_s` for the whole run, declares its parts, and calls `run_parts`.
 
 : "${budget_s:?}" "${limit_s:?}"
 run_began=$(date +%s)
@@ -10,28 +10,95 @@ trap 'rm -r "$results"' EXIT
 trap 'kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null; tail -v "$results"/*.log; exit 130' \
     HUP INT TERM
 
+declared=()
+declare -A budgets commands needs afters chosen
+
+# Declares a part. It starts when those that it `--needs` have passed, and when those that it comes
+# `--after` have ended, if they run at all. Both must be declared before it.
+part() { # name, budget in minutes, [--needs 'names'], [--after 'names'], command...
+    local name=$1 other
+    [ ! -v "commands[$name]" ] || { echo "two parts are named $name"; exit 2; }
+    budgets[$name]=$(($2 * 60)) needs[$name]='' afters[$name]=''
+    shift 2
+    [ "$1" != --needs ] || { needs[$name]=$2; shift 2; }
+    [ "$1" != --after ] || { afters[$name]=$2; shift 2; }
+    for other in ${needs[$name]} ${afters[$name]}; do
+        [ -v "commands[$other]" ] || { echo "$name waits for $other, which is not declared before it"; exit 2; }
+    done
+    commands[$name]=${*@Q}
+    declared+=("$name")
+}
+
+# Runs the named parts and what they need, or all parts. `--list` prints their commands instead.
+run_parts() { # names...
+    local name
+    if [ "$*" = --list ]; then
+        for name in "${declared[@]}"; do
+            eval "echo \"\$name:\" ${commands[$name]}"
+        done
+        return
+    fi
+    [ $# -gt 0 ] || set -- "${declared[@]}"
+    for name; do
+        [[ " ${declared[*]} " = *" $name "* && $name != *" "* ]] ||
+            { echo "there is no part \"$name\"; the parts are: ${declared[*]}"; exit 2; }
+        choose "$name"
+    done
+    local tree_before
+    tree_before=$(git status --porcelain)
+    for name in "${declared[@]}"; do
+        [ ! -v "chosen[$name]" ] || { (run_part "$name"); touch "$results/$name.ended"; } &
+    done
+    wait
+    summary "$(comm -13 <(sort <<<"$tree_before") <(git status --porcelain | sort))"
+}
+
+choose() { # name
+    local other
+    chosen[$1]=1
+    for other in ${needs[$1]}; do
+        choose "$other"
+    done
+}
+
 # The remaining total time, at least zero. The current time is an argument for the tests.
 left() { # start, now, limit
     local left=$(($1 + $3 - $2))
     echo $((left > 0 ? left : 0))
 }
 
-# Runs a command, and prints its output in one piece when it ends. It is stopped ten minutes after
-# three times its budget.
-part() { # name, budget in minutes, command...
-    local name=$1 budget=$(($2 * 60)) file=$results/$1 started seconds code=124 took user=0 system=0
-    shift 2
-    [ ! -e "$file.log" ] || { echo "two parts are named $name"; exit 1; }
+# Prints why a part cannot start, if there is a reason.
+await_turn() { # name
+    local other
+    for other in ${needs[$1]} ${afters[$1]}; do
+        while [[ -v "chosen[$other]" && ! -e $results/$other.ended && -d $results ]]; do
+            [ "$(left "$run_began" "$(date +%s)" "$limit_s")" != 0 ] || break
+            sleep 0.5
+        done
+    done
+    for other in ${needs[$1]}; do
+        grep --quiet --no-messages ' 0$' "$results/$other.done" || { echo "it needs $other"; return; }
+    done
+    [ "$(left "$run_began" "$(date +%s)" "$limit_s")" != 0 ] || echo "the total limit is reached"
+}
+
+# Runs a part, and prints its output in one piece when it ends. It is stopped ten minutes after three
+# times its budget.
+run_part() { # name
+    local name=$1 budget=${budgets[$1]} file=$results/$1 obstacle started seconds code=124 took user=0 system=0
+    obstacle=$(await_turn "$name")
     started=$(date +%s)
     seconds=$(left "$run_began" "$started" "$limit_s")
     seconds=$((seconds < budget * 3 + 600 ? seconds : budget * 3 + 600))
-    echo "##### $name starts after $((started - run_began)) s (at most $seconds s): $*"
-    if [ "$seconds" -eq 0 ]; then
-        echo "##### $name: not started, the total limit is reached" >"$file.log"
+    if [ -n "$obstacle" ]; then
+        echo "##### $name: not started, $obstacle" >"$file.log"
     else
+        eval "set -- ${commands[$name]}"
+        echo "##### $name starts after $((started - run_began)) s (at most $seconds s): $*"
         (
             TIMEFORMAT='%0U %0S'
-            timeout --kill-after=10 "${seconds}s" "$@" >"$file.log" 2>&1 &
+            # For `timeout`, zero means no limit.
+            timeout --kill-after=10 "$((seconds > 0 ? seconds : 1))s" "$@" >"$file.log" 2>&1 &
             echo $! >"$file.pid"
             time wait $!
         ) 2>"$file.cpu"
@@ -46,30 +113,14 @@ part() { # name, budget in minutes, command...
     echo "$name $((started - run_began)) $took $budget $((user + system)) $code" >"$file.done"
 }
 
-# Runs a function with parts in the background. The run fails unless the function returns.
-lane() { # function
-    touch "$results/lane-$1.log"
-    { "$1"; rm "$results/lane-$1.log"; } &
-}
-
-# Waits until these parts have ended.
-await() { # names...
-    for name; do
-        until [ -e "$results/$name.done" ] || [ "$(left "$run_began" "$(date +%s)" "$limit_s")" = 0 ]; do
-            sleep 1
-        done
-    done
-}
-
 row() { # name, start, time, budget, CPU time, remark
     local remark=$6
     [ "$3" -gt "$4" ] && remark+=", over its budget"
-    printf '%-14s %5s s %5s s %5s s %5s s  %s\n' "${@:1:5}" "$remark"
+    printf '%-16s %5s s %5s s %5s s %5s s  %s\n' "${@:1:5}" "$remark"
 }
 
-# Waits for all parts, and prints their times and the result. A slow machine fails no part.
-summary() {
-    wait
+# Prints the times of all parts and the result. A slow machine fails no part.
+summary() { # the files that the parts have changed
     local failed=() all_cpu=0 name start took budget cpu code
     # A long log may be cut, so its end repeats the failures.
     awk '$6 != 0 { print $1 }' "$results"/*.done | while read -r name; do
@@ -80,16 +131,20 @@ summary() {
     echo
     grep -h '^warning: ' "$results"/*.log
     awk '/^test result: / { sum += $4 } END { print sum + 0, "runs of Rust tests passed" }' "$results"/*.log
-    printf '\n%-14s %7s %7s %7s %7s\n' part start time budget CPU
+    printf '\n%-16s %7s %7s %7s %7s\n' part start time budget CPU
     while read -r name start took budget cpu code; do
         row "$name" "$start" "$took" "$budget" "$cpu" "exit $code"
         all_cpu=$((all_cpu + cpu))
         [ "$code" -eq 0 ] || failed+=("$name ($code)")
     done < <(sort -n -k 2 "$results"/*.done)
-    for name in "$results"/*.log; do
-        [ -s "${name%.log}.done" ] || failed+=("$(basename "$name" .log) (no result)")
+    for name in "${!chosen[@]}"; do
+        [ -s "$results/$name.done" ] || failed+=("$name (no result)")
     done
     row all 0 $(($(date +%s) - run_began)) "$budget_s" "$all_cpu" "${#failed[@]} failed"
+    if [ -n "$1" ]; then
+        printf 'No check may write into the sources, but these files have changed:\n%s\n' "$1"
+        failed+=("changed files")
+    fi
     if [ ${#failed[@]} -gt 0 ]; then
         echo "CI FAILED: ${failed[*]}"
         return 1

@@ -19,12 +19,13 @@ mod supply;
 #[cfg(test)]
 mod tests;
 mod tidy;
+mod tiers;
 mod workspace;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Tasks of this workspace")]
@@ -53,6 +54,8 @@ enum Task {
         #[arg(long)]
         style_only: bool,
     },
+    /// Check that `.ci/run` or `.ci/full` runs each test and each check
+    Tiers,
     /// Check the licences and advisories of the dependencies
     Supply,
     /// Run the programs that were written for an earlier version
@@ -96,6 +99,7 @@ fn main() -> ExitCode {
                 steps::lint()
             }
         }
+        Task::Tiers => tiers::run(Xtask::command().get_subcommands().map(|task| task.get_name())),
         Task::Supply => supply::run(),
         Task::Frozen(options) => frozen::run(&options),
         Task::Compat(options) => compat::run(&options),

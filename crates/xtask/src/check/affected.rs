@@ -134,8 +134,8 @@ const READERS: &[(&str, &str, &str)] = &[
 const UI_FILES: [&str; 3] = ["ui/index.html", "ui/src/", "ui/vendor/"];
 
 /// Outside the packages, no crate is built from these.
-const NOT_RUST: [&str; 8] =
-    [".ci/", "deny.toml", "docs/", "examples/", "frozen/", "packaging/", "sdk/", "ui/"];
+const NOT_RUST: [&str; 9] =
+    [".ci/", ".github/", "deny.toml", "docs/", "examples/", "frozen/", "packaging/", "sdk/", "ui/"];
 
 #[cfg(test)]
 mod tests {

@@ -168,7 +168,8 @@ const PAGE_PROGRAMS: [&str; 4] = ["curl", "dig", "openssl", "python3"];
 
 /// Checks that need more than Rust, or an optimised build.
 const OTHER_CHECKS: &[(&str, &str)] = &[
-    (".ci/", ".ci/lint-scripts"),
+    (".ci/", ".ci/run scripts tiers"),
+    (".github/", ".ci/run scripts"),
     ("crates/replica/", "cargo xtask sim --tests"),
     ("crates/sim/", "cargo xtask sim --tests"),
     ("crates/tribune/tests/compat/", "cargo xtask compat"),

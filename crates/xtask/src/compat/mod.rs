@@ -32,7 +32,8 @@ pub struct Options {
     /// Add passing exchanges to the list of those that must pass
     #[arg(long)]
     update: bool,
-    /// Fail below 98 % of all or 90 % of a file; of `random`, 98.5 % of all or 96 % of a noun
+    /// Fail below 98 % of all or 90 % of a file; of `random`, 98.5 % of all or 96 % of a noun.
+    /// With `all`, it applies to `engine` and `random`
     #[arg(long)]
     floor: bool,
     /// Agents at a time
@@ -54,6 +55,7 @@ pub fn run(options: &Options) -> Result<()> {
     corpus::check_manifest()?;
     let mut transcripts = corpus::transcripts()?;
     let judged = corpus::judged(&transcripts, &options.capability)?;
+    let floors = if options.floor { floors(&transcripts, &options.capability)? } else { vec![] };
     transcripts.retain(|Transcript { name, .. }| {
         judged.contains_key(name)
             && (options.file.is_empty() || options.file.iter().any(|file| name.starts_with(file)))
@@ -86,11 +88,20 @@ pub fn run(options: &Options) -> Result<()> {
         println!("must pass but does not: {file} {}", corpus::ranges(numbers));
     }
     ensure!(broken.is_empty(), "an exchange that passed before does not pass");
-    match (options.floor, options.capability.as_str()) {
-        (false, _) => Ok(()),
-        (true, "random") => check_floor(&played, &RANDOM_FLOOR),
-        (true, _) => check_floor(&played, &CHOSEN_FLOOR),
-    }
+    floors.iter().try_for_each(|(exchanges, floor)| check_floor(&played, exchanges, floor))
+}
+
+/// The floors that apply to a capability, each with the exchanges that it counts.
+fn floors(transcripts: &[Transcript], capability: &str) -> Result<Vec<(Numbers, Floor)>> {
+    let floors = match capability {
+        corpus::ALL => vec![("engine", CHOSEN_FLOOR), ("random", RANDOM_FLOOR)],
+        "random" => vec![(capability, RANDOM_FLOOR)],
+        _ => vec![(capability, CHOSEN_FLOOR)],
+    };
+    floors
+        .into_iter()
+        .map(|(name, floor)| Ok((corpus::judged(transcripts, name)?, floor)))
+        .collect()
 }
 
 /// Prints the results of exchanges, and those of a second run without other load.
@@ -176,14 +187,16 @@ fn explain(file: &str, outcome: &Outcome, said: &[String], options: &Options) {
 
 /// Fails if too few of all exchanges pass, or too few of one group: a file, or the random files of
 /// one noun.
-fn check_floor(played: &Played, floor: &Floor) -> Result<()> {
+fn check_floor(played: &Played, counted: &Numbers, floor: &Floor) -> Result<()> {
     let mut groups = BTreeMap::<&str, (usize, usize)>::new();
     for (file, outcomes) in played {
-        let good = outcomes.iter().filter(|outcome| outcome.differences.is_empty()).count();
+        let Some(numbers) = counted.get(file) else { continue };
+        let outcomes = outcomes.iter().filter(|outcome| numbers.contains(&outcome.number));
+        let good = outcomes.filter(|outcome| outcome.differences.is_empty()).count();
         // `random/kv` of `random/kv7`, and any other file's own name.
         for group in [file.trim_end_matches(|c: char| c.is_ascii_digit()), ALL] {
             let (kept, of_group) = groups.entry(group).or_default();
-            (*kept, *of_group) = (*kept + good, *of_group + outcomes.len());
+            (*kept, *of_group) = (*kept + good, *of_group + numbers.len());
         }
     }
     let mut low = Vec::new();

@@ -49,7 +49,7 @@ pub fn run(options: &Options) -> Result<()> {
 
 fn build_go(folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    for module in ["sdk/go/api", "sdk/go/feed"] {
+    for module in GO_MODULES {
         let mut test = programs::go(&workspace::root().join(module));
         test.args(["test", "./..."]);
         workspace::step(&format!("test {module}"), &mut test).context("the examples need Go")?;
@@ -80,6 +80,8 @@ fn play(program: &Path, go_examples: &Path) -> Result<()> {
     findings.judge()
 }
 
+/// The modules that have tests.
+pub const GO_MODULES: [&str; 2] = ["sdk/go/api", "sdk/go/feed"];
 /// HTTP and DNS of the agent, and the ports of the examples.
 const PORTS: &[u16] = &[8500, 8600, 8080, 8081];
 /// Several times the usual duration.

@@ -60,10 +60,7 @@ pub fn run(options: &Options) -> Result<()> {
     if options.tests {
         let mut tests = cargo(&tree, "test");
         tests.envs(ALLOCATOR);
-        return workspace::step(
-            "tests",
-            tests.args(["--test=simulated", "--", "--ignored"]).args(&options.args),
-        );
+        return workspace::step("tests", tests.args(SLOW_TESTS).args(&options.args));
     }
     let simulator = build(&tree)?;
     let mut run = Command::new(&simulator);
@@ -123,6 +120,9 @@ fn cargo(tree: &Tree, verb: &str) -> Command {
     cargo.args([verb, "--quiet", "--profile=sim", "--package=tribune-sim"]);
     cargo
 }
+
+/// The arguments of `cargo test` for the tests that need an optimised build.
+pub const SLOW_TESTS: [&str; 3] = ["--test=simulated", "--", "--ignored"];
 
 /// Lets malloc keep what is freed, in huge pages. Leave `tcache_count` alone: `free` searches that
 /// cache for double frees, and a large one made some runs four times slower.

@@ -1,0 +1,18 @@
+name: Tools
+description: Provides the programs that the scripts in .ci expect, in a Debian container with Rust.
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-go@v5
+      with:
+        go-version: stable
+        cache: false
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 20
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
+    # The checkout belongs to the runner's user, and the container runs as root.
+    - run: git config --system --add safe.directory '*'
+      shell: bash
