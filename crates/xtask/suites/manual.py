@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from harness import Agent, Sandbox, tribune_binary
@@ -31,3 +32,14 @@ class Page:
         """Runs a block that creates one token, and returns its secret."""
         (secret,) = re.findall(r"SecretID:\s+(\S+)", self.run(name, agent.sandbox, agent.env))
         return secret
+
+
+OTHER_PROGRAMS = Page("other-programs.md")
+POLICIES = Page("access/policies.md")
+
+
+def program_token(program: str, agent: Agent) -> str:
+    """Returns the secret of a new token that has only the guide's policy for this program."""
+    anonymous = replace(agent.api, token="")
+    assert anonymous.status("/v1/kv/any") == 403, "the agent must deny by default"
+    return agent.api.create_token(rules=POLICIES.block(f"{program}.hcl"))["SecretID"]

@@ -1,139 +1,128 @@
-//! Tests the agent with programs that people use with Consul. Each comes from its package, is built
-//! if necessary, and runs against a new agent in separate namespaces. The run skips a program that
-//! is not available, with a message; in CI that is a failure. So is a program that does not work as
-//! documented.
+//! Runs the pytest suites in `suites/`, which test the agent with programs that people use with
+//! Consul. It has no tests and no list of its own: every directory there is a suite.
 
-mod acl;
-mod ansible;
-mod consul;
 mod golang;
-mod haproxy;
-mod java;
-mod known;
-mod page;
-mod patroni;
-mod python;
-mod rust;
-mod sample;
-mod scrape;
-mod scripts;
-mod spring;
-mod stage;
-mod template;
-mod third_party;
-mod traefik;
+mod install;
+mod suite;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 
 pub use self::golang::{
     ENVIRONMENT as GO_ENVIRONMENT, command as go, fetch as fetch_go, run as run_go,
 };
-use self::stage::{Absent, Stage, seconds};
-use self::third_party::ThirdParty;
-use crate::{isolate, workspace};
+use self::suite::Suite;
+use crate::{isolate, parallel, workspace};
 
 #[derive(Args)]
 pub struct Options {
-    /// Also test programs that take long to build
-    #[arg(long)]
-    all: bool,
-    /// Test only programs whose name contains this, also those that take long to build
-    #[arg(long)]
-    only: Option<String>,
+    /// Run only the suite with this name, or else those whose names contain it; can be repeated
+    #[arg(long, value_name = "NAME")]
+    only: Vec<String>,
     /// Test this program instead of building the workspace's
     #[arg(long)]
     program: Option<PathBuf>,
-    /// Only fetch and build the programs
+    /// Only install what the suites need
     #[arg(long)]
     prepare: bool,
-    /// List the programs and what their tests cover
+    /// List the suites and what their tests cover
     #[arg(long)]
     list: bool,
-    /// For the run's own process within the namespaces
-    #[arg(long, hide = true)]
-    inside: Option<String>,
+    /// Has no effect, since all suites run by default
+    #[arg(long = "all", hide = true)]
+    _all: bool,
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    if let Some(name) = &options.inside {
-        return inside(name, options.program.as_deref().context("no program")?);
-    }
-    let is_chosen = |program: &&ThirdParty| match &options.only {
-        Some(only) => program.name.contains(only.as_str()),
-        None => options.all || !program.is_heavy,
-    };
-    let chosen: Vec<&ThirdParty> = third_party::ALL.iter().filter(is_chosen).collect();
-    ensure!(!chosen.is_empty(), "no program is called so");
+    let suites = select(&Suite::all()?, &options.only)?;
     if options.list {
-        for program in chosen {
-            println!("{}: {}", program.name, program.what);
+        for suite in &suites {
+            println!("{}: {}", suite.name, suite.summaries()?.join("\n    "));
         }
         return Ok(());
     }
-    let tribune = workspace::program_or(options.program.as_deref())?;
-    if !isolate::is_possible() {
-        bail!("programs are tried in namespaces of their own, which this user may not make");
-    }
-    let (mut passed, mut failed, mut skipped) = (0, 0, 0);
-    let results = crate::parallel::map(&chosen, JOBS, |it| one(it, &tribune, options.prepare));
-    for (program, result) in chosen.iter().zip(results) {
-        let (count, word) = match result {
-            Ok(line) => (&mut passed, format!("passed: {line}")),
-            Err(error) if error.is::<Absent>() => (&mut skipped, format!("skipped: {error:#}")),
-            Err(error) => (&mut failed, format!("FAILED: {error:#}")),
-        };
-        *count += 1;
-        println!("{}: {word}", program.name);
-    }
-    println!("{passed} passed, {failed} failed, {skipped} skipped");
-    ensure!(failed == 0, "a program does not find what it is promised");
-    ensure!(skipped == 0 || std::env::var_os("CI").is_none(), "in CI, every program must run");
-    ensure!(passed > 0, "no program was tried");
+    let tribune = if options.prepare {
+        None
+    } else {
+        ensure!(isolate::is_possible(), "the suites need namespaces: run them as root");
+        Some(workspace::program_or(options.program.as_deref())?)
+    };
+    let results = parallel::map(&suites, JOBS, |suite| {
+        let result = prepare_and_test(suite, tribune.as_deref());
+        match &result {
+            Ok(summary) => println!("{}: {summary}", suite.name),
+            Err(error) => println!("{}: FAILED: {error:#}", suite.name),
+        }
+        result
+    });
+    let failed = suites.iter().zip(results).filter(|(_, result)| result.is_err());
+    let failed: Vec<&str> = failed.map(|(suite, _)| suite.name.as_str()).collect();
+    println!("{} passed, {} failed", suites.len() - failed.len(), failed.len());
+    ensure!(failed.is_empty(), "these suites failed: {}", failed.join(", "));
     Ok(())
 }
 
-/// Fetches, builds and tests one program.
-fn one(program: &ThirdParty, tribune: &Path, only_prepare: bool) -> Result<String> {
-    let folder = folder(program.name);
-    fs::create_dir_all(&folder)?;
-    let started = Instant::now();
-    // Two installations would compete for the cache of their packages.
+/// The suites that any of the patterns selects, or all if there is no pattern.
+fn select(suites: &[Suite], patterns: &[String]) -> Result<Vec<Suite>> {
+    let selects = |pattern: &str, name: &str| {
+        let is_exact = suites.iter().any(|suite| suite.name == pattern);
+        if is_exact { name == pattern } else { name.contains(pattern) }
+    };
+    for pattern in patterns {
+        let is_known = suites.iter().any(|suite| selects(pattern, &suite.name));
+        ensure!(is_known, "no suite matches {pattern:?}; `--list` shows their names");
+    }
+    let is_selected = |suite: &&Suite| {
+        patterns.is_empty() || patterns.iter().any(|pattern| selects(pattern, &suite.name))
+    };
+    Ok(suites.iter().filter(is_selected).cloned().collect())
+}
+
+/// Returns a summary in one line. Without a program to test, it only prepares the suite.
+fn prepare_and_test(suite: &Suite, tribune: Option<&Path>) -> Result<String> {
+    // Suites share installations, and installations share the caches of their packages.
     static PREPARING: Mutex<()> = Mutex::new(());
     let turn = PREPARING.lock();
-    (program.prepare)(&folder)?;
-    drop(turn);
-    let prepared = format!("prepared in {}", seconds(started.elapsed()));
-    if only_prepare {
-        return Ok(prepared);
-    }
     let started = Instant::now();
-    let mut inside = isolate::this_tool(TIME_MAX);
-    inside.args(["programs", "--inside", program.name, "--program"]).arg(tribune);
-    let said = workspace::output(&mut inside);
-    let said = said.with_context(|| format!("logs are in {}", folder.display()))?;
-    let line = said.lines().last().context("it said nothing")?;
-    Ok(format!("{line} ({prepared}, tried for {})", seconds(started.elapsed())))
+    let path = suite.prepare()?;
+    let prepared = format!("prepared in {:.1} s", started.elapsed().as_secs_f64());
+    drop(turn);
+    match tribune {
+        Some(tribune) => Ok(format!("{}, {prepared}", suite.test(tribune, path)?)),
+        None => Ok(prepared),
+    }
 }
 
-/// Tests one program within the namespaces, and prints one line.
-fn inside(name: &str, tribune: &Path) -> Result<()> {
-    let program = third_party::ALL.iter().find(|program| program.name == name);
-    let stage = Stage { folder: folder(name), tribune: tribune.to_owned() };
-    println!("{}", (program.context("no such program")?.attempt)(&stage)?);
-    Ok(())
-}
-
-fn folder(name: &str) -> PathBuf {
-    workspace::target().join("programs").join(name)
-}
-
-/// The tests mostly wait, so this many run at a time.
+/// The tests mostly wait, so this many suites run at a time.
 const JOBS: usize = 3;
-/// The longest takes three minutes on an idle machine.
-const TIME_MAX: Duration = Duration::from_secs(1200);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(patterns: &[&str]) -> Result<Vec<String>> {
+        let suites = ["consul", "go-kit", "py-consul"].map(|name| Suite { name: name.to_owned() });
+        let patterns: Vec<String> = patterns.iter().map(|&pattern| pattern.to_owned()).collect();
+        Ok(select(&suites, &patterns)?.into_iter().map(|suite| suite.name).collect())
+    }
+
+    #[test]
+    fn a_pattern_is_a_whole_name_or_else_a_part_of_names() {
+        assert_eq!(selected(&[]).unwrap(), ["consul", "go-kit", "py-consul"]);
+        assert_eq!(selected(&["consul"]).unwrap(), ["consul"]);
+        assert_eq!(selected(&["cons"]).unwrap(), ["consul", "py-consul"]);
+        assert_eq!(selected(&["py", "kit", "go-kit"]).unwrap(), ["go-kit", "py-consul"]);
+        assert!(selected(&["consul", "typo"]).is_err());
+    }
+
+    #[test]
+    fn every_suite_has_tests_and_says_what_they_cover() {
+        for suite in Suite::all().unwrap() {
+            assert!(!suite.summaries().unwrap().is_empty(), "{}", suite.name);
+        }
+    }
+}

@@ -9,6 +9,13 @@ from .api import Api
 from .process import Process, Sandbox, tribune_binary
 from .waiting import eventually
 
+MANAGEMENT_TOKEN = "11111111-2222-4333-8444-555555555555"
+ACL_CONFIG = f"""acl {{
+  enabled = true
+  default_policy = "deny"
+  tokens {{ initial_management = "{MANAGEMENT_TOKEN}", agent = "{MANAGEMENT_TOKEN}" }}
+}}"""
+
 
 class Agent:
     """A running agent. `env` points commands at it."""
@@ -48,6 +55,15 @@ class Agent:
 def dev_agent(sandbox: Sandbox, *flags: str, host: str = "127.0.0.1") -> Agent:
     """Starts a development agent, which serves xDS on port 8502."""
     return Agent(sandbox, "agent", Api(host), "-dev", "-node=dev", "-log-level=info", *flags)
+
+
+def acl_agent(sandbox: Sandbox, *flags: str, host: str = "127.0.0.1") -> Agent:
+    """Starts a development agent that denies by default. Its `api` has the management token.
+
+    Its name is `node1`, as in the policies of the user guide.
+    """
+    flags = ("-dev", "-node=node1", "-log-level=info", f"-hcl={ACL_CONFIG}", *flags)
+    return Agent(sandbox, "agent", Api(host, token=MANAGEMENT_TOKEN), *flags)
 
 
 @dataclass(frozen=True)

@@ -19,18 +19,25 @@ class Api:
     token: str = ""
 
     def request(self, method: str, path: str, body: Any = None) -> Any:
-        """Sends `body` as JSON to a path such as `/v1/agent/self`, and decodes the response."""
+        """Sends `body` to a path such as `/v1/agent/self`, and decodes the response.
+
+        Bytes are sent as they are, and any other value as JSON.
+        """
         response = fetch(
             self.port,
             path,
             host=self.host,
             method=method,
             headers={"X-Consul-Token": self.token} if self.token else {},
-            body=None if body is None else json.dumps(body).encode(),
+            body=body if body is None or isinstance(body, bytes) else json.dumps(body).encode(),
         )
         if response.status != 200:
             raise ApiError(f"{method} {path}: {response.status} {response.text}")
         return response.json() if response.body else None
+
+    def status(self, path: str) -> int:
+        """Returns the status of a GET request."""
+        return fetch(self.port, path, host=self.host, headers={"X-Consul-Token": self.token}).status
 
     def get(self, path: str) -> Any:
         return self.request("GET", path)

@@ -17,6 +17,11 @@ def tribune_binary() -> str:
     return os.path.abspath(os.environ["TRIBUNE"])
 
 
+def prepared(name: str) -> Path:
+    """Returns the path of a file that was built for the suite, as by its `prepare.sh`."""
+    return Path(os.environ["SUITE_PREPARED"], name)
+
+
 class Process:
     """A background program. It can be started again after it has stopped."""
 
@@ -53,6 +58,16 @@ class Process:
         eventually(lambda: not self.is_running() or condition(), what)
         assert self.is_running(), f"{self.name} has exited:\n{self.log_tail()}"
 
+    def wait_for(self, expected: object, observe: Callable[[], object], what: str) -> None:
+        """Waits until `observe` returns `expected`. A failure shows what it returned instead."""
+
+        def is_expected() -> bool:
+            observed = observe()
+            assert observed == expected, f"{observed!r} instead of {expected!r}"
+            return True
+
+        self.wait_until(is_expected, what)
+
     def stop(self, signal_number: int = signal.SIGTERM) -> int:
         """Signals the process and its children, and returns its exit status."""
         if self.is_running():
@@ -65,6 +80,11 @@ class Process:
 
     def log(self) -> str:
         return self.log_path.read_text(errors="replace")
+
+    def last_value(self, prefix: str) -> str | None:
+        """Returns the rest of the last line in the log that starts with `prefix`."""
+        lines = [line for line in self.log().splitlines() if line.startswith(prefix)]
+        return lines[-1].removeprefix(prefix).strip() if lines else None
 
     def log_tail(self, lines: int = 20) -> str:
         return "\n".join(self.log().splitlines()[-lines:])
@@ -97,7 +117,11 @@ class Sandbox(ExitStack):
         return process
 
     def run(
-        self, *command: str | Path, env: Mapping[str, str] | None = None, check: bool = True
+        self,
+        *command: str | Path,
+        env: Mapping[str, str] | None = None,
+        check: bool = True,
+        timeout: float = DEADLINE_SECONDS,
     ) -> subprocess.CompletedProcess[str]:
         """Runs a program to completion. With `check`, it must succeed."""
         result = subprocess.run(
@@ -107,7 +131,7 @@ class Sandbox(ExitStack):
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=DEADLINE_SECONDS,
+            timeout=timeout,
         )
         if check and result.returncode != 0:
             raise AssertionError(f"{command} failed:\n{result.stdout}{result.stderr}")
