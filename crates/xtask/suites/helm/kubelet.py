@@ -5,6 +5,7 @@ It never restarts an agent, so a crash fails the tests.
 """
 
 import base64
+import math
 import os
 import re
 import signal
@@ -24,6 +25,7 @@ from harness.kubernetes import Kubernetes, KubernetesError
 
 NODES = ("k1", "k2", "k3")
 POLL_SECONDS = 0.5
+PROBES = ("startupProbe", "livenessProbe", "readinessProbe")
 
 # Like the kubelet's, probes accept any certificate.
 _prober = build_opener(ProxyHandler({}), HTTPSHandler(context=ssl._create_unverified_context()))
@@ -122,16 +124,19 @@ class Pod(threading.Thread):
 
     def _supervise(self, process: Process) -> None:
         probe = self._container.get("readinessProbe", {})
-        patience_seconds = probe.get("periodSeconds", 1) * probe.get("failureThreshold", 1)
-        ready_until = 0.0
+        period_seconds = probe.get("periodSeconds", 1)
+        patience_seconds = period_seconds * probe.get("failureThreshold", 1)
+        passed_at = -math.inf
         while not self.is_deleted and not self.gone.wait(POLL_SECONDS):
             if not process.is_running() and self._spec["restartPolicy"] != "Always":
                 if self._spec["restartPolicy"] == "Never" or process.stop() == 0:
                     return
                 process.start()
-            if all(map(self._probe, ("startupProbe", "livenessProbe", "readinessProbe"))):
-                ready_until = time.monotonic() + patience_seconds
-            self._report("Running", is_ready=time.monotonic() < ready_until)
+            # Each probe costs a TLS handshake, so only a failing pod is probed in every round.
+            now = time.monotonic()
+            if now >= passed_at + period_seconds and all(map(self._probe, PROBES)):
+                passed_at = time.monotonic()
+            self._report("Running", is_ready=now < passed_at + patience_seconds)
         hooks = self._container.get("lifecycle")
         if not self.gone.wait(hooks["preStop"]["sleep"]["seconds"] if hooks else 0):
             process.stop()
