@@ -115,7 +115,7 @@ fn proper_place(path: &str) -> Option<&'static str> {
         (folder == "ui/tests", "ui/tests")
     } else if file.starts_with("test_") && file.ends_with(".py") {
         let suite = folder.strip_prefix("crates/xtask/suites/");
-        (suite.is_some_and(|suite| suite != "harness"), "a suite in crates/xtask/suites")
+        (suite.is_some(), "a suite in crates/xtask/suites")
     } else {
         return None;
     };

@@ -9,7 +9,10 @@ use crate::workspace;
 /// Fails unless each test passes with its guard, and fails without it.
 pub fn run() -> Result<()> {
     let copy = copy::with_edits("guards", GUARDS)?;
-    workspace::step("build", copy.cargo().args(["build", "--quiet", "--bin=tribune"]))?;
+    let mut build = copy.cargo();
+    // CI's wrapper refuses warnings, and the edits may cause some.
+    build.env_remove("RUSTC_WORKSPACE_WRAPPER");
+    workspace::step("build", build.args(["build", "--quiet", "--bin=tribune"]))?;
     let program = copy.target.join("debug/tribune");
     let mut is_proven = true;
     for Bug { name, .. } in entries(GUARDS) {
