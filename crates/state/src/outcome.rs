@@ -130,13 +130,13 @@ mod tests {
     use crate::catalog::{CheckRow, NodeRow, ServiceRow};
     use crate::codec::hex_lines;
     use crate::ids::{Index, Tenancy};
-    use crate::kv::KvRow;
+    use crate::kv::{KvRow, Lock};
     use crate::txn::{MissingKv, TxnResult};
 
     fn outcomes() -> Vec<Outcome> {
         let id = SessionId(uuid::Uuid::from_u128(7));
         let text = || "t".to_owned();
-        let row = KvRow::new(Tenancy::default(), b"k", b"v", 1, Index(2));
+        let row = KvRow::new(Tenancy::default(), b"k", b"v", 1, Lock::default(), Index(2));
         let missing = MissingKv { key: "k".into(), flags: 1, session: text(), index: Index(2) };
         let results = [
             TxnResult::Kv(row.into()),

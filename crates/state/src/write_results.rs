@@ -176,14 +176,15 @@ mod tests {
 
     use super::*;
     use crate::ids::{Index, Tenancy};
-    use crate::kv::KvRow;
+    use crate::kv::{KvRow, Lock};
     use crate::txn::{TxnOutcome, TxnResult};
 
     const UNKNOWN: Option<Outcome> = Some(Outcome::Refused(Refusal::ResultUnknown));
 
     /// An outcome of about this size; clones share it.
     fn outcome(mib: usize) -> Outcome {
-        let row = KvRow::new(Tenancy::default(), b"k", &vec![0; mib << 20], 0, Index(1));
+        let row =
+            KvRow::new(Tenancy::default(), b"k", &vec![0; mib << 20], 0, Lock::default(), Index(1));
         let results = vec![TxnResult::Kv(row.into())];
         Outcome::Txn(Box::new(TxnOutcome { results, ..TxnOutcome::default() }))
     }

@@ -131,10 +131,10 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
     require(&String::from_utf8_lossy(&key), "the name of the key")?;
     // A write with `cas=0` takes a key with the index 0 for an absent one.
     let index = Index(record.modify_index.max(1));
-    let mut row = KvRow::new(Tenancy::default(), &key, &value, record.flags, index);
-    row.create_index = Index(record.create_index);
     let session = Uuid::try_parse(&record.session).ok().map(SessionId);
-    row.set_lock(Lock { session, lock_index: record.lock_index });
+    let lock = Lock { session, lock_index: record.lock_index };
+    let mut row = KvRow::new(Tenancy::default(), &key, &value, record.flags, lock, index);
+    row.create_index = Index(record.create_index);
     Ok(Row::Key(Arc::new(row)))
 }
 

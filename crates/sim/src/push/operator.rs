@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::history::{HistoryCommand, Limits, Target};
-use tribune_state::kv::{KvCommand, KvRow};
+use tribune_state::kv::{KvCommand, KvRow, Lock};
 use tribune_state::push::{Edit, Plan, PushCommand};
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
@@ -151,8 +151,14 @@ fn any_push(
     for key in keys_of(target) {
         let index = model.state(model.newest()).get(&key).map_or(Index(0), |row| row.1);
         let set = kv_set(key, VALUES + rng.below(1 << 32));
-        let row =
-            Arc::new(KvRow::new(Tenancy::default(), &set.key.0, &set.value, set.flags, index));
+        let row = Arc::new(KvRow::new(
+            Tenancy::default(),
+            &set.key.0,
+            &set.value,
+            set.flags,
+            Lock::default(),
+            index,
+        ));
         let edit =
             Edit { row, is_delete: rng.chance(200), expected: rng.chance(200).then_some(index) };
         if rng.chance(600) {

@@ -10,7 +10,7 @@ use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
 use crate::catalog::{CatalogTables, ServiceRow};
 use crate::config_entry;
 use crate::ids::{Index, ServiceName};
-use crate::kv::{KvRow, Lock};
+use crate::kv::KvRow;
 use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
@@ -153,8 +153,7 @@ impl StagedRestore {
 
     fn load_key(&mut self, mut row: Arc<KvRow>) {
         if row.session().is_some_and(|id| self.tables.sessions.get(id).is_none()) {
-            let lock = Lock { session: None, ..row.lock() };
-            Arc::make_mut(&mut row).set_lock(lock);
+            row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
             self.tables.history.convert_to_list(&replaced);

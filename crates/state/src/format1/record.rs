@@ -64,9 +64,8 @@ struct Kv {
 impl From<Kv> for KvRow {
     fn from(old: Kv) -> KvRow {
         let Kv { key, value, lock_index, flags, session, create_index, modify_index } = old;
-        let key = key.as_bytes();
-        let mut row = KvRow::new(Tenancy::default(), key, &value, flags, modify_index);
-        row.set_lock(Lock { session, lock_index });
+        let (key, lock) = (key.as_bytes(), Lock { session, lock_index });
+        let mut row = KvRow::new(Tenancy::default(), key, &value, flags, lock, modify_index);
         row.create_index = create_index;
         row
     }

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use crate::history::{HistoryTables, Limits, Target};
     use crate::ids::{Key, Tenancy};
-    use crate::kv::{KeyChanges, KvTables, Tombstone};
+    use crate::kv::{KeyChanges, KvTables, Lock, Tombstone};
 
     /// Writes and deletes keys. The value 0 deletes.
     fn write(kv: &mut KvTables, index: Index, writes: &[(String, u8)]) -> KeyChanges {
@@ -166,7 +166,14 @@ mod tests {
                     None,
                 );
             }
-            let row = Arc::new(KvRow::new(Tenancy::default(), key.as_bytes(), &[*value], 0, index));
+            let row = Arc::new(KvRow::new(
+                Tenancy::default(),
+                key.as_bytes(),
+                &[*value],
+                0,
+                Lock::default(),
+                index,
+            ));
             (kv.put(row.clone()), Some(row))
         };
         writes.iter().map(apply).collect()

@@ -45,10 +45,17 @@ const OFFSET_BYTES: usize = size_of::<u32>();
 const TENANCY_BYTES: usize = 4;
 
 impl KvRow {
-    /// A row without lock and with both indexes at `index`.
-    pub fn new(tenancy: Tenancy, key: &[u8], value: &[u8], flags: u64, index: Index) -> KvRow {
+    /// A row with both indexes at `index`.
+    pub fn new(
+        tenancy: Tenancy,
+        key: &[u8],
+        value: &[u8],
+        flags: u64,
+        lock: Lock,
+        index: Index,
+    ) -> KvRow {
         KvRow {
-            bytes: pack(&tenancy.0.to_be_bytes(), key, (flags, Lock::default()), value),
+            bytes: pack(&tenancy.0.to_be_bytes(), key, (flags, lock), value),
             create_index: index,
             modify_index: index,
             creation: CreationSlot::default(),
@@ -83,10 +90,16 @@ impl KvRow {
         flags
     }
 
-    pub fn set_lock(&mut self, lock: Lock) {
-        if lock != self.lock() {
-            let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
-            self.bytes = pack(tenancy, self.key(), (self.flags(), lock), self.value());
+    /// The row after its session has released the lock.
+    #[must_use]
+    pub(crate) fn without_session(&self) -> KvRow {
+        let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
+        let lock = Lock { session: None, ..self.lock() };
+        KvRow {
+            bytes: pack(tenancy, self.key(), (self.flags(), lock), self.value()),
+            create_index: self.create_index,
+            modify_index: self.modify_index,
+            creation: self.creation.clone(),
         }
     }
 
@@ -159,8 +172,8 @@ impl<'de> Deserialize<'de> for KvRow {
         type Parts<'a> = (&'a [u8], &'a [u8], u64, Option<Lock>, (Index, Index));
         let (key, value, flags, lock, (create_index, modify_index)) =
             Parts::deserialize(deserializer)?;
-        let mut row = KvRow::new(Tenancy::default(), key, value, flags, modify_index);
-        row.set_lock(lock.unwrap_or_default());
+        let lock = lock.unwrap_or_default();
+        let row = KvRow::new(Tenancy::default(), key, value, flags, lock, modify_index);
         Ok(KvRow { create_index, ..row })
     }
 }
@@ -253,7 +266,7 @@ impl KvTables {
 
     /// The longest start that `name` shares with a key that does not begin with `start`.
     fn shared_outside(&self, start: &[u8], name: &[u8]) -> usize {
-        let start = KvRow::new(Tenancy::default(), start, &[], 0, Index(0));
+        let start = KvRow::new(Tenancy::default(), start, &[], 0, Lock::default(), Index(0));
         let start = start.full_key();
         let before = self.rows.range::<_, [u8]>((Unbounded, Excluded(start))).next_back();
         let end = end_of(start);
@@ -380,17 +393,15 @@ mod tests {
         ) {
             let session = session.map(|it| SessionId(uuid::Uuid::from_u64_pair(it, it)));
             let lock = Lock { session, lock_index };
-            let unlocked = KvRow::new(Tenancy::default(), &key, &value, flags, Index(7));
-            let mut row = unlocked.clone();
-            row.set_lock(lock);
+            let with = |lock| KvRow::new(Tenancy::default(), &key, &value, flags, lock, Index(7));
+            let row = with(lock);
             for (row, value) in [(&row, &value[..]), (&row.without_value(), &[])] {
                 assert_eq!((row.key(), row.value()), (&key[..], value));
                 assert_eq!((row.flags(), row.lock()), (flags, lock));
             }
             let encoded = postcard::to_allocvec(&row).unwrap();
             assert_eq!(postcard::from_bytes::<KvRow>(&encoded).unwrap(), row);
-            row.set_lock(Lock::default());
-            assert_eq!(row, unlocked);
+            assert_eq!(row.without_session(), with(Lock { session: None, lock_index }));
         }
     }
 }

@@ -176,14 +176,14 @@ fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     }
     let index = writer.index;
     let create_index = old.map_or(index, |old| old.create_index);
-    let mut row = KvRow::new(Tenancy::default(), set.key.as_bytes(), &set.value, set.flags, index);
+    let mut row =
+        KvRow::new(Tenancy::default(), set.key.as_bytes(), &set.value, set.flags, lock, index);
     row.create_index = create_index;
     writer.tables.kv.remove_tombstone(&set.key);
-    put(writer, &set.key, row, lock);
+    put(writer, &set.key, row);
 }
 
-fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow, lock: Lock) {
-    row.set_lock(lock);
+fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.modify_index = writer.index;
     row.creation.0.take();
     let row = Arc::new(row);
@@ -199,7 +199,7 @@ pub(crate) fn release_all(writer: &mut Writer<'_>, session: SessionId, delete: b
         if delete {
             self::delete(writer, key, None);
         } else if let Some(row) = writer.tables.kv.get(key).cloned() {
-            put(writer, key, KvRow::clone(&row), Lock { session: None, ..row.lock() });
+            put(writer, key, row.without_session());
         }
     }
     keys

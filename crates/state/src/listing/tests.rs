@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
-use crate::kv::KvRow;
+use crate::kv::{KvRow, Lock};
 use crate::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, Tenancy};
 
 const STATES: [(&str, Health); 3] =
@@ -69,7 +69,8 @@ proptest! {
         (offset, limit) in (0..4_usize, 0..6_usize),
     ) {
         let row = |(key, value): (&String, &String)| {
-            KvRow::new(Tenancy::default(), key.as_bytes(), value.as_bytes(), 0, Index(1)).into()
+            let (key, value) = (key.as_bytes(), value.as_bytes());
+            KvRow::new(Tenancy::default(), key, value, 0, Lock::default(), Index(1)).into()
         };
         let (rows, prefix): (Vec<_>, _) = (values.iter().map(row).collect(), Key::from("p/"));
         let mut folder: BTreeMap<String, usize> = BTreeMap::new();

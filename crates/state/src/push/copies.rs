@@ -10,7 +10,7 @@ use tribune_api::push::{KeysOrigin, PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
 use super::Edit;
 use crate::history::is_same;
-use crate::kv::{KvCommand, KvRow, KvSet};
+use crate::kv::{KvCommand, KvRow, KvSet, Lock};
 use crate::{Command, Index, Key, Tenancy, View};
 
 /// The keys below this prefix hold the id of the cluster that each copy comes from.
@@ -89,7 +89,14 @@ pub fn difference(held: &[Arc<KvRow>], source: &[Arc<KvRow>]) -> Vec<Edit> {
         (!is_locked && !is_same(old, new)).then(|| {
             let (value, flags) = new.map(|row| (row.value(), row.flags())).unwrap_or_default();
             Edit {
-                row: Arc::new(KvRow::new(Tenancy::default(), key, value, flags, Index(0))),
+                row: Arc::new(KvRow::new(
+                    Tenancy::default(),
+                    key,
+                    value,
+                    flags,
+                    Lock::default(),
+                    Index(0),
+                )),
                 is_delete: new.is_none(),
                 expected: Some(old.map_or(Index(0), |row| row.modify_index)),
             }
@@ -110,8 +117,16 @@ mod tests {
         cluster: &str,
         start_index: u64,
     ) -> Result<usize, LostKeys> {
-        let row =
-            |key| KvRow::new(Tenancy::default(), format!("a/{key}").as_bytes(), b"", 0, Index(1));
+        let row = |key| {
+            KvRow::new(
+                Tenancy::default(),
+                format!("a/{key}").as_bytes(),
+                b"",
+                0,
+                Lock::default(),
+                Index(1),
+            )
+        };
         let (rows, prefix) =
             (&Vec::from_iter(keys.split_whitespace().map(|key| row(key).into())), &"a/".into());
         let origin = &KeysOrigin { cluster: cluster.to_owned(), start_index };

@@ -6,13 +6,20 @@ use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
 use super::*;
 use crate::acl::Access;
-use crate::kv::KvRow;
+use crate::kv::{KvRow, Lock};
 use crate::tests::cluster::{Cluster, rights, text};
 use crate::{Command, Index, Outcome, Tenancy, query};
 
 /// An empty value deletes the key.
 fn edit(key: &str, value: &str) -> Edit {
-    let row = KvRow::new(Tenancy::default(), key.as_bytes(), value.as_bytes(), 0, Index(0));
+    let row = KvRow::new(
+        Tenancy::default(),
+        key.as_bytes(),
+        value.as_bytes(),
+        0,
+        Lock::default(),
+        Index(0),
+    );
     Edit { row: row.into(), is_delete: value.is_empty(), expected: None }
 }
 

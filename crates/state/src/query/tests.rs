@@ -10,7 +10,7 @@ use crate::codec::{
 use crate::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
 use crate::filter::{Filter, INSTANCE};
 use crate::ids::{Key, NodeName, ServiceName, SessionId, Tenancy};
-use crate::kv::{KvBody, KvQuery, KvRow};
+use crate::kv::{KvBody, KvQuery, KvRow, Lock};
 use crate::session::{SessionQuery, SessionRow};
 use crate::summary::{First, Summary};
 
@@ -69,7 +69,7 @@ fn queries(text: &str) -> Vec<Query> {
 }
 
 fn answers() -> Vec<Answer> {
-    let kv = KvRow::new(Tenancy::default(), b"k", b"v", 1, Index(2)).into();
+    let kv = KvRow::new(Tenancy::default(), b"k", b"v", 1, Lock::default(), Index(2)).into();
     let node = || std::sync::Arc::new(NodeRow { node: "n".into(), ..NodeRow::default() });
     let service = || std::sync::Arc::new(ServiceRow { id: "s".into(), ..ServiceRow::default() });
     let check = || std::sync::Arc::new(CheckRow { id: "c".into(), ..CheckRow::default() });

@@ -302,7 +302,7 @@ mod tests {
     use crate::tests::memory::{api, send};
 
     fn row(key: &[u8], value: &[u8]) -> KvRow {
-        KvRow::new(Tenancy::default(), key, value, 7, Index(3))
+        KvRow::new(Tenancy::default(), key, value, 7, Lock::default(), Index(3))
     }
 
     #[test]
@@ -341,8 +341,8 @@ mod tests {
 
     #[test]
     fn a_row_has_the_json_of_the_api_type() {
-        let mut locked = row("café".as_bytes(), b"1");
-        locked.set_lock(Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 });
+        let lock = Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 };
+        let locked = KvRow::new(Tenancy::default(), "café".as_bytes(), b"1", 7, lock, Index(3));
         for row in [row(b"a<\xff", b""), locked] {
             let pair = own::pair(&row);
             let printed = to_json(&RowJson(&row), Layout::Pretty);

@@ -13,7 +13,7 @@ use tribune_runtime::entropy::random_u64;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::history::Trial;
-use tribune_state::kv::KvRow;
+use tribune_state::kv::{KvRow, Lock};
 use tribune_state::push::{
     self, Edit, End, Follower, Plan, PushCommand, Rollout, STOPPED_BY_HAND, check_edits,
 };
@@ -127,7 +127,8 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
             return Err(too_large(format!("{key:?} has {have} bytes: the limit is {bytes_max}")));
         }
         let value = if delete { &[][..] } else { &value.0 };
-        let row = Arc::new(KvRow::new(Tenancy::default(), name, value, flags, Index(0)));
+        let row =
+            Arc::new(KvRow::new(Tenancy::default(), name, value, flags, Lock::default(), Index(0)));
         Ok(Edit { row, is_delete: delete, expected: index.map(Index) })
     };
     sent.into_iter().map(edit).collect()
