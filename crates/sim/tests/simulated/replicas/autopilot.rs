@@ -16,6 +16,9 @@ pub(super) fn cluster(servers: u64) -> Cluster {
     let mut cluster = Cluster::new(5, servers, true);
     cluster.is_writing = false;
     cluster.run(Duration::from_secs(20));
+    // Real clusters have an id. Without one, a new leader of two servers waits for a third.
+    let id = SystemCommand::ClusterId(uuid::Uuid::from_u128(1));
+    command(&mut cluster, 1, Command::System(id)).expect("a leader");
     cluster
 }
 

@@ -146,8 +146,8 @@ fn a_server_that_could_not_leave_before_its_next_start_stays() {
     let leader = cluster.leader();
     let left = 1 + leader % 3;
     let reason = stopped(&mut cluster, left);
-    assert_eq!(leave(&mut cluster, left, left, reason), Ok(Outcome::Flag(true)));
-    // The leader ends before it has removed the server.
+    assert_eq!(leave(&mut cluster, leader, left, reason), Ok(Outcome::Flag(true)));
+    // The leader ends as soon as it has answered, before its next tick removes the server.
     cluster.server(left).replica = None;
     cluster.server(leader).replica = None;
     cluster.run(Duration::from_secs(3));
@@ -215,9 +215,6 @@ fn only_a_server_that_is_gone_can_be_forced_to_leave() {
 #[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_an_operator_removed_disturbs_nobody_and_needs_new_data() {
     let mut cluster = cluster(3);
-    // Real clusters have an id. Without one, a new leader of two servers waits for a third.
-    let id = SystemCommand::ClusterId(uuid::Uuid::from_u128(1));
-    command(&mut cluster, 1, Command::System(id)).expect("a leader");
     cluster.is_writing = true;
     // The leader itself.
     let removed = cluster.leader();
