@@ -28,7 +28,7 @@ const PART_BYTES: usize = 256 << 10;
 const MEMORY_BYTES_MAX: usize = 2 << 20;
 /// How long one entry is repeated while the cluster has no leader or is overloaded.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long a new cluster may take to learn the versions of its servers.
+/// How long the level may take to rise after the last server is upgraded.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const EARLIER_VERSION: &str = "a server runs an older version, which cannot restore: upgrade it";

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_state::level::Level;
 use tribune_state::{NodeName, View};
 use uuid::Uuid;
 
@@ -99,6 +100,8 @@ struct MetServer {
     name: NodeName,
     /// Its cluster; nil if it has none.
     cluster: Uuid,
+    /// The highest level that it supports.
+    level: Level,
     at: Duration,
 }
 
@@ -129,7 +132,8 @@ impl Membership {
     /// Records a server that has introduced itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let (name, cluster) = (hello.server.name.folded(), hello.cluster_id);
-        self.met.insert(hello.server.raft_id, MetServer { name, cluster, at: now });
+        let level = hello.server.level;
+        self.met.insert(hello.server.raft_id, MetServer { name, cluster, level, at: now });
         if self.met.len() > MET_MAX {
             let first = self.met.iter().min_by_key(|(_, met)| met.at).map(|(id, _)| *id);
             first.and_then(|id| self.met.remove(&id));
@@ -140,6 +144,11 @@ impl Membership {
     pub fn has_met(&self, name: &NodeName) -> bool {
         let name = name.folded();
         self.met.values().any(|met| met.name == name)
+    }
+
+    /// The highest level that a server supports, by its last introduction.
+    pub fn level_of(&self, id: u64) -> Option<Level> {
+        self.met.get(&id).map(|met| met.level)
     }
 
     fn known_cluster(&self, id: u64) -> Option<Uuid> {

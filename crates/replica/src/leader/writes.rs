@@ -131,7 +131,7 @@ impl Writes {
         }
         if has_space.is_ok()
             && self.proposals.queue_is_empty()
-            && log_accepts(context.consensus, ENTRY_BYTES_MAX)
+            && log_accepts(context, ENTRY_BYTES_MAX)
         {
             return self.admit_and_append(context, write);
         }
@@ -148,7 +148,7 @@ impl Writes {
     pub fn propose_queued(&mut self, context: &mut WriteContext<'_>) {
         while let Some((bytes, command)) = self.proposals.peek()
             && self.disk_space.admits(command).is_ok()
-            && log_accepts(context.consensus, bytes)
+            && log_accepts(context, bytes)
             && let Some(write) = self.proposals.next()
         {
             let (requester, origin) = (write.requester, write.origin);
@@ -325,9 +325,11 @@ pub(crate) struct LoggedWrite {
 }
 
 /// True if the limit for entries that are not durable allows another of this size, and no other
-/// server takes over.
-fn log_accepts(consensus: &Consensus, bytes: usize) -> bool {
-    if consensus.is_handing_over() {
+/// server takes over. A new leader applies its own first entries before it admits a write: they may
+/// create the token that is the write's author.
+fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
+    let consensus = &context.consensus;
+    if consensus.is_handing_over() || context.apply.at() < context.leader_state.registered_through {
         return false;
     }
     let unsynced_bytes = consensus.unsynced_bytes();

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tribune_state::level::{LEVEL_ACL, LEVEL_GATES, LEVEL_MAX, LEVEL_OPERATOR, Level};
 use tribune_state::system::{
-    AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, SystemCommand,
+    AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, ServerRow,
+    SystemCommand,
 };
 use tribune_state::{Command, Index};
 
@@ -111,17 +112,29 @@ pub(super) fn replaced(replica: &ReplicaState, members: &Members, now: Duration)
     voter.or(members.learners.iter().find(is_gone)).copied()
 }
 
-/// The commands that raise the level, write the first settings, and forget old servers and tokens.
-pub(super) fn commands(replica: &mut ReplicaState, members: &Members) -> Vec<Command> {
-    let mut commands = Vec::new();
-    // A server that is about to become a member may support less.
-    if !replica.log.consensus.is_changing_members()
-        && let Some(common) = common_level(replica, members)
-        && common > level(replica)
-    {
+/// Raises the level to the highest that the members and the `added` servers support. Call it only
+/// while no change of the members is under way, and before the change that adds those servers. A
+/// new cluster then has its level before it has a second member, and before its first write.
+pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
+    let expected = replica.membership.hello().map_or(0, |hello| hello.bootstrap_expect);
+    let servers = members.voters.len() + members.learners.len() + added.len();
+    // A server that a new cluster still waits for may support less.
+    let is_complete = replica.role.is_leader || (!added.is_empty() && servers >= expected as usize);
+    let common = common_level(replica, members, added);
+    let Some(common) = common.filter(|common| is_complete && *common > level(replica)) else {
+        return;
+    };
+    // Only a leader that accepts writes needs to know it before the entry is applied.
+    if replica.role.is_leader {
         replica.leadership.tasks.state.level = common;
-        commands.push(SystemCommand::Level(common));
     }
+    let (leader, context) = replica.leader_context();
+    leader.propose_own(context, vec![Command::System(SystemCommand::Level(common))]);
+}
+
+/// The commands that write the first settings, and forget old servers and tokens.
+pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
+    let mut commands = Vec::new();
     let view = replica.log.view();
     if level(replica) >= LEVEL_OPERATOR && view.autopilot().is_none() {
         let settings = replica.config.autopilot.clone();
@@ -153,14 +166,16 @@ pub(super) fn commands(replica: &mut ReplicaState, members: &Members) -> Vec<Com
     commands
 }
 
-/// The highest level that every member supports; none if one of them is not known yet.
-fn common_level(replica: &ReplicaState, members: &Members) -> Option<Level> {
+/// The highest level that all these servers support; none if a member is not known yet.
+fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) -> Option<Level> {
     let own_row = replica.membership.hello().map(|hello| &hello.server);
     let ids = members.voters.iter().chain(&members.learners);
     let levels = ids.map(|id| {
-        let row = replica.log.view().server(*id);
-        row.or(own_row.filter(|server| server.raft_id == *id)).map(|row| row.level)
+        // After an upgrade, the state still has the old row of this server.
+        let row = own_row.filter(|server| server.raft_id == *id);
+        row.or(replica.log.view().server(*id)).map(|row| row.level)
     });
+    let levels = levels.chain(added.iter().map(|row| Some(row.level)));
     levels.min().flatten().map(|level| level.min(LEVEL_MAX))
 }
 

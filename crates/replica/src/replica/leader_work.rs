@@ -3,16 +3,14 @@
 
 use std::time::Duration;
 
-use tribune_state::Command::{Acl, Backup, History, Push};
-use tribune_state::backup::BackupCommand::{Cancel, Part};
+use tribune_state::level::{LEVEL_HISTORY, Level};
 use tribune_state::stamp::Origin;
 use tribune_state::{Outcome, command};
 
 use super::open_requests::client_effect;
 use super::state::ReplicaState;
-use super::{members, transfer};
+use super::{autopilot, members, transfer};
 use crate::effect::{Effect, RemoteQuery};
-use crate::forwarding::ClientAnswer;
 use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
@@ -35,21 +33,59 @@ pub(super) fn request(
         carry_out(replica, request, work, origin, effects);
         return;
     }
-    // A leader of an earlier version cannot read these, so it would not even refuse them.
-    if let LeaderWork::Write(command, _) = &work
-        && matches!(
-            command,
-            Backup(Part { offset: 0, .. } | Cancel { .. }) | Acl(_) | History(_) | Push(_)
-        )
-        && let Err(why) = command::may_write(replica.log.view().system().level, command)
-    {
-        return effects
-            .push(client_effect(ClientAnswer::Write(request, Ok(Outcome::Refused(why)))));
-    }
     let deadline = replica.clock.now() + replica.config.leader_wait;
     effects.extend(
         replica.requests.forwarding.add(request, work, origin, deadline).map(client_effect),
     );
+}
+
+/// Sends the writes and signals that are due to the leader, in a form that its version can read.
+/// That is decided only now, because a request may wait for a leader.
+pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
+    let now = replica.clock.now();
+    if !replica.requests.can_ask_leader(now, &replica.log) {
+        return;
+    }
+    for mut request in replica.requests.forwarding.take_unsent(now) {
+        let supported = leader_level(replica);
+        if let Some(result) = refusal(replica, supported, &request.work) {
+            let response =
+                LeaderResponse { process: request.process, number: request.number, result };
+            effects.extend(replica.requests.receive(now, replica.log.apply.at(), response));
+            continue;
+        }
+        if let LeaderWork::Write(_, options) = &mut request.work {
+            options.caller = replica.config.acl.for_peer(supported, &options.caller);
+            options.note.take_if(|_| supported < LEVEL_HISTORY);
+        }
+        let leader = replica.log.consensus.leader();
+        replica.outbox.send(leader, MessageBody::Request(Box::new(request)));
+    }
+}
+
+/// The highest level that the leader is known to support. The state alone does not tell: that of a
+/// new member is empty until it has copied the data.
+fn leader_level(replica: &ReplicaState) -> Level {
+    let introduced = replica.membership.level_of(replica.log.consensus.leader());
+    replica.log.view().system().level.max(introduced.unwrap_or_default())
+}
+
+/// The answer in place of a leader that cannot read a request, and so would not even refuse it.
+fn refusal(
+    replica: &ReplicaState,
+    supported: Level,
+    work: &LeaderWork,
+) -> Option<Result<LeaderAnswer, ClusterError>> {
+    match work {
+        LeaderWork::Write(command, _) => {
+            command::may_write(supported, command).err()?;
+            let why = command::may_write(replica.log.view().system().level, command).err()?;
+            Some(Ok(LeaderAnswer::Write { outcome: Outcome::Refused(why), at: 0 }))
+        }
+        LeaderWork::Signal(signal) => {
+            (supported < signal.level()).then_some(Err(ClusterError::UnknownRequest))
+        }
+    }
 }
 
 /// Carries out a request of a client of this server, which leads.
@@ -64,6 +100,10 @@ pub(super) fn carry_out(
         LeaderWork::Write(command, options) => {
             let requester = Some(Requester::Client(request));
             write(replica, PendingWrite { requester, command, options, origin, deadline: None });
+        }
+        LeaderWork::Signal(signal) if autopilot::level(replica) < signal.level() => {
+            origin.into_iter().for_each(|origin| replica.requests.forwarding.end(origin));
+            effects.push(Effect::Signalled { request, result: Err(ClusterError::UnknownRequest) });
         }
         LeaderWork::Signal(signal) => {
             let outcome = carry_out_signal(replica, &signal);
@@ -98,6 +138,10 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
             let requester = Some(Requester::Server(from));
             let deadline = Some(replica.clock.now() + Duration::from_millis(remaining_ms));
             write(replica, PendingWrite { requester, command, options, origin, deadline });
+        }
+        LeaderWork::Signal(signal) if autopilot::level(replica) < signal.level() => {
+            let result = Err(ClusterError::UnknownRequest);
+            respond(replica, from, LeaderResponse { process, number, result });
         }
         LeaderWork::Signal(signal) => {
             // Otherwise the other server sends it to the next leader.
@@ -199,8 +243,7 @@ pub(super) fn lose_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>)
     let deadline = replica.clock.now() + replica.config.leader_wait;
     for write in replica.leadership.tasks.writes.lose() {
         match write {
-            LostWrite::Repeatable(request, origin, command, mut options) => {
-                options.caller = replica.config.acl.for_peer(replica.log.view(), &options.caller);
+            LostWrite::Repeatable(request, origin, command, options) => {
                 let work = LeaderWork::Write(command, options);
                 let earlier =
                     replica.requests.forwarding.take_back(origin, request, work, deadline);

@@ -301,6 +301,7 @@ fn change_members(
             let gone = gone.or_else(|| autopilot::replaced(replica, members, now));
             changes.extend(gone.map(|id| (id, MemberChange::Remove)));
         }
+        autopilot::raise_level(replica, members, &added);
         // A new row replaces that of an earlier server, so it must not come before the change.
         if !changes.is_empty() && replica.log.consensus.propose_members(&changes) {
             rows.extend(added);
@@ -313,7 +314,7 @@ fn change_members(
         let ids = members.voters.iter().chain(&members.learners).copied();
         let running = ids.filter(|id| autopilot::runs(replica, *id, now)).collect();
         replica.leadership.tasks.state.running = running;
-        commands.extend(autopilot::commands(replica, members));
+        commands.extend(autopilot::commands(replica));
     }
     let (leader, context) = replica.leader_context();
     leader.propose_own(context, commands);
@@ -408,8 +409,7 @@ fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>
     replica.membership.registered_at = Some(now);
     let Some(registration) = &replica.config.own else { return };
     for command in registration::own_registration(replica.log.view(), registration) {
-        let caller = replica.config.acl.for_peer(replica.log.view(), &Caller::Server);
-        let work = LeaderWork::Write(command, Write { caller, ..Write::default() });
+        let work = LeaderWork::Write(command, Write { caller: Caller::Server, ..Write::default() });
         leader_work::request(replica, RequestId(0), work, None, effects);
     }
 }

@@ -163,10 +163,7 @@ fn process(
     let now = replica.clock.now();
     match input {
         Input::Message(message) => receive(replica, message, effects)?,
-        Input::Propose(Proposal { request, command, mut write, origin }) => {
-            if !replica.leads() {
-                write.caller = replica.config.acl.for_peer(replica.log.view(), &write.caller);
-            }
+        Input::Propose(Proposal { request, command, write, origin }) => {
             let work = LeaderWork::Write(command, write);
             leader_work::request(replica, request, work, origin, effects);
         }
@@ -319,7 +316,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
             apply_committed(replica, &output.committed, effects)?;
         }
         replica.requests.reads.answer_ready(replica.log.apply.at(), effects);
-        let has_changed = role::update_leadership(replica, effects);
+        let has_changed = role::update_leadership(replica, is_idle, effects);
         leader_work::answer_writes(replica, effects);
         if is_idle && !has_changed {
             break;
@@ -330,7 +327,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     let overdue = replica.requests.forwarding.overdue(now, replica.log.consensus.has_slow_disk());
     role::publish(replica, effects);
     effects.extend(overdue.into_iter().map(client_effect));
-    replica.requests.forward(now, &replica.log, &mut replica.outbox);
+    leader_work::forward(replica, effects);
     effects.extend(replica.outbox.take((replica.config.id, replica.requests.forwarding.process())));
     Ok(())
 }
@@ -379,6 +376,11 @@ fn apply_committed(
     }
     effects.push(Effect::Publish(StateUpdate { view: replica.log.view().clone(), events }));
     effects.append(&mut answers);
+    if replica.leads() {
+        // Writes may have waited for the first entries of this leader.
+        let (leader, context) = replica.leader_context();
+        leader.propose_queued(context);
+    }
     leader_work::answer_writes(replica, effects);
     let answered = replica.requests.forwarding.applied(replica.log.apply.at());
     effects.extend(answered.into_iter().map(client_effect));

@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use tribune_state::level::LEVEL_HISTORY;
-
 use super::early_requests::EarlyRequests;
 use super::log::ReplicatedLog;
 use super::outbox::Outbox;
@@ -14,7 +12,6 @@ use crate::consensus::reads::Reads;
 use crate::effect::Effect;
 use crate::forwarding::{ClientAnswer, Forwarding, READY_AFTER};
 use crate::message::{LeaderResponse, MessageBody};
-use crate::request_types::LeaderWork;
 
 pub(super) struct OpenRequests {
     /// Writes and signals.
@@ -28,21 +25,6 @@ impl OpenRequests {
     /// True if another server leads and is ready: it has committed an entry of its term.
     pub fn can_ask_leader(&self, now: Duration, log: &ReplicatedLog) -> bool {
         log.follows() && (log.applied_own_term() || self.forwarding.leader_age(now) >= READY_AFTER)
-    }
-
-    /// Sends the writes and signals that are due to the leader.
-    pub fn forward(&mut self, now: Duration, log: &ReplicatedLog, outbox: &mut Outbox) {
-        if self.can_ask_leader(now, log) {
-            for mut request in self.forwarding.take_unsent(now) {
-                // A leader of an earlier version cannot read a note. This is decided only now,
-                // because the level may rise while a write waits for a leader.
-                if let LeaderWork::Write(_, options) = &mut request.work {
-                    options.note.take_if(|_| log.view().system().level < LEVEL_HISTORY);
-                }
-
-                outbox.send(log.consensus.leader(), MessageBody::Request(Box::new(request)));
-            }
-        }
     }
 
     /// The answer for a client, if the state has the entry that the leader's answer needs.

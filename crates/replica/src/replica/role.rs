@@ -52,8 +52,13 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 }
 
 /// Starts or ends the leader's tasks; true if one of them happened. They start when the leader
-/// has applied an entry of its own term.
-pub(super) fn update_leadership(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> bool {
+/// has applied an entry of its own term. `is_idle` is true if consensus knows what is applied.
+/// Before that, it takes the members for changing, and the level could not rise.
+pub(super) fn update_leadership(
+    replica: &mut ReplicaState,
+    is_idle: bool,
+    effects: &mut Vec<Effect>,
+) -> bool {
     let is_elected = replica.log.consensus.is_elected();
     if replica.role.is_leader && (!is_elected || replica.log.consensus.term() != replica.role.term)
     {
@@ -64,6 +69,7 @@ pub(super) fn update_leadership(replica: &mut ReplicaState, effects: &mut Vec<Ef
     }
     let (view, members) = (replica.log.view(), replica.log.members());
     if is_elected
+        && is_idle
         && !replica.role.is_leader
         && replica.log.applied_own_term()
         && replica.membership.is_formed(view, members)

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 use tribune_state::acl::{Need, Resource, UsageReport};
 use tribune_state::connect::Calls;
 use tribune_state::coordinate::CoordinateRow;
+use tribune_state::level::{
+    LEVEL_ACL, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_MESH, LEVEL_RELAY, LEVEL_SAFETY, Level,
+};
 use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::system::ServerRow;
 use tribune_state::{Key, NodeName, SessionId};
@@ -56,6 +59,21 @@ pub enum Signal {
 }
 
 impl Signal {
+    /// The level that the cluster needs for it.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Signal::SessionRenew(_)
+            | Signal::Coordinate(_)
+            | Signal::Members { .. }
+            | Signal::TransferLeadership { .. } => LEVEL_FIRST,
+            Signal::ReportUsage(_) | Signal::Usage(_) => LEVEL_ACL,
+            Signal::Relay(_) | Signal::Election => LEVEL_RELAY,
+            Signal::Report(_) | Signal::Reports { .. } => LEVEL_HISTORY,
+            Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => LEVEL_SAFETY,
+            Signal::ReportTraffic(..) | Signal::Traffic => LEVEL_MESH,
+        }
+    }
+
     /// The right that it needs. That for a session depends on its node.
     pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Option<Need<'a>> {
         Some(match self {

@@ -111,7 +111,7 @@ impl ReadRequest {
         self.is_confirmed = true;
         ReadStep::Confirm(encode_query(
             &self.query,
-            &server.acl().for_peer(view, &self.read.caller),
+            &server.acl().for_peer(view.system().level, &self.read.caller),
         ))
     }
 

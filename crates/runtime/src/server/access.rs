@@ -37,7 +37,7 @@ pub(super) async fn rights(
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
 
-/// False if the cluster stays below a level. A new one reaches it once all servers have joined.
+/// False if the cluster stays below a level. It rises a moment after the last server is upgraded.
 pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
     let until = Instant::now() + LEVEL_WAIT_MAX;
     while server.view().system().level < level {
@@ -57,18 +57,6 @@ pub(super) async fn check_signal(
     signal: &Signal,
     caller: Caller,
 ) -> Result<bool, ClusterError> {
-    // A leader of an earlier version could not read these.
-    let level_min = match signal {
-        Signal::ReportUsage(_) | Signal::Usage(_) => Some(level::LEVEL_ACL),
-        Signal::Relay(_) | Signal::Election => Some(level::LEVEL_RELAY),
-        Signal::Report(_) | Signal::Reports { .. } => Some(level::LEVEL_HISTORY),
-        Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => Some(level::LEVEL_SAFETY),
-        Signal::ReportTraffic(..) | Signal::Traffic => Some(level::LEVEL_MESH),
-        _ => None,
-    };
-    if level_min.is_some_and(|min| server.shared.view().system().level < min) {
-        return Err(ClusterError::UnknownRequest);
-    }
     let rights = rights(server, caller, Consistency::Stale).await?;
     let mut node = Some(NodeName::default());
     if let (Signal::SessionRenew(id), Rights::Of(_)) = (signal, &rights) {

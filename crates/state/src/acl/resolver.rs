@@ -12,7 +12,7 @@ use super::{
     templates,
 };
 use crate::cache::Cache;
-use crate::level::LEVEL_ACL;
+use crate::level::{LEVEL_ACL, Level};
 use crate::{Index, View};
 
 /// The memory for the permissions of tokens, and again that for compiled rules.
@@ -105,14 +105,11 @@ impl Resolver {
         ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + rules.sum::<usize>()
     }
 
-    /// The caller for another server. One of an earlier version cannot read a token.
-    pub fn for_peer(&self, view: &View, caller: &Caller) -> Caller {
+    /// The caller for another server that supports `level`. One of an earlier version cannot read a
+    /// token.
+    pub fn for_peer(&self, level: Level, caller: &Caller) -> Caller {
         let is_closed = self.settings.is_enabled && self.settings.denies_by_default;
-        if is_closed || view.system().level >= LEVEL_ACL {
-            caller.clone()
-        } else {
-            Caller::Anonymous
-        }
+        if is_closed || level >= LEVEL_ACL { caller.clone() } else { Caller::Anonymous }
     }
 
     fn rules(&self, tables: &AclTables, caller: &Caller) -> Result<TokenRules, Denial> {

@@ -22,7 +22,7 @@ use crate::wire::mux::clean;
 use crate::{Api, Call, HttpError, Reply, access};
 
 const EARLIER_VERSION: &str = "a server runs an older version: upgrade all servers";
-/// How long a new cluster may take to learn the versions of its servers.
+/// How long the level may take to rise after the last server is upgraded.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 

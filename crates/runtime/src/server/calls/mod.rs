@@ -236,13 +236,14 @@ fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Opti
 }
 
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
+    // Read first: the state of a new cluster has no level until it has a leader.
+    let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     if server.view().system().level >= LEVEL_MESH {
         return mesh::ca::rotate(server)
             .await
             .map(|()| CallOutcome::Done)
             .or_else(|why| why.into_outcome());
     }
-    let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     let active = roots.iter().find(|root| root.active).ok_or(ClusterError::NoLeader)?;
     if roots.len() >= ROOTS_MAX {
         return Ok(CallOutcome::Failed(format!(

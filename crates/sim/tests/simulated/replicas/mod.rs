@@ -4,6 +4,7 @@
 mod autopilot;
 mod cluster;
 mod disks;
+mod level;
 mod operator;
 mod server;
 mod snapshot;

@@ -35,7 +35,7 @@ pub fn signal(
     result
 }
 
-fn ask(cluster: &mut Cluster, server: u64, input: impl FnOnce(RequestId) -> Input) -> Answer {
+pub fn ask(cluster: &mut Cluster, server: u64, input: impl FnOnce(RequestId) -> Input) -> Answer {
     let request = RequestId(OPERATOR.0 + cluster.counts.answers.len() as u64);
     cluster.server(server).inputs.push(input(request));
     let end = cluster.now + Duration::from_secs(30);

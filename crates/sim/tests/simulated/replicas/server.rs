@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tribune_replica::*;
+use tribune_state::acl::{AclSettings, Resolver};
 use tribune_state::level::{LEVEL_MAX, Level};
 use tribune_state::system::ServerRow;
 use tribune_storage::{Batch, HardState, LogEntry};
@@ -21,6 +22,8 @@ pub struct Server {
     pub node: u64,
     /// The highest level that its program knows.
     pub level: Level,
+    /// Its settings of access control.
+    pub acl: AclSettings,
     /// The newest snapshot, and the log after an older one.
     pub snapshot: Option<Snapshot>,
     pub log: Vec<LogEntry>,
@@ -47,6 +50,7 @@ impl Server {
             node,
             replica: None,
             level: LEVEL_MAX,
+            acl: AclSettings::default(),
             snapshot: None,
             started: Duration::ZERO,
             log: Vec::new(),
@@ -81,6 +85,7 @@ impl Server {
             snapshot_entries: u64::MAX,
             snapshot_bytes: u64::MAX,
             leader_wait: Duration::from_secs(7),
+            acl: Resolver::new(self.acl.clone()).into(),
             wall_ms: 1,
             seed,
             ..ReplicaConfig::default()

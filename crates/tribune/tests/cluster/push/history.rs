@@ -4,23 +4,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tribune_testkit::http::request;
-use tribune_testkit::wait_until_equal;
+use tribune_testkit::{AgentCommand, wait_until, wait_until_equal};
 
 use super::{Fleet, assert_has, await_states, column, get, push, replay, run, send};
-use crate::stop;
+use crate::{program_path, stop, temp_dir};
 
 #[test]
 fn history_at_diff_and_undo_agree_through_a_client_agent() {
     let mut fleet = Fleet::start(1, "");
     let http = fleet.add(&[fleet.node("a")]);
-    // A new cluster records reasons only once it has raised its level.
-    wait_until_equal("reasons are recorded", &true, || {
-        send(http, "PUT", "/v1/kv/probe", "1").expect("a put");
-        send(http, "DELETE", "/v1/kv/probe?reason=recorded", "").expect("a delete");
-        Ok(send(http, "GET", "/v1/kv/probe?history", "")
-            .is_ok_and(|it| format!("{it:?}").contains("recorded")))
-    })
-    .expect("in time");
     let first = push(http, "reason=begin", &[("one", "1")]).expect("a push");
     let second = push(http, "reason=more", &[("one", "2"), ("two", "2")]).expect("a push");
     send(http, "DELETE", "/v1/kv/app/one?reason=gone?token=misplaced", "").expect("a delete");
@@ -47,6 +39,33 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
     assert_eq!(get(http, "/v1/kv/app/?keys"), json!(["app/one"]));
     assert_eq!(get(http, "/v1/kv/app/one?raw"), 1);
     assert_has(&run(http, 0, &["kv history", "app/"]), &format!("undo to index {first}"));
+}
+
+#[test]
+fn the_first_writes_of_a_new_cluster_have_their_author_and_reason() {
+    let config = r#"acl { enabled = true tokens { initial_management = "root" } }"#;
+    for servers in [1, 3] {
+        let data = temp_dir();
+        let mut commands = AgentCommand::cluster(&program_path(), data.path(), servers);
+        commands.push(AgentCommand::client(program_path(), "a", &data.path().join("a"), &commands));
+        let spawn = |command: AgentCommand| command.config(config).spawn().expect("it starts");
+        let agents = Vec::from_iter(commands.into_iter().map(spawn));
+        std::thread::scope(|scope| {
+            for (number, http) in agents.iter().map(|agent| agent.http).enumerate() {
+                scope.spawn(move || {
+                    // Repeated until the agent listens. It then holds the write for a leader.
+                    let path = format!("/v1/kv/{number}?token=root");
+                    let write =
+                        || send(http, "PUT", &format!("{path}&reason=first"), "v").map(drop);
+                    wait_until("a write", write).expect("in time");
+                    let versions = get(http, &format!("{path}&history"));
+                    let token = get(http, "/v1/acl/token/self?token=root");
+                    assert_eq!(column(&versions, "Reason"), ["first"]);
+                    assert_eq!(column(&versions, "Author"), [token["AccessorID"].clone()]);
+                });
+            }
+        });
+    }
 }
 
 #[test]
