@@ -196,6 +196,12 @@ impl Role {
         self.disk >= DiskHealth::Stalled && !self.is_leader
     }
 
+    /// True if client agents must get the status now, instead of at their next question. A server
+    /// that has just caught up may only now know the leader's address.
+    pub fn is_news_for_agents(&self, before: &Role) -> bool {
+        self.leader != before.leader || self.caught_up != before.caught_up
+    }
+
     /// True if a leader has a newer state than this one of this server. Even a stale read must show
     /// what its client has written here.
     pub(crate) fn leader_has_newer(&self, view: &View) -> bool {

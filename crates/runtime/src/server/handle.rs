@@ -113,7 +113,7 @@ impl Server {
 
     /// The most connections of client agents with one address.
     pub(super) fn agents_per_address_max(&self) -> usize {
-        match self.shared.agents_per_address_max.load(Ordering::Relaxed) {
+        match self.shared.agents.per_address_max.load(Ordering::Relaxed) {
             0 => usize::MAX,
             max => max,
         }
@@ -489,6 +489,6 @@ impl Upkeep for Server {
         let requests = requests.is_enabled().then(|| Arc::new(Mutex::new(requests)));
         self.shared.limits.store(requests);
         let agents = limits.agents_per_address_max;
-        self.shared.agents_per_address_max.store(agents, Ordering::Relaxed);
+        self.shared.agents.per_address_max.store(agents, Ordering::Relaxed);
     }
 }

@@ -42,8 +42,16 @@ pub(crate) struct Shared {
     pub ending: CancellationToken,
     /// None if there are none, so that requests take no lock.
     pub limits: ArcSwapOption<Mutex<RequestLimits>>,
+    pub agents: SharedWithAgents,
+}
+
+/// The part that concerns the connections of client agents.
+#[derive(Default)]
+pub(crate) struct SharedWithAgents {
+    /// Changes when they must get the status. The role changes too often to wake them all.
+    pub news: watch::Sender<()>,
     /// See [`crate::cluster::ClusterLimits::agents_per_address_max`].
-    pub agents_per_address_max: AtomicUsize,
+    pub per_address_max: AtomicUsize,
 }
 
 impl Shared {
@@ -63,7 +71,7 @@ impl Shared {
             feeds: Feeds::default(),
             ending: CancellationToken::new(),
             limits: ArcSwapOption::empty(),
-            agents_per_address_max: AtomicUsize::new(0),
+            agents: SharedWithAgents::default(),
         }
     }
 
@@ -91,6 +99,9 @@ impl Shared {
             std::mem::swap(current, &mut before);
             self.role.receiver_count() > 0
         });
+        if role.is_news_for_agents(&before) {
+            self.agents.news.send_replace(());
+        }
         before
     }
 }

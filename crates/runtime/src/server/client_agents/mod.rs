@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{BufReader, ReadHalf, WriteHalf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
@@ -75,6 +75,8 @@ struct Agent {
     exports: AgentExports,
     /// False for an agent of a version without access control.
     knows_tokens: AtomicBool,
+    /// Notified when it asks for the status.
+    asked_status: Notify,
     /// When a message last carried the status, in seconds since the server started.
     reported_s: AtomicU64,
     frames: Frames<WriteHalf<Stream>>,
@@ -135,6 +137,7 @@ pub(super) async fn serve_agent(
         streams: Arc::new(Semaphore::new(streams::AGENT_STREAMS_BYTES_MAX)),
         long_answer: Semaphore::new(1),
         knows_tokens: AtomicBool::new(false),
+        asked_status: Notify::new(),
         reported_s: AtomicU64::new(0),
         exports: AgentExports::default(),
         frames,
@@ -146,7 +149,19 @@ pub(super) async fn serve_agent(
     tokio::select! {
         received = connection.receive(reader) => received,
         sent = agent.frames.write(outgoing) => sent,
+        () = report_news(agent.clone()) => Ok(()),
         () = stopping.cancelled() => Ok(()),
+    }
+}
+
+/// Sends the status whenever the leader changes, so that an idle agent names no dead one. It begins
+/// after the agent's first question: a connection for a single call expects only its answer.
+async fn report_news(agent: Arc<Agent>) {
+    let mut news = agent.server.shared.agents.news.subscribe();
+    agent.asked_status.notified().await;
+    let answering = Answering { agent, number: agent_message::UNSOLICITED };
+    while news.changed().await.is_ok() {
+        answering.reply_status().await;
     }
 }
 
@@ -176,7 +191,10 @@ impl AgentConnection {
                 self.running.remove(&number).into_iter().for_each(|task| task.abort());
                 return;
             }
-            Ok(AgentWork::Status) => return answering.reply_status().await,
+            Ok(AgentWork::Status) => {
+                self.agent.asked_status.notify_one();
+                return answering.reply_status().await;
+            }
             Ok(AgentWork::WhyNoLeader) => {
                 let cause = answering.agent.server.why_no_leader().await;
                 return answering.reply(&Reply::NoLeader(cause)).await;
@@ -366,8 +384,10 @@ impl Answering {
     }
 
     fn status_frame(&self) -> Vec<u8> {
+        // The head must not name a newer leader than the status: the agent would not ask again.
+        let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
-        self.frame(Content::Reply, &agent_message::encode(&reply))
+        frame::of_parts(&head, &agent_message::encode(&reply))
     }
 
     async fn reply_status(&self) {
@@ -411,15 +431,18 @@ impl Answering {
     }
 
     fn frame(&self, content: Content, bytes: &[u8]) -> Vec<u8> {
+        frame::of_parts(&self.head(content), bytes)
+    }
+
+    fn head(&self, content: Content) -> Vec<u8> {
         let server = &self.agent.server;
-        let head = AnswerHead {
+        agent_message::encode(&AnswerHead {
             number: self.number,
             content,
             at: server.shared.view().at().0,
             leader: server.shared.role().leader,
             last_contact_ms: server.contact().last_contact_ms,
-        };
-        frame::of_parts(&agent_message::encode(&head), bytes)
+        })
     }
 }
 

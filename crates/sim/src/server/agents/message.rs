@@ -67,7 +67,7 @@ const DEFAULT: u8 = 2;
 /// The answer of a server to a client agent.
 #[derive(Clone, Debug)]
 pub enum ServerAnswer {
-    /// The server has answered the question for its status.
+    /// The status of the server, as an answer or because it has changed.
     Status,
     /// A waiting query has ended without a change.
     Unchanged,

@@ -2,6 +2,7 @@
 //! production. A write keeps the origin that the agent gave it.
 
 use tribune_replica::RequestId;
+use tribune_state::stamp::Origin;
 
 use super::message::{AgentRequest, ServerAnswer, Work};
 use super::requests;
@@ -30,6 +31,24 @@ pub fn accept(world: &mut World, server: usize, request: AgentRequest) -> Option
         Work::Read(action) => client::new_request(world, 0, server, action).passed_on(server, call),
     };
     Some(world.clients.add(op))
+}
+
+/// A server sends its status to all its client agents, although they have not asked.
+pub fn report_status(world: &mut World, server: usize) {
+    let (leader, server_epoch) = (leader_of(world, server), world.servers[server].host.epoch);
+    let mut calls = Vec::new();
+    for (agent, machine) in world.agents.iter().enumerate() {
+        let Some(process) = &machine.process else { continue };
+        let origin = Origin { process: process.process, sequence: 0, answered: 0 };
+        for (id, connection) in &process.connections {
+            if (connection.server, connection.epoch) == (server, server_epoch) {
+                calls.push(Call { agent, epoch: machine.host.epoch, connection: *id, origin });
+            }
+        }
+    }
+    for call in calls {
+        requests::reply(world, call, leader, ServerAnswer::Status);
+    }
 }
 
 /// A server has carried out a request of a client agent.

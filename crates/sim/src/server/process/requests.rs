@@ -13,6 +13,7 @@ use tribune_state::txn::{KvOp, TxnOp};
 use tribune_state::{Command, Key, SessionId};
 
 use super::{answers, inbox};
+use crate::server::agents::serving;
 use crate::server::client::request::{Action, Response};
 use crate::server::event::ServerEvent;
 use crate::server::invariants::lock::LockContext;
@@ -128,6 +129,9 @@ pub fn role(world: &mut World, server: usize, role: Role) -> RuleResult {
         let others = world.servers.iter().enumerate().filter(|(number, _)| *number != server);
         lease::begins(others.filter(|(_, other)| other.has_lease(now)).count())?;
         answers::leads(world, server)?;
+    }
+    if role.is_news_for_agents(&before) {
+        serving::report_status(world, server);
     }
     if role.disk != before.disk {
         gossip::describe(world, server)?;

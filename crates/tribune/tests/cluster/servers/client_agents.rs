@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use tempfile::TempDir;
-use tribune_testkit::http::Connection;
+use tribune_testkit::http::{Connection, request};
 use tribune_testkit::{Agent, AgentCommand, uninterrupted, wait_until, wait_until_equal};
 
 use super::Cluster;
@@ -105,6 +106,45 @@ const GONE_WITHIN: Duration = Duration::from_secs(6);
 const SILENCE_NOTICED: Duration = Duration::from_secs(10);
 
 const WEB: &str = r#"{"Name": "web", "Port": 80, "Address": "10.0.0.8"}"#;
+
+/// An agent names its server's leader within this time. It asks only every five seconds.
+const LEADER_NAMED_WITHIN: Duration = Duration::from_secs(2);
+
+#[test]
+fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
+    let clients = Clients::start(1);
+    let (servers, own) = (&clients.cluster.agents, clients.server_of(0, None));
+    let await_named = |leader: &str| {
+        let named = || clients.agents[0].get("/v1/status/leader");
+        let took = wait_until_equal("the leader", &leader.to_owned(), named).expect("in time");
+        assert!(took < LEADER_NAMED_WITHIN, "{took:?}");
+    };
+    let address = |server: usize| format!("\"{}\"", clients.cluster.commands[server].rpc());
+    let await_other = |old: usize| {
+        let mut leader = old;
+        let changed = wait_until("another leader", || {
+            leader = clients.cluster.leader(&[own]);
+            anyhow::ensure!(leader != old);
+            Ok(())
+        });
+        changed.map(|_| leader).expect("in time")
+    };
+    // An agent that has just started is not idle yet, and learns of the first changes from answers.
+    let mut leader = clients.cluster.leader(&[0, 1, 2]);
+    for _ in 0..8 {
+        let next = (0..3).find(|server| ![own, leader].contains(server)).expect("a third server");
+        let about = servers[next].get("/v1/agent/self").expect("its description");
+        let about: serde_json::Value = serde_json::from_str(&about).expect("JSON");
+        let id = about["Config"]["NodeID"].as_str().expect("an id");
+        let path = format!("/v1/operator/raft/transfer-leader?id={id}");
+        let answer = request(servers[own].http, "POST", &path, &[], None).expect("an answer");
+        answer.good().expect("a transfer");
+        leader = await_other(leader);
+        await_named(&address(leader));
+    }
+    servers[leader].process.signal(Signal::KILL).expect("killed");
+    await_named(&address(await_other(leader)));
+}
 
 #[test]
 fn a_service_of_one_client_agent_is_found_at_another() {
