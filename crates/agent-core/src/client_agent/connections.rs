@@ -16,7 +16,8 @@ use crate::schedule::random;
 /// A server must accept a connection in this time. Each further round of all servers doubles it, up
 /// to the longest: the network may be slow.
 const DIAL_FIRST: Duration = Duration::from_secs(1);
-const DIAL_LONGEST: Duration = Duration::from_secs(4);
+/// A server that needs longer to accept a connection is never used.
+pub const DIAL_LONGEST: Duration = Duration::from_secs(4);
 /// The same for another continent: TLS and the proofs take five round trips.
 const DIAL_REMOTE: Duration = Duration::from_secs(3);
 /// The wait after all servers have failed. Each further round doubles it.

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use self::connections::DIAL_LONGEST;
 use self::connections::{ClosedConnection, Connections};
 pub use self::effect::{
     AnsweredRequest, ConnectionId, Failure, RequestKind, SentRequest, ServerEffect,

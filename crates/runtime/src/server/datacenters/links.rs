@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
 use tribune_state::Caller;
 
@@ -20,10 +21,12 @@ use crate::rpc::agent_message::{self, AgentWork, Greeting, Hop, Reply};
 use crate::rpc::{OpenConnection, OtherKey, PortAccess, ask_once, greet};
 use crate::server_call::{CallOutcome, ServerCall};
 
-/// The time for a connection with TLS and proofs.
-const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
-/// The time for a connection to a server, and for its own tests.
-const ASK_TIME_MAX: Duration = Duration::from_secs(5);
+/// The time for a connection with TLS and proofs. With less than requests allow, a slow link that
+/// works would be called broken.
+const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
+/// The time for a connection to a server, for its own tests, and for the messages in between.
+const ASK_TIME_MAX: Duration =
+    DIAL_TIME_MAX.saturating_mul(2).saturating_add(Duration::from_secs(1));
 /// A copy that lags longer counts as broken.
 const LAG_S_MAX: u64 = 15;
 /// The links that a connection passes, in order.
@@ -262,4 +265,23 @@ fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> 
     let tests = Vec::from_iter(copies);
     let is_needed = tests.is_empty() || report.incomplete;
     tests.into_iter().chain(is_needed.then_some(rest)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_is_broken_only_if_it_is_too_slow_for_requests() {
+        let margin = Duration::from_millis(10);
+        for (time, works) in [(DIAL_LONGEST - margin, true), (DIAL_LONGEST + margin, false)] {
+            let dial = async {
+                let _ = timeout(time, pending::<()>()).await;
+                Ok(())
+            };
+            assert_eq!(in_time(dial).await.is_ok(), works, "{time:?}");
+        }
+    }
 }
