@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::encryption::mesh::{cli, proxy, register, register_web, write_entry};
+use crate::push::assert_has;
 
 #[test]
 fn a_secondary_shares_the_entries_and_the_root_and_signs_without_the_primary() {
@@ -28,7 +29,8 @@ fn a_secondary_shares_the_entries_and_the_root_and_signs_without_the_primary() {
     };
     wait_until_equal("a leaf, the intermediate and the new root", &3, || certificates("db"))
         .unwrap();
-    sites.await_command("why connection", "web db", true, &["2 verified"]);
+    await_text(home, "root", "/v1/health/connect/web?passing", "web-sidecar-proxy");
+    assert_has(&sites.command("why connection", "web db").unwrap(), "2 verified\n");
     sites.home.process.pause().unwrap();
     assert_eq!(certificates("new").unwrap(), 3);
     send(upstream, "", "GET", "/", "").unwrap().good().unwrap();

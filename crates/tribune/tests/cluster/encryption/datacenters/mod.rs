@@ -54,6 +54,7 @@ impl Sites {
         let start = |command: &AgentCommand| command.start().expect("an agent");
         let [home, far, client] = [&home_command, &far_command, &client].map(start);
         await_text(client.http, "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
+        await_text(far.http, "", "/v1/catalog/datacenters", r#"["dc2","dc1"]"#);
         Sites { folder, home, client, dns, far, far_command, home_command }
     }
 
@@ -63,27 +64,25 @@ impl Sites {
         try_run(self.folder.path(), line.trim_end())
     }
 
-    /// Repeats a command that has a time limit of its own, until its output has all these parts.
-    fn await_command(&self, name: &str, words: &str, is_success: bool, parts: &[&str]) {
+    /// Waits until the client agent has a connection to dc2. An answer from all datacenters leaves
+    /// out one that needs over two seconds, and the first connection may take four.
+    fn await_link(&self) {
+        eventually(self.client.http, "root", "GET", "/v1/catalog/nodes?dc=dc2", "");
+    }
+
+    /// Waits until dc2 says this of a copy. The empty prefix stands for tokens and policies.
+    fn await_copy(&self, prefix: &str, is_wanted: impl Fn(&Value) -> bool) {
         let look = || {
-            let output = self.command(name, words);
-            let (Ok(text) | Err(text)) = &output;
+            let all = send(self.far.http, "root", "GET", "/v1/operator/datacenters", "")?.good()?;
+            let all: Value = serde_json::from_str(&all)?;
+            let mut copies = all[0]["Report"]["Replication"].as_array().into_iter().flatten();
             anyhow::ensure!(
-                output.is_ok() == is_success && parts.iter().all(|it| text.contains(it)),
-                "{output:?}"
+                copies.any(|copy| copy["Prefix"] == prefix && is_wanted(copy)),
+                "{all}"
             );
             Ok(())
         };
-        wait_until(name, look).expect("in time");
-    }
-
-    fn await_lookup(&self, question: &str, parts: &[&str]) {
-        let look = || {
-            let found = self.lookup(question);
-            anyhow::ensure!(parts.iter().all(|part| found.contains(part)), "{found}");
-            Ok(())
-        };
-        wait_until(question, look).expect("in time");
+        wait_until("the state of a copy", look).expect("in time");
     }
 
     /// Registers a node with one instance of `db`.
@@ -192,8 +191,32 @@ fn a_server_needs_the_certificate_of_its_own_datacenter() {
     for agent in [&sites.home, &sites.client] {
         await_text(agent.http, "root", "/v1/kv/a?dc=dc2", "server.dc2.consul");
     }
-    let parts = ["port:        ok", "Broken: TLS name from dc1 to dc2\n"];
-    sites.await_command("why datacenter", "dc2", false, &parts);
+    let far = sites.far_command.rpc();
+    let cause = "the certificate of the server lacks the name server.dc2.consul, so it is not a \
+                 server certificate; create one with `tribune tls cert create -server -dc=dc2 \
+                 -domain=consul`";
+    let expected = format!(
+        "dc1 to dc2
+  gossip:      ok
+  port:        ok
+  TLS name:    broken
+    node1 to node1 at {far}: {cause}
+  key:         not tested
+  primary:     not tested
+    dc2 does not answer requests
+  token:       not tested
+  replication: not used
+dc2 to dc1
+  gossip:      not tested
+    cannot ask node1: {cause}
+  port:        not tested
+  TLS name:    not tested
+  key:         not tested
+  replication: not tested
+Broken: TLS name from dc1 to dc2
+"
+    );
+    assert_eq!(sites.command("why datacenter", "dc2").unwrap_err(), expected);
 }
 
 #[test]

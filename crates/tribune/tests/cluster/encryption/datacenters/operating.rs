@@ -5,11 +5,39 @@ use super::*;
 use crate::push::{assert_has, column};
 use crate::stop;
 
+/// What `why datacenter dc2` prints for a secondary whose links all work.
+const ALL_LINKS_WORK: &str = "\
+dc1 to dc2
+  gossip:      ok
+  port:        ok
+  TLS name:    ok
+  key:         ok
+  primary:     ok
+  token:       ok
+  replication: not used
+dc2 to dc1
+  gossip:      ok
+  port:        ok
+  TLS name:    ok
+  key:         ok
+  replication: ok
+";
+
+fn is_current(copy: &Value) -> bool {
+    copy["LagMs"] == 0
+}
+
+/// Replaces each lag with `N`: it grows while a copy fails.
+fn without_lags(output: &str) -> String {
+    let parts = output.split(" s behind").map(|part| part.trim_end_matches(char::is_numeric));
+    Vec::from_iter(parts).join("N s behind")
+}
+
 #[test]
 fn one_answer_from_all_datacenters_names_the_silent_ones() {
     let sites = Sites::start("dc2", "");
     sites.register("dc1", 1, json!({}));
-    await_text(sites.client.http, "root", "/v1/catalog/nodes?dc=*", r#""Datacenter":"dc2""#);
+    sites.await_link();
     let path = "/v1/health/service/db?dc=*";
     let index = sites.ask("GET", path, "").index();
     let waiting = sites
@@ -26,16 +54,15 @@ fn one_answer_from_all_datacenters_names_the_silent_ones() {
     assert_eq!(column(&checks, "Datacenter"), ["dc2"]);
     assert_eq!(send(sites.client.http, "", "GET", path, "").unwrap().text(), "[]");
     assert_eq!(sites.ask("PUT", "/v1/kv/a?dc=*", "").status, 400);
-    sites.await_lookup(
-        "db.service.all.consul SRV",
-        &["addr.dc2.consul", "192.0.2.1", "198.51.100.2"],
-    );
+    let found = sites.lookup("db.service.all.consul SRV");
+    ["addr.dc2.consul", "192.0.2.1", "198.51.100.2"].iter().for_each(|it| assert_has(&found, it));
 
     sites.far.process.pause().unwrap();
-    let parts = ["192.0.2.1", "the token: dc2"];
-    sites.await_command("catalog nodes", "-service=db -datacenter=*", false, &parts);
-    sites.await_lookup("db.service.all.consul A", &["192.0.2.1", "unanswered=dc2"]);
-    sites.await_lookup("unknown.service.all.consul A", &["SERVFAIL"]);
+    let partial = sites.command("catalog nodes", "-service=db -datacenter=*").unwrap_err();
+    ["192.0.2.1", "the token: dc2"].iter().for_each(|it| assert_has(&partial, it));
+    let found = sites.lookup("db.service.all.consul A");
+    ["192.0.2.1", "unanswered=dc2"].iter().for_each(|it| assert_has(&found, it));
+    assert_has(&sites.lookup("unknown.service.all.consul A"), "SERVFAIL");
 
     stop(sites.home);
     let home = sites.home_command.start().unwrap();
@@ -70,7 +97,8 @@ fn a_watched_query_follows_its_failover_to_other_services_and_datacenters() {
         index = answer.index();
     }
     assert_has(&sites.command("watch", "-type=query -name=q").unwrap(), "192.0.2.3");
-    sites.await_command("watch", "-type=nodes -datacenter=*", true, &["198.51.100.1"]);
+    sites.await_link();
+    assert_has(&sites.command("watch", "-type=nodes -datacenter=*").unwrap(), "198.51.100.1");
 }
 
 #[test]
@@ -99,26 +127,41 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
     }
     for (words, why) in [("other/", "No datacenter copies"), ("-datacenter=dc2 app/", "from dc1")] {
         let words = format!("-dry-run -wait -all-datacenters {words} source");
-        sites.await_command("kv push", &words, false, &[why]);
+        assert_has(&sites.command("kv push", &words).unwrap_err(), why);
     }
     eventually(far, "root", "PUT", "/v1/kv/app/b", "a local change");
     await_text(far, "root", "/v1/kv/app/b", r#""Yg==""#);
     await_text(far, "root", "/v1/kv/app/b?history", "copied from datacenter dc1");
-    await_text(
-        sites.client.http,
-        "root",
-        "/v1/operator/datacenters",
-        r#""app/","Source":"dc1","LagMs":0"#,
-    );
+    sites.await_copy("", is_current);
+    sites.await_copy("app/", is_current);
     assert!(!send(far, "", "GET", "/v1/operator/datacenters", "").unwrap().text().contains("app/"));
-    sites.await_command("operator datacenters", "", true, &["tokens and policies"]);
-    sites.await_command("why datacenter", "dc2", true, &["TLS name:    ok", "replication: ok"]);
+    let tables = sites.command("operator datacenters", "").unwrap();
+    let (_, copies) = tables.split_once("\n\n").expect(&tables);
+    assert_eq!(
+        Vec::from_iter(copies.lines().map(str::trim_end)),
+        [
+            "Datacenter  Copies               From  Lag    Error",
+            "dc2         tokens and policies  dc1   0.0 s",
+            "dc2         app/                 dc1   0.0 s",
+        ]
+    );
+    assert_eq!(sites.command("why datacenter", "dc2").unwrap(), ALL_LINKS_WORK);
 
     // A token that sees no keys must not look like a source without any.
     eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":""}"#);
-    await_text(far, "root", "/v1/operator/datacenters", "refuses acl.tokens.replication");
+    for prefix in ["", "app/"] {
+        sites.await_copy(prefix, |copy| copy["Error"].as_str().is_some_and(|why| !why.is_empty()));
+    }
     eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
-    sites.await_command("why datacenter", "dc2", false, &["Broken: replication from dc2 to dc1"]);
+    let broken = "  replication: broken
+    tokens and policies, N s behind: acl.tokens.replication is not set
+    app/, N s behind: the source datacenter refuses acl.tokens.replication: Permission denied: \
+     anonymous token lacks permission 'key:read' on \"app/\". The anonymous token is used \
+     implicitly when a request does not specify a token.
+Broken: replication from dc2 to dc1
+";
+    let why = sites.command("why datacenter", "dc2").unwrap_err();
+    assert_eq!(without_lags(&why), ALL_LINKS_WORK.replace("  replication: ok\n", broken));
     let output = sites.command("kv push", "-yes -wait -timeout=1s -all-datacenters app/ source");
     assert_has(&output.unwrap_err(), "app/c is not copied");
 
@@ -163,7 +206,7 @@ fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_o
         "/v1/agent/token/dns",
         &json!({ "Token": secret }).to_string(),
     );
-    sites.await_lookup("q.query.dc2.consul A", &["NXDOMAIN"]);
+    assert_has(&sites.lookup("q.query.dc2.consul A"), "NXDOMAIN");
 
     for (method, key) in [("POST", NEW_KEY), ("PUT", NEW_KEY), ("DELETE", OLD_KEY)] {
         eventually(
@@ -183,16 +226,32 @@ fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_o
 
 #[test]
 fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
-    let quick = r#"gossip_wan { probe_interval = "200ms" probe_timeout = "100ms" }"#;
-    let mut sites = Sites::start("dc2", quick);
+    let mut sites = Sites::start("dc2", "");
     sites.home.process.wait_for_log("there are several primary datacenters").unwrap();
-    sites.await_command("why datacenter", "dc2", false, &["Broken: primary from dc1 to dc2"]);
-    sites.await_command("why datacenter", "dc3", false, &["knows no server of dc3"]);
+    let broken = "primary:     broken
+    the primary of dc1 is dc1, and that of dc2 is dc2: set the same primary_datacenter and \
+     acl.enabled on all servers";
+    let links = ALL_LINKS_WORK
+        .replace("primary:     ok", broken)
+        .replace("replication: ok", "replication: not used");
+    let why = sites.command("why datacenter", "dc2").unwrap_err();
+    assert_eq!(why, links + "Broken: primary from dc1 to dc2\n");
+    let unknown = "dc1 to dc3
+  gossip:      broken
+    node1 knows no server of dc3. Check the name, and set retry_join_wan
+Broken: gossip from dc1 to dc3
+";
+    assert_eq!(sites.command("why datacenter", "dc3").unwrap_err(), unknown);
     for (name, why) in [("dc1", "own datacenter"), ("dc2", "is alive"), ("dc3", "no such")] {
         assert_has(&sites.command("operator remove-datacenter", name).unwrap_err(), why);
     }
 
-    let Sites { folder, home, far, .. } = sites;
+    // Only from here on: such quick probes also take a server on a busy machine for failed.
+    let quick = r#"gossip_wan { probe_interval = "200ms" probe_timeout = "100ms" }"#;
+    let Sites { folder, home, far, far_command, .. } = sites;
+    stop(far);
+    let far = far_command.config(quick).start().unwrap();
+    eventually(far.http, "root", "GET", "/v1/catalog/nodes?dc=dc1", "");
     home.process.kill();
     let at = format!("-http-addr={} -token=root dc1", far.http);
     let why = try_run(folder.path(), &format!("why datacenter {at}")).unwrap_err();
@@ -205,14 +264,15 @@ fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
 /// The procedure of the manual.
 #[test]
 fn the_primary_can_be_moved() {
-    let Sites { folder: _folder, home, far, home_command, far_command, .. } =
-        Sites::start("dc2", SECONDARY);
+    let sites = Sites::start("dc2", SECONDARY);
+    // Before its first copy, a secondary keeps new tokens to itself.
+    sites.await_copy("", is_current);
     let manager = r#"{"Policies":[{"Name":"global-management"}]}"#;
     let [kept, deleted] =
-        [(); 2].map(|()| eventually(far.http, "root", "PUT", "/v1/acl/token", manager));
-    for token in [&kept, &deleted] {
-        await_text(far.http, "root", "/v1/acl/tokens", token["AccessorID"].as_str().unwrap());
-    }
+        [(); 2].map(|()| eventually(sites.far.http, "root", "PUT", "/v1/acl/token", manager));
+    // The first step of the manual.
+    sites.await_copy("", is_current);
+    let Sites { folder: _folder, home, far, home_command, far_command, .. } = sites;
     let moved = SECONDARY.replace("dc1", "dc2");
     stop(far);
     let far = far_command.config(&moved).start().unwrap();
