@@ -1,20 +1,25 @@
 //! Data directories and backups of all formats can be opened.
 
+mod mesh;
+
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 use tribune_testkit::http::{Answer, request};
-use tribune_testkit::{Agent, Signal};
+use tribune_testkit::{Agent, Signal, wait_until};
 
 use crate::commands::output;
 use crate::{server, start, stop, temp_dir};
 
 /// The formats, each with a directory that a program of that format has made. It has a snapshot,
 /// and a log after it. docs/adr/0016-data-formats.md says what a new format needs.
-const FORMATS: &[&str] = &["format-1", "format-2", WITH_TOKENS];
+const FORMATS: &[&str] = &["format-1", "format-2", WITH_TOKENS, WITH_MESH];
 
 /// Commit 6fa6712a wrote this directory and its backup. They also contain tokens and history.
 const WITH_TOKENS: &str = "format-2-level-8";
+/// Commit ef922e8e wrote these. They also contain the mesh and prepared queries.
+const WITH_MESH: &str = "format-2-level-11";
 const ROOT: &str = "00000000-0000-4000-8000-000000000001";
 /// The prefixes below which keys have a history, each with the secret of a token that may write
 /// there and nowhere else. The first is in the snapshot, and the second in the log.
@@ -22,57 +27,71 @@ const WRITERS: [(&str, &str); 2] = [
     ("early", "00000000-0000-4000-8000-000000000002"),
     ("late", "00000000-0000-4000-8000-000000000003"),
 ];
-/// The history must not expire, however old the sample gets.
+/// Nothing in a sample may expire, however old it gets.
 const CENTURY: &str = "876000h";
+/// A session ends when its node is declared failed, and with it its queries. With these settings
+/// that takes over an hour, while Raft replaces a dead leader as fast as ever.
+const PATIENT: &str = r#"gossip_lan { suspicion_mult = 10000 }
+    performance { rpc_hold_timeout = "60s" }"#;
 
 #[test]
 fn a_directory_of_every_format_opens_and_becomes_a_cluster() {
     for format in FORMATS {
         let copy = temp_dir();
         copy_tree(&sample(format), copy.path());
-        let first = server(copy.path());
+        let first = server(copy.path()).config(PATIENT);
         let mut killed = start(&first);
         check(&killed, format);
         killed.process.signal(Signal::KILL).expect("it runs");
         killed.process.wait().expect("its end");
         let mut agent = start(&first);
         check(&agent, format);
-        let local = agent.get("/v1/agent/checks").expect("the checks");
-        assert!(local.contains("golden-local") && local.contains("passing"), "{format}: {local}");
+        check_local_service(&agent, format);
 
+        // New servers would wait ten seconds for their vote. The setting needs a higher level than
+        // that of the first format.
+        let settings = r#"{"ServerStabilizationTime": "0s"}"#;
+        let configure = || agent.put("/v1/operator/autopilot/configuration", settings).map(drop);
+        wait_until("the level has risen", configure).expect("in time");
         let data = temp_dir();
         let others = ["node2", "node3"].map(|name| {
-            let other = server(&data.path().join(name)).arg(format!("-node={name}"));
+            let other =
+                server(&data.path().join(name)).arg(format!("-node={name}")).config(PATIENT);
             other.arg("-bootstrap-expect=0").join(&first).spawn().expect("the agent starts")
         });
         agent.process.wait_for_log("voters=\"node1, node2, node3\"").expect("all are voters");
         others.iter().for_each(|other| check(other, format));
-        // The session ends with its node, so it is not checked again.
+        let before = rows(&agent);
         drop(agent);
         for other in &others {
-            check_keys_and_services(other, format);
+            check(other, format);
+            assert_eq!(rows(other), before, "{format}");
         }
     }
 }
 
 #[test]
 fn an_old_directory_keeps_its_tokens_and_history() {
-    let copy = temp_dir();
-    copy_tree(&sample(WITH_TOKENS), copy.path());
-    let agent = start(&server(copy.path()).config("acl { enabled = true }"));
-    check_tokens_and_history(&agent);
+    for format in [WITH_TOKENS, WITH_MESH] {
+        let copy = temp_dir();
+        copy_tree(&sample(format), copy.path());
+        let agent = start(&server(copy.path()).config("acl { enabled = true }"));
+        check_tokens_and_history(&agent);
+    }
 }
 
 #[test]
 fn an_old_backup_restores_its_data_tokens_and_history() {
-    let data = temp_dir();
-    let agent = start(&server(data.path()).config(&acl("new-root")));
-    let mut restore = crate::program(&["snapshot", "restore", "-token=new-root"]);
-    restore.arg(sample(WITH_TOKENS).with_extension("snap"));
-    let restored = restore.env("CONSUL_HTTP_ADDR", agent.http.to_string()).output();
-    assert!(restored.expect("it runs").status.success());
-    check(&agent, "the backup");
-    check_tokens_and_history(&agent);
+    for format in [WITH_TOKENS, WITH_MESH] {
+        let data = temp_dir();
+        let agent = start(&server(data.path()).config(&acl("new-root")));
+        let mut restore = crate::program(&["snapshot", "restore", "-token=new-root"]);
+        restore.arg(sample(format).with_extension("snap"));
+        let restored = restore.env("CONSUL_HTTP_ADDR", agent.http.to_string()).output();
+        assert!(restored.expect("it runs").status.success(), "{format}");
+        check(&agent, format);
+        check_tokens_and_history(&agent);
+    }
 }
 
 fn sample(name: &str) -> PathBuf {
@@ -86,6 +105,13 @@ fn acl(management: &str) -> String {
 fn send(agent: &Agent, secret: &str, method: &str, path: &str, body: &str) -> Answer {
     let token = [("X-Consul-Token".to_owned(), secret.to_owned())];
     request(agent.http, method, path, &token, Some(body)).expect("an answer")
+}
+
+/// Sends a request with the management token. It must succeed.
+fn manage(agent: &Agent, method: &str, path: &str, body: &str) -> Answer {
+    let answer = send(agent, ROOT, method, path, body);
+    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    answer
 }
 
 fn check_tokens_and_history(agent: &Agent) {
@@ -121,7 +147,7 @@ fn write_token_and_history(agent: &Agent, (prefix, secret): (&str, &str)) {
         ("/v1/acl/token", json!({ "SecretID": secret, "Roles": link })),
         (&format!("/v1/kv-limits/{prefix}/?history=7&age={CENTURY}"), Value::Null),
     ] {
-        send(agent, ROOT, "PUT", path, &body.to_string()).good().expect(path);
+        manage(agent, "PUT", path, &body.to_string());
     }
     for (method, reason, value) in
         [("PUT", "first", "80"), ("PUT", "moved", "81"), ("DELETE", "unused", "")]
@@ -133,11 +159,35 @@ fn write_token_and_history(agent: &Agent, (prefix, secret): (&str, &str)) {
 
 /// Checks the data of a golden directory.
 fn check(agent: &Agent, format: &str) {
-    check_keys_and_services(agent, format);
-    assert!(agent.get("/v1/session/list").expect("a list").contains("golden-session"), "{format}");
+    check_first_rows(agent, format);
+    if format == WITH_MESH {
+        let recorded = std::fs::read(sample(format).with_extension("json")).expect("the answers");
+        mesh::check(agent, &serde_json::from_slice(&recorded).expect("JSON"));
+    }
 }
 
-fn check_keys_and_services(agent: &Agent, format: &str) {
+/// The TTL of its check is 1,000 hours in the samples before [`WITH_MESH`], so it may have expired.
+fn check_local_service(agent: &Agent, format: &str) {
+    let checks = agent.get("/v1/agent/checks").expect("the checks");
+    let check = &serde_json::from_str::<Value>(&checks).expect("JSON")["service:golden-local"];
+    let has_expired = format != WITH_MESH && check["Output"] == "TTL expired";
+    assert_eq!(check["Status"], if has_expired { "critical" } else { "passing" }, "{format}");
+}
+
+/// The rows of a sample with their indexes, except those that a running agent keeps up to date.
+fn rows(agent: &Agent) -> [String; 5] {
+    let paths = [
+        "/v1/kv/?recurse",
+        "/v1/session/list",
+        "/v1/catalog/node/golden",
+        "/v1/health/node/golden",
+        "/v1/query",
+    ];
+    paths.map(|path| agent.get(path).expect(path))
+}
+
+/// Checks what all formats contain.
+fn check_first_rows(agent: &Agent, format: &str) {
     let mut client = agent.connect().expect("a connection");
     let mut read = |path| client.send("GET", path, b"").expect("an answer");
     let cas = read("/v1/kv/golden/cas?raw");
@@ -145,6 +195,7 @@ fn check_keys_and_services(agent: &Agent, format: &str) {
     assert!(cas.index() > 1, "{format}");
     assert_eq!(read("/v1/kv/golden/deleted").status, 404, "{format}");
     for (path, expected) in [
+        ("/v1/session/list", "golden-session"),
         ("/v1/kv/golden/txn?raw", "x"),
         ("/v1/health/service/golden?passing", "\"Weights\":{\"Passing\":7,\"Warning\":2}"),
         ("/v1/health/checks/golden", "\"Name\":\"c\""),
@@ -157,48 +208,80 @@ fn check_keys_and_services(agent: &Agent, format: &str) {
     }
 }
 
-/// Creates the directory and the backup of a new format, and keeps them if `GOLDEN_DIR` is set.
+/// Creates the directory, the backup and the answers of a new format, and keeps them if
+/// `GOLDEN_DIR` is set.
 #[test]
 fn a_golden_directory_is_made() {
     let (data, discarded) = (temp_dir(), temp_dir());
     let target = std::env::var_os("GOLDEN_DIR").map_or(discarded.path().join("new"), PathBuf::from);
-    let agent =
-        start(&server(data.path()).config("raft_snapshot_threshold = 40").config(&acl(ROOT)));
-    let limits = format!("/v1/kv-limits/?age={CENTURY}");
-    send(&agent, ROOT, "PUT", &limits, "").good().expect("limits");
-    write_token_and_history(&agent, WRITERS[0]);
-    let mut client = agent.connect().expect("a connection");
-    let mut ask = |method: &str, path: &str, body: &str| {
-        let answer = client.send(method, path, body.as_bytes()).expect("an answer");
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    };
+    let command = server(data.path()).config(&acl(ROOT));
+    let agent = start(&command.clone().config("raft_snapshot_threshold = 40"));
+    write_early_part(&agent);
+    let last_early = manage(&agent, "GET", "/v1/kv/golden/cas", "").index();
+    wait_until("a snapshot", || {
+        manage(&agent, "PUT", "/v1/kv/golden/filler", &"x".repeat(200));
+        ensure!(snapshot_index(data.path()) >= last_early, "it lacks some of the early part");
+        Ok(())
+    })
+    .expect("in time");
+    stop(agent);
+
+    let snapshot = snapshot_index(data.path());
+    let agent = start(&command);
+    write_late_part(&agent);
+    check_first_rows(&agent, "the new directory");
+    let answers = mesh::answers(&agent, WRITERS.map(|(part, _)| part));
+    mesh::check(&agent, &answers);
+    let lines = answers.iter().map(|(path, body)| format!("{}: {body}", json!(path)));
+    let text = format!("{{\n{}\n}}\n", Vec::from_iter(lines).join(",\n"));
+    std::fs::write(target.with_extension("json"), text).expect("written");
+    let save = format!("snapshot save -token={ROOT} {}", target.with_extension("snap").display());
+    output(&agent, &save).expect("a backup");
+    stop(agent);
+    assert_eq!(snapshot_index(data.path()), snapshot, "the late part is only in the log");
+    copy_tree(data.path(), &target);
+    for without_data in ["lock", "log/ballast"] {
+        std::fs::remove_file(target.join(without_data)).expect(without_data);
+    }
+}
+
+fn write_early_part(agent: &Agent) {
+    manage(agent, "PUT", &format!("/v1/kv-limits/?age={CENTURY}"), "");
+    write_token_and_history(agent, WRITERS[0]);
     let service = r#"{"Node": "golden", "Address": "127.0.0.1", "Service":
         {"Service": "golden", "Port": 4321, "SocketPath": "/golden",
          "Weights": {"Passing": 7, "Warning": 2}},
         "Check": {"Name": "c", "ServiceID": "golden", "Status": "passing"}}"#;
-    ask("PUT", "/v1/catalog/register", service);
-    ask("PUT", "/v1/session/create", r#"{"Name": "golden-session"}"#);
-    let local = r#"{"Name": "golden-local", "Port": 4322, "Check":
-        {"TTL": "1000h", "Status": "passing"}}"#;
-    ask("PUT", "/v1/agent/service/register", local);
-    ask("PUT", "/v1/kv/golden/deleted", "");
-    ask("PUT", "/v1/kv/golden/cas?cas=0", "first");
-    for number in 0..32 {
-        ask("PUT", &format!("/v1/kv/golden/{number}"), "x");
-    }
-    ask("DELETE", "/v1/kv/golden/deleted", "");
-    ask("PUT", "/v1/kv/golden/cas", "second");
+    manage(agent, "PUT", "/v1/catalog/register", service);
+    manage(agent, "PUT", "/v1/session/create", r#"{"Name": "golden-session"}"#);
+    let local = json!({ "Name": "golden-local", "Port": 4322,
+        "Check": { "TTL": CENTURY, "Status": "passing" } });
+    manage(agent, "PUT", "/v1/agent/service/register", &local.to_string());
+    mesh::write(agent, WRITERS[0].0);
+    manage(agent, "PUT", "/v1/kv/golden/deleted", "");
+    manage(agent, "PUT", "/v1/kv/golden/cas?cas=0", "first");
+}
+
+fn write_late_part(agent: &Agent) {
+    manage(agent, "DELETE", "/v1/kv/golden/deleted", "");
+    manage(agent, "PUT", "/v1/kv/golden/cas", "second");
     let txn = r#"[{"KV": {"Verb": "set", "Key": "golden/txn", "Value": "eA=="}}]"#;
-    ask("PUT", "/v1/txn", txn);
+    manage(agent, "PUT", "/v1/txn", txn);
     let late = r#"{"Node": "golden", "Address": "127.0.0.1", "Service":
         {"Service": "late", "Weights": {"Passing": 3, "Warning": 1}}}"#;
-    ask("PUT", "/v1/catalog/register", late);
-    write_token_and_history(&agent, WRITERS[1]);
-    check(&agent, "the new directory");
-    let save = format!("snapshot save -token={ROOT} {}", target.with_extension("snap").display());
-    output(&agent, &save).expect("a backup");
-    stop(agent);
-    copy_tree(data.path(), &target);
+    manage(agent, "PUT", "/v1/catalog/register", late);
+    write_token_and_history(agent, WRITERS[1]);
+    mesh::write(agent, WRITERS[1].0);
+}
+
+/// The index of the newest snapshot, from its name `snap-INDEX-TERM`; 0 without one.
+fn snapshot_index(data: &Path) -> u64 {
+    let names = std::fs::read_dir(data.join("log")).expect("the log").flatten();
+    let index = |name: &str| {
+        let (index, term) = name.strip_prefix("snap-")?.split_once('-')?;
+        term.parse::<u64>().and(index.parse()).ok()
+    };
+    names.filter_map(|file| index(file.file_name().to_str()?)).max().unwrap_or(0)
 }
 
 pub fn copy_tree(from: &Path, to: &Path) {
