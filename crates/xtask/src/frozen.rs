@@ -19,26 +19,46 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<()> {
     check_unchanged()?;
-    let clients = [("Rust", build_rust()?), ("Go", build_go()?)];
+    check_default_features()?;
+    let (rust, rust_ef922e8e) =
+        (workspace::program("tribune-frozen")?, workspace::program("tribune-frozen-ef922e8e")?);
+    let go = build_go()?;
     let tribune = workspace::program_or(options.program.as_deref())?;
-    for (language, client) in clients {
-        let agent = AgentCommand::dev(&tribune).start()?;
-        workspace::step(language, command(client).env("CONSUL_HTTP_ADDR", agent.http.to_string()))?;
+    let agent = || AgentCommand::dev(&tribune);
+    let config = format!("-config-file={}", folder().join("ef922e8e/rust/agent.hcl").display());
+    run_client("Rust", &rust, agent())?;
+    run_client("Rust of ef922e8e", &rust_ef922e8e, agent().arg(config))?;
+    run_client("Go", &go, agent())?;
+    for name in ["script", "ef922e8e/script"] {
+        let mut script = isolate::command("bash", SCRIPT_TIME_MAX);
+        workspace::step(name, script.arg(folder().join(name).join("run.sh")).arg(&tribune))?;
     }
-    let mut script = isolate::command("bash", SCRIPT_TIME_MAX);
-    workspace::step("script", script.arg(folder().join("script/run.sh")).arg(tribune))
+    Ok(())
 }
 
-/// Checks it alone too: in the workspace, the client has features that users do not turn on.
-fn build_rust() -> Result<PathBuf> {
+/// Runs a program against a fresh agent. Both work in an empty directory.
+fn run_client(name: &str, program: &Path, agent: AgentCommand) -> Result<()> {
+    let directory = workspace::target().join("frozen");
+    workspace::empty_folder(&directory)?;
+    let agent = agent.folder(&directory).start()?;
+    let mut client = command(program);
+    workspace::step(
+        name,
+        client.current_dir(directory).env("CONSUL_HTTP_ADDR", agent.http.to_string()),
+    )
+}
+
+/// In the workspace, the client has features that users do not turn on.
+fn check_default_features() -> Result<()> {
     let check = ["check", "--quiet", "--package=tribune-frozen"];
-    workspace::step("check with default features", workspace::cargo().args(check))?;
-    workspace::program("tribune-frozen")
+    workspace::step("check with default features", workspace::cargo().args(check))
 }
 
 fn build_go() -> Result<PathBuf> {
     let (module, program) = (folder().join("go"), workspace::target().join("frozen-go"));
-    programs::run_go(&module, &["vet", "-modfile=consul21.mod", "-tags=consul21", "."])?;
+    // Only the types matter. `go vet` would also analyse every library, which takes twice as long.
+    let newer_client = ["build", "-modfile=consul21.mod", "-tags=consul21", "-o=/dev/null"];
+    programs::run_go(&module, &newer_client)?;
     workspace::step("build with Go", programs::go(&module).args(["build", "-o"]).arg(&program))?;
     Ok(program)
 }
@@ -65,8 +85,8 @@ fn folder() -> PathBuf {
 }
 
 /// Manifests are not frozen: they follow the versions of the dependencies.
-const SOURCES: [&str; 3] = [".rs", ".go", ".sh"];
-/// It takes half a minute on an idle machine.
+const SOURCES: [&str; 5] = [".rs", ".go", ".sh", ".py", ".hcl"];
+/// Each takes about half a minute on an idle machine.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
