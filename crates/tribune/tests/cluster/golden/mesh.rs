@@ -64,7 +64,8 @@ pub fn write(agent: &Agent, part: &str) {
         "NodeMeta": { "rack": "a" }, "ServiceMeta": { "v": "2" },
         "Failover": { "NearestN": 2, "Datacenters": ["dc2"] } } }));
     create(json!({ "Name": format!("{part}-for-"),
-        "Template": { "Type": "name_prefix_match", "Regexp": "-for-(.*)$", "RemoveEmptyTags": true },
+        "Template": { "Type": "name_prefix_match", "Regexp": "-for-(.*)$",
+            "RemoveEmptyTags": true },
         "Service": { "Service": "${match(1)}", "Tags": ["${match(2)}"] } }));
 }
 
