@@ -52,13 +52,8 @@ async function tab(t, path) {
 test('an instance of another agent is drained, maintained and deregistered', async (t) => {
   await until('both get requests', async () => (await answers()).size === 2);
   const page = await tab(t, 'dc1/services/web?node=c2&id=web-1');
-  // A check that has not run yet, or is running, shows only one of the two times.
-  await until('the times of the check', async () => {
-    await page.reload();
-    const times = page.getByText(/last run .* next run /).first();
-    await times.waitFor({ timeout: 10_000 });
-    return true;
-  });
+  const times = page.getByText(/last run .* next run /).first();
+  const firstTimes = await times.innerText();
   const act = async (button, confirmation, result) => {
     await page.press(button);
     await page.press(confirmation, 'dialog');
@@ -70,6 +65,7 @@ test('an instance of another agent is drained, maintained and deregistered', asy
   await until('only web-2 gets requests', async () => [...(await answers())].join() === 'web-2');
   await assertSound(page);
   await act('End drain', 'End drain', /^\s*in the load balancer$/);
+  await times.filter({ hasNotText: firstTimes }).waitFor();
   await act('Maintenance', 'Start maintenance', 'It is in maintenance.');
   assert((await c2.get('agent/checks'))['_service_maintenance:web-1']);
   await act('Deregister', 'Deregister', '1 of 1 instances pass');
@@ -142,7 +138,6 @@ test('the page outlasts its agent, the server of that agent, and the leader', as
   await c2.register('after-restart');
   await page.sees('after-restart');
 
-  await page.reload();
   const { Server } = await (await page.waitForResponse(/status\/connection/)).json();
   const lost = servers.find((it) => Server.startsWith(`${it.address}:`));
   await lost.kill();
@@ -158,6 +153,9 @@ test('the page outlasts its agent, the server of that agent, and the leader', as
   await page.sees('after-failover');
 
   await servers.findLast((it) => it !== lost).kill();
+  const known = page.locator('.known tr', { hasText: /web.*1 of 1.*(seconds|minutes) ago/ });
+  await known.waitFor();
+  // The page also opens without any server.
   await page.reload();
-  await page.locator('.known tr', { hasText: /web.*1 of 1.*(seconds|minutes) ago/ }).waitFor();
+  await known.waitFor();
 });

@@ -1,7 +1,7 @@
 // One service: for each instance, who gets it, and if not, why not.
 import { get, inDatacenter, lacks, onlyAtHome } from '../api.js';
-import { html, useEffect, useState } from '../lib.js';
-import { useLive } from '../live.js';
+import { html, useRef } from '../lib.js';
+import { refresh, useLive } from '../live.js';
 import {
   Copy,
   Head,
@@ -36,6 +36,9 @@ import { whyOut } from './balancers.js';
 import { ServicePlot } from './trends.js';
 
 const OUTPUT_CHARS_MAX = 8000;
+/** The shortest and the longest time between two questions for the runs of another agent. */
+const RUNS_PACE_MS_MIN = 10_000;
+const RUNS_PACE_MS_MAX = 60_000;
 
 /** @param {{name: string}} props */
 export function ServicePage({ name }) {
@@ -261,26 +264,48 @@ function InstanceCard({ service, instance, why, at, failing }) {
   `;
 }
 
+/** Only the agent that runs a check knows its runs. To ask it costs an event to all agents, so it is
+ * asked again only once a run is due.
+ * @param {string | false} path
+ * @returns {[Loaded<Record<string, Runs>>, () => void]} The runs, and a function that asks now. */
+function useRemoteRuns(path) {
+  const last = useRef({ dueAt: 0, answer: /** @type {Loaded<Record<string, Runs>>} */ ({}) });
+  async function ask() {
+    if (!path || Date.now() < last.current.dueAt) return last.current.answer;
+    /** @type {Loaded<Record<string, Runs>>} */
+    const answer = await get(path).then(
+      (data) => ({ data, at: Date.now() }),
+      (error) => ({ error }),
+    );
+    // A check without a next run is running now, unless it has a TTL.
+    const waits = Object.values(answer.data ?? {}).map(
+      ({ NextDueIn, ExpiresIn }) => seconds(NextDueIn ?? ExpiresIn ?? '0s') * 1000,
+    );
+    const wait = Math.max(RUNS_PACE_MS_MIN, Math.min(RUNS_PACE_MS_MAX, ...waits));
+    last.current = { dueAt: Date.now() + wait, answer };
+    return answer;
+  }
+  const [{ data = {} }] = useLive([!!path && ask], false);
+  const askNow = () => {
+    last.current.dueAt = 0;
+    refresh();
+  };
+  return [data, askNow];
+}
+
 /** @param {{service: string, instance: WhyInstance, at: number}} props */
 function Details({ service, instance: { Node, ID, Checks }, at }) {
   const has = (/** @type {string} */ id) => Checks.some((it) => it.CheckID === id);
   const [isOut, isDrained] = [has(`_service_maintenance:${ID}`), has(`_service_drain:${ID}`)];
   const target = { node: Node, service, id: ID };
-  // Only the agent that runs a check knows its runs. To ask it costs an event to all agents.
   const isRemote =
     !isAway &&
     Node !== settings.node &&
     Checks.some((it) => it.CheckID === 'serfHealth' && it.Status === 'passing');
-  const [remote, setRemote] = useState(/** @type {Loaded<Record<string, Runs>>} */ ({}));
-  const load = () =>
-    get(named('node/runs', Node, { 'service-id': ID })).then(
-      (data) => setRemote({ data, at: Date.now() }),
-      (error) => setRemote({ error }),
-    );
   const isOwn = service === 'consul';
-  useEffect(() => {
-    if (isRemote && !isOwn) load();
-  }, [isRemote]);
+  const [remote, load] = useRemoteRuns(
+    isRemote && !isOwn && named('node/runs', Node, { 'service-id': ID }),
+  );
   return html`
     <div class="details">
       ${Checks.slice(0, 100).map(
