@@ -4,7 +4,7 @@
 /// The Consul release that answers, command line and configuration are compatible with.
 pub const CONSUL_VERSION: &str = "2.1.0";
 /// The version of the `tribune` program.
-pub const TRIBUNE_VERSION: &str = "0.4.0";
+pub const TRIBUNE_VERSION: &str = "0.5.0";
 /// The commit of the build, if the environment of the build names it.
 pub const REVISION: &str = match option_env!("TRIBUNE_REVISION") {
     Some(revision) => revision,
