@@ -51,7 +51,7 @@ pub enum Obstacle {
 /// The cluster that a server wants to join.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WantedCluster {
-    /// Its id; none if the pool has only one.
+    /// Its id; none if the pool has no server of it, and no other cluster.
     pub id: Option<Uuid>,
     /// True until the server knows the pool. Before, it does not introduce itself.
     pub is_joining: bool,
@@ -152,8 +152,12 @@ impl Formation<'_> {
         };
         let chosen = || clusters::choose(agents()).map(|cluster: ClusterId| cluster.id);
         let wanted = self.remembered.or_else(chosen)?;
-        let mut clusters = agents().filter_map(|(tag, _)| tag.cluster());
-        clusters.any(|cluster| cluster.id != wanted).then_some(wanted)
+        // A server may have started another cluster that the pool does not show yet.
+        let matters = |(tag, status): (ClusterTag, Option<PoolStatus>)| {
+            let is_server = status.is_some();
+            tag.cluster().is_some_and(|of| of.id != wanted || (is_server && !of.is_temporary))
+        };
+        agents().any(matters).then_some(wanted)
     }
 }
 
@@ -359,13 +363,15 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_server_names_its_cluster_if_there_are_several() {
+    fn an_empty_server_names_its_cluster_if_the_pool_has_one() {
         use PoolStatus::{Alive, Left};
         let own_name = NodeName::from("own");
         for (servers, remembered, expected) in [
-            (vec![("a", of(1), Alive), ("b", of(1), Alive)], None, None),
+            (vec![("a", ClusterTag::Empty, Alive)], Some(1), None),
+            (vec![("a", of(1), Left)], None, None),
+            (vec![("a", of(1), Alive), ("b", ClusterTag::Empty, Alive)], None, Some(1)),
             (vec![("a", of(1), Alive), ("b", of(1), Alive), ("c", of(2), Alive)], None, Some(1)),
-            (vec![("a", of(1), Alive), ("b", of(1), Alive), ("c", of(2), Left)], None, None),
+            (vec![("a", of(1), Alive), ("b", of(1), Alive), ("c", of(2), Left)], None, Some(1)),
             (vec![("a", of(1), Alive), ("b", of(1), Alive)], Some(2), Some(2)),
         ] {
             let (pool, remembered) = (pool(&servers), remembered.map(Uuid::from_u128));
