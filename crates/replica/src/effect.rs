@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_state::level::Level;
 use tribune_state::system::ServerRow;
 use tribune_state::{Event, Outcome, View};
 use tribune_storage::Batch;
@@ -187,6 +188,8 @@ pub struct Role {
     pub disk: DiskHealth,
     /// The last entry of a write that was answered before this server had applied it.
     pub answered_at: u64,
+    /// The highest level that the leader is known to support.
+    pub leader_level: Level,
 }
 
 impl Role {

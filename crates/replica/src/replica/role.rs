@@ -39,6 +39,7 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         snapshot_term: snapshot.map_or(0, |snapshot| snapshot.term),
         disk: replica.log.disk.health(),
         answered_at: replica.requests.forwarding.answered_at(),
+        leader_level: leader_work::leader_level(replica),
     };
     replica.role = role;
     replica.leadership.succession.follow(role.leader);
@@ -53,7 +54,7 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 
 /// Starts or ends the leader's tasks; true if one of them happened. They start when the leader
 /// has applied an entry of its own term. `is_idle` is true if consensus knows what is applied.
-/// Before that, it takes the members for changing, and the level could not rise.
+/// Until then, Raft reports a pending change of the members, which keeps the level from rising.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,

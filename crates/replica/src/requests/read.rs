@@ -109,10 +109,9 @@ impl ReadRequest {
 
     fn confirm<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.is_confirmed = true;
-        ReadStep::Confirm(encode_query(
-            &self.query,
-            &server.acl().for_peer(view.system().level, &self.read.caller),
-        ))
+        let level = view.system().level.max(server.role().leader_level);
+        let caller = server.acl().for_peer(level, &self.read.caller);
+        ReadStep::Confirm(encode_query(&self.query, &caller))
     }
 
     /// Continues after [`ReadStep::AwaitCaughtUp`]. If the time is over, the read uses the current

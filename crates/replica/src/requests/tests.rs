@@ -9,8 +9,9 @@ use tribune_state::catalog::{
 };
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
+use tribune_state::level::{LEVEL_ACL, LEVEL_FIRST};
 use tribune_state::system::SystemCommand;
-use tribune_state::{Command, Entry, Index, LogIndex, Query, Rights, Stamp, Store};
+use tribune_state::{Caller, Command, Entry, Index, LogIndex, Query, Rights, Stamp, Store};
 
 use super::answer_cache::{ANSWERS_BYTES_MAX, ANSWERS_MAX, AnswerCache, CountedAnswer, answer};
 use super::local::{LEADER_WAIT, LocalServer};
@@ -198,6 +199,18 @@ fn a_server_whose_disk_stores_nothing_answers_itself_only_if_no_other_can() {
         let ReadStep::Done(result) = step else { panic!("it would wait forever: {step:?}") };
         let error = (!has_answer).then_some(ClusterError::AnswerTooLong);
         assert_eq!(result.err(), error);
+    }
+}
+
+#[test]
+fn a_server_without_data_passes_a_token_to_a_leader_that_can_read_it() {
+    let server = TestServer::leader();
+    for (leader_level, caller) in [(LEVEL_FIRST, Caller::Anonymous), (LEVEL_ACL, "secret".into())] {
+        server.role.set(Role { leader: 2, leader_level, ..Role::default() });
+        let read = Read { caller: "secret".into(), ..Read::default() };
+        let step = ReadRequest::new(get("a"), read).begin(&server.access);
+        let ReadStep::Confirm(sent) = step else { panic!("{step:?}") };
+        assert_eq!(sent, encode_query(&get("a"), &caller));
     }
 }
 

@@ -40,6 +40,13 @@ fn start(cluster: &mut Cluster, id: u64, level: Level) {
     server.start(now, 0, true, seed);
 }
 
+/// A real connection begins with an introduction. This network sends them at random times.
+fn introduce(cluster: &mut Cluster, from: u64, to: u64) {
+    cluster.run(Duration::from_millis(10));
+    let hello = cluster.server(from).introduction.clone().expect("introduced");
+    cluster.server(to).inputs.push(Input::Message(hello));
+}
+
 fn view(cluster: &mut Cluster) -> View {
     let leader = cluster.leader();
     cluster.server(leader).replica.as_ref().expect("runs").view().clone()
@@ -100,10 +107,8 @@ fn a_write_through_a_server_that_has_no_data_yet_has_its_author_and_reason() {
     cluster.run(Duration::from_secs(3));
     start(&mut cluster, 4, LEVEL_MAX);
     cluster.server(4).sync_ms = 20_000;
-    // A real connection begins with an introduction. This network sends them at random times.
     let leader = cluster.leader();
-    let hello = cluster.server(leader).introduction.clone().expect("introduced");
-    cluster.server(4).inputs.push(Input::Message(hello));
+    introduce(&mut cluster, leader, 4);
     write(&mut cluster, 4);
     assert_recorded(&mut cluster);
 }
@@ -125,6 +130,24 @@ fn the_first_write_of_an_upgraded_leader_has_its_author_and_reason() {
     write(&mut cluster, 1);
     assert_eq!(cluster.leader(), 1);
     assert_recorded(&mut cluster);
+}
+
+#[test]
+fn an_upgraded_leader_stays_at_the_level_of_a_server_that_was_rolled_back() {
+    let mut cluster = new_cluster(1, &[LEVEL_RELAY, LEVEL_MAX, LEVEL_MAX]);
+    cluster.run(Duration::from_secs(3));
+    pause(&mut cluster, 3);
+    cluster.server(2).sync_ms = 20_000;
+    cluster.write(0);
+    cluster.run(Duration::from_millis(50));
+    for (server, level) in cluster.servers.iter_mut().zip([LEVEL_MAX, LEVEL_RELAY]) {
+        (server.writing, server.sync_ms, server.level) = (None, SYNC_MS, level);
+        server.start(cluster.now, 0, true, server.id);
+    }
+    introduce(&mut cluster, 2, 1);
+    write(&mut cluster, 1);
+    cluster.run(Duration::from_secs(1));
+    assert_eq!((cluster.leader(), view(&mut cluster).system().level), (1, LEVEL_RELAY));
 }
 
 #[test]
