@@ -116,6 +116,11 @@ impl<W> ServerRequests<W> {
         self.connections.current().is_some()
     }
 
+    /// True if this connection gets the requests.
+    pub fn is_current(&self, connection: ConnectionId) -> bool {
+        self.connections.current() == Some(connection)
+    }
+
     /// The server that gets the requests.
     pub fn current_server(&self) -> Option<SocketAddr> {
         self.connections.current_server()
@@ -216,7 +221,7 @@ impl<W> ServerRequests<W> {
 
     /// A server with a leader has added its status to another message.
     pub fn reported_status(&mut self, now: Duration, connection: ConnectionId) {
-        if self.connections.current() == Some(connection) && !self.connections.is_doubted() {
+        if self.is_current(connection) && !self.connections.is_doubted() {
             self.watch.reported(now);
         }
     }

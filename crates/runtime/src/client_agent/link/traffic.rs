@@ -31,12 +31,26 @@ pub struct Traffic {
     pub is_loss_reported: bool,
     /// The limit on the requests of this agent.
     pub rate: Option<RateLimit>,
-    /// What a server last reported of the cluster, and the Raft id of the leader at that time.
+    /// What a server last reported of the cluster.
     pub status: Status,
+    /// The Raft id of the leader when a server last answered a question for the status.
     pub status_leader: u64,
 }
 
 impl Traffic {
+    pub fn new(requests: ServerRequests<Recipient>) -> Traffic {
+        Traffic {
+            requests,
+            connections: BTreeMap::new(),
+            wakes_at: None,
+            contact: LastContact::default(),
+            is_loss_reported: false,
+            rate: None,
+            status: Status::default(),
+            status_leader: 0,
+        }
+    }
+
     /// Handles a message from a server.
     pub fn receive(
         &mut self,
@@ -47,8 +61,14 @@ impl Traffic {
         let (head, rest) =
             agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
         let rest = content.len() - rest.len();
-        self.note_contact(now, id, &head);
         let bytes = Bytes::from(content).slice(rest..);
+        if head.number == agent_message::UNSOLICITED {
+            return self.receive_report(now, id, &head, &bytes);
+        }
+        self.note_contact(now, id, &head);
+        if self.status_leader != head.leader {
+            self.requests.refresh_status(now);
+        }
         if head.content == Content::Part {
             return self.add_part(now, id, head.number, &bytes).map(|()| Receipt::Handled);
         }
@@ -65,11 +85,7 @@ impl Traffic {
                 }
                 Reply::Status(status) => {
                     (self.status, self.status_leader) = (*status, head.leader);
-                    let has_leader = head.leader != 0;
-                    if has_leader && head.number == agent_message::UNSOLICITED {
-                        self.requests.reported_status(now, id);
-                    }
-                    self.requests.answered_status(now, head.number, has_leader);
+                    self.requests.answered_status(now, head.number, head.leader != 0);
                     return Ok(Receipt::Status);
                 }
                 reply => ReceivedAnswer::Reply(Arc::new(reply)),
@@ -92,6 +108,31 @@ impl Traffic {
         let Some(answered) = answered else { return Ok(Receipt::Handled) };
         let result = received.into_result(answered.is_uncertain);
         Ok(Receipt::Answer(answered.callers, result))
+    }
+
+    /// Handles a status that the agent has not asked for. All agents of a server get the news of
+    /// another leader at once, so it must not move their timers: they would then ask, and look for
+    /// another server, all at the same time.
+    fn receive_report(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        head: &AnswerHead,
+        bytes: &[u8],
+    ) -> io::Result<Receipt> {
+        // A server that the agent has left may be cut off from the leader.
+        if !self.requests.is_current(id) {
+            return Ok(Receipt::Handled);
+        }
+        let Reply::Status(status) = agent_message::decode(bytes).map_err(io::Error::other)? else {
+            return Ok(Receipt::Handled);
+        };
+        if head.leader != 0 && head.leader == self.contact.leader {
+            self.requests.reported_status(now, id);
+        }
+        self.note_contact(now, id, head);
+        self.status = *status;
+        Ok(Receipt::Status)
     }
 
     /// Keeps a part of a long answer until the rest arrives.
@@ -123,9 +164,6 @@ impl Traffic {
             seen_at: self.contact.seen_at.max(head.at),
             ..self.contact
         };
-        if self.status_leader != head.leader {
-            self.requests.refresh_status(now);
-        }
     }
 
     /// The whole answer, of which these bytes are the last part.
@@ -205,4 +243,76 @@ pub struct LastContact {
     pub seen_at: u64,
     /// The newest one that a program may have seen. A view must have it before it answers.
     pub shown_at: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use tribune_agent_core::client_agent::ServerEffect;
+
+    use super::agent_message::UNSOLICITED;
+    use super::*;
+
+    /// Opens the connection that is due, and answers its questions with the leader 1.
+    fn connect(traffic: &mut Traffic, now: Duration) -> ConnectionId {
+        traffic.requests.tick(now);
+        let dialled = traffic.requests.take_effects().into_iter().find_map(|effect| match effect {
+            ServerEffect::Connect(id, _) => Some(id),
+            _ => None,
+        });
+        let id = dialled.expect("a server to dial");
+        traffic.requests.connected(now, id);
+        // The first answer names a new leader, so the agent may ask once more.
+        for _ in 0..2 {
+            traffic.requests.tick(now);
+            for effect in traffic.requests.take_effects() {
+                if let ServerEffect::AskStatus(_, number) = effect {
+                    receive(traffic, now, id, number, 1);
+                }
+            }
+        }
+        id
+    }
+
+    fn receive(traffic: &mut Traffic, now: Duration, id: ConnectionId, number: u64, leader: u64) {
+        let head =
+            AnswerHead { number, content: Content::Reply, at: 1, leader, last_contact_ms: 0 };
+        let status = Status { leader: Some(leader.to_string()), ..Status::default() };
+        let reply = agent_message::encode(&Reply::Status(Box::new(status)));
+        traffic.receive(now, id, [agent_message::encode(&head), reply].concat()).unwrap();
+    }
+
+    fn use_server(traffic: &mut Traffic, now: Duration, address: &str) -> ConnectionId {
+        traffic.requests.set_servers(now, [address.parse().unwrap()].into(), &BTreeSet::new());
+        connect(traffic, now)
+    }
+
+    fn traffic() -> Traffic {
+        Traffic::new(ServerRequests::new(Duration::from_secs(7), [1; 32]))
+    }
+
+    #[test]
+    fn news_of_a_leader_changes_the_status_and_no_timer() {
+        let mut traffic = traffic();
+        let id = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
+        let (due, now) = (traffic.requests.next_deadline(), Duration::from_secs(1));
+        assert_eq!(due, Some(Duration::from_secs(5)));
+        for leader in [0, 2] {
+            receive(&mut traffic, now, id, UNSOLICITED, leader);
+            assert_eq!(traffic.status.leader, Some(leader.to_string()));
+            assert_eq!(traffic.requests.next_deadline(), due);
+        }
+        receive(&mut traffic, now, id, UNSOLICITED, 2);
+        assert!(traffic.requests.next_deadline() > due, "a routine report saves a question");
+    }
+
+    #[test]
+    fn news_from_a_server_that_the_agent_has_left_is_ignored() {
+        let mut traffic = traffic();
+        let left = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
+        use_server(&mut traffic, Duration::from_secs(1), "10.0.0.2:8300");
+        receive(&mut traffic, Duration::from_secs(1), left, UNSOLICITED, 0);
+        assert_eq!((traffic.status.leader.as_deref(), traffic.contact.leader), (Some("1"), 1));
+    }
 }
