@@ -88,6 +88,7 @@ type Reason = {
 type Verdict = { In: boolean; Reasons: Reason[]; Notes?: string[] };
 type Runs = {
   Last?: { Ago: string; Took: string };
+  RunningFor?: string;
   NextDueIn?: string;
   ExpiresIn?: string;
   DampedFor?: string;

@@ -1,5 +1,5 @@
 // One service: for each instance, who gets it, and if not, why not.
-import { get, inDatacenter, lacks, onlyAtHome } from '../api.js';
+import { get, inDatacenter, lacks, onlyAtHome, token } from '../api.js';
 import { html, useRef } from '../lib.js';
 import { refresh, useLive } from '../live.js';
 import {
@@ -269,21 +269,22 @@ function InstanceCard({ service, instance, why, at, failing }) {
  * @param {string | false} path
  * @returns {[Loaded<Record<string, Runs>>, () => void]} The runs, and a function that asks now. */
 function useRemoteRuns(path) {
-  const last = useRef({ dueAt: 0, answer: /** @type {Loaded<Record<string, Runs>>} */ ({}) });
+  const last = useRef({ dueAt: 0, token: '', answer: {} });
   async function ask() {
-    if (!path || Date.now() < last.current.dueAt) return last.current.answer;
-    /** @type {Loaded<Record<string, Runs>>} */
-    const answer = await get(path).then(
-      (data) => ({ data, at: Date.now() }),
-      (error) => ({ error }),
+    const { dueAt, token: askedWith, answer } = last.current;
+    if (!path || (Date.now() < dueAt && askedWith === token.peek())) return answer;
+    // After an error, the agent is asked again as soon as that is allowed.
+    last.current = { dueAt: Date.now() + RUNS_PACE_MS_MIN, token: token.peek(), answer };
+    if (askedWith !== token.peek()) last.current.answer = {};
+    /** @type {Record<string, Runs>} */
+    const data = await get(path);
+    const waits = Object.values(data).map(({ RunningFor, NextDueIn, ExpiresIn }) =>
+      RunningFor ? '0s' : (NextDueIn ?? ExpiresIn),
     );
-    // A check without a next run is running now, unless it has a TTL.
-    const waits = Object.values(answer.data ?? {}).map(
-      ({ NextDueIn, ExpiresIn }) => seconds(NextDueIn ?? ExpiresIn ?? '0s') * 1000,
-    );
-    const wait = Math.max(RUNS_PACE_MS_MIN, Math.min(RUNS_PACE_MS_MAX, ...waits));
-    last.current = { dueAt: Date.now() + wait, answer };
-    return answer;
+    const waitsMs = waits.map((wait) => (wait ? seconds(wait) * 1000 : RUNS_PACE_MS_MAX));
+    const wait = Math.max(RUNS_PACE_MS_MIN, Math.min(RUNS_PACE_MS_MAX, ...waitsMs));
+    Object.assign(last.current, { dueAt: Date.now() + wait, answer: { data, at: Date.now() } });
+    return last.current.answer;
   }
   const [{ data = {} }] = useLive([!!path && ask], false);
   const askNow = () => {
