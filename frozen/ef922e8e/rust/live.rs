@@ -1,6 +1,6 @@
 //! Runs each new area of the client against an agent. It waits for events and asserts no timings.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tribune_client::api::acl::{Link, Policy, Token};
 use tribune_client::api::json::Base64;
@@ -20,7 +20,7 @@ pub async fn run() -> Outcome {
     pushes(&root).await?;
     let all = || root.catalog().nodes().datacenter(ALL_DATACENTERS);
     until(all, |nodes| nodes.len() == 1).await;
-    let answer = root.catalog().nodes().answer().await?;
+    let answer = all().answer().await?;
     assert!(answer.meta.unanswered_datacenters.is_empty());
     println!("ok access, history, pushes, datacenters");
     Ok(())
@@ -115,10 +115,18 @@ fn client_with_token(file: &str, secret: &str) -> Outcome<Client> {
 /// Repeats a read, since not all of them can block.
 async fn until<T: Send + 'static>(read: impl Fn() -> Read<T>, is_done: impl Fn(&T) -> bool) {
     let mut turns = tokio::time::interval(Duration::from_millis(20));
-    while !read().await.is_ok_and(|value| is_done(&value)) {
+    let began = Instant::now();
+    loop {
+        let result = read().await;
+        if result.as_ref().is_ok_and(&is_done) {
+            return;
+        }
+        assert!(began.elapsed() < WAIT_MAX, "the answer never came: {:?}", result.err());
         turns.tick().await;
     }
 }
 
+/// Far longer than any of the events takes on a busy machine.
+const WAIT_MAX: Duration = Duration::from_secs(180);
 /// Longer than the whole run may take, so that no request expires.
 const PATIENCE: Duration = Duration::from_secs(600);

@@ -1,4 +1,4 @@
-"""Serves port 8081, as an application and as a Kubernetes API with one service in each namespace."""
+"""Serves port 8081, as an application and as a Kubernetes API with one service per namespace."""
 
 import json
 import threading

@@ -2,6 +2,7 @@
 //! answers of the program that wrote it, and later programs must give them too.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
@@ -94,9 +95,12 @@ pub fn check(agent: &Agent, recorded: &Answers) {
     for (path, old) in recorded {
         assert_contains(&read(agent, path), old, path);
     }
-    let leaf = read(agent, "/v1/agent/connect/ca/leaf/golden");
+    // The agent would answer a second request for one service from its cache.
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let service = format!("golden-{}", CHECKS.fetch_add(1, Ordering::Relaxed));
+    let leaf = read(agent, &format!("/v1/agent/connect/ca/leaf/{service}"));
     let domain = recorded[ROOTS]["TrustDomain"].as_str().expect("a trust domain");
-    assert_eq!(leaf["ServiceURI"], format!("spiffe://{domain}/ns/default/dc/dc1/svc/golden"));
+    assert_eq!(leaf["ServiceURI"], format!("spiffe://{domain}/ns/default/dc/dc1/svc/{service}"));
     assert_signed(&leaf["CertPEM"], &recorded[ROOTS]["Roots"][0]["RootCert"]);
 }
 

@@ -1,5 +1,7 @@
 //! The past of keys over HTTP, and across restarts and snapshots.
 
+use std::net::TcpStream;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -43,7 +45,8 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
 
 #[test]
 fn the_first_writes_of_a_new_cluster_have_their_author_and_reason() {
-    let config = r#"acl { enabled = true tokens { initial_management = "root" } }"#;
+    let config = r#"performance { rpc_hold_timeout = "60s" }
+        acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
     for servers in [1, 3] {
         let data = temp_dir();
         let mut commands = AgentCommand::cluster(&program_path(), data.path(), servers);
@@ -53,11 +56,11 @@ fn the_first_writes_of_a_new_cluster_have_their_author_and_reason() {
         std::thread::scope(|scope| {
             for (number, http) in agents.iter().map(|agent| agent.http).enumerate() {
                 scope.spawn(move || {
-                    // Repeated until the agent listens. It then holds the write for a leader.
+                    let listens = || Ok(TcpStream::connect(http).map(drop)?);
+                    wait_until("the agent listens", listens).expect("in time");
+                    // The agent holds the write until there is a leader.
                     let path = format!("/v1/kv/{number}?token=root");
-                    let write =
-                        || send(http, "PUT", &format!("{path}&reason=first"), "v").map(drop);
-                    wait_until("a write", write).expect("in time");
+                    send(http, "PUT", &format!("{path}&reason=first"), "v").expect("a write");
                     let versions = get(http, &format!("{path}&history"));
                     let token = get(http, "/v1/acl/token/self?token=root");
                     assert_eq!(column(&versions, "Reason"), ["first"]);

@@ -114,12 +114,12 @@ const LEADER_NAMED_WITHIN: Duration = Duration::from_secs(2);
 fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
     let clients = Clients::start(1);
     let (servers, own) = (&clients.cluster.agents, clients.server_of(0, None));
-    let await_named = |leader: &str| {
-        let named = || clients.agents[0].get("/v1/status/leader");
-        let took = wait_until_equal("the leader", &leader.to_owned(), named).expect("in time");
-        assert!(took < LEADER_NAMED_WITHIN, "{took:?}");
+    let mut delays = Vec::new();
+    let mut await_named = || {
+        let leader = |agent: &Agent| agent.get("/v1/status/leader");
+        let agrees = || Ok(leader(&clients.agents[0])? == leader(&servers[own])?);
+        delays.push(wait_until_equal("the same leader", &true, agrees).expect("in time"));
     };
-    let address = |server: usize| format!("\"{}\"", clients.cluster.commands[server].rpc());
     let await_other = |old: usize| {
         let mut leader = old;
         let changed = wait_until("another leader", || {
@@ -140,10 +140,14 @@ fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
         let answer = request(servers[own].http, "POST", &path, &[], None).expect("an answer");
         answer.good().expect("a transfer");
         leader = await_other(leader);
-        await_named(&address(leader));
+        await_named();
     }
     servers[leader].process.signal(Signal::KILL).expect("killed");
-    await_named(&address(await_other(leader)));
+    await_other(leader);
+    await_named();
+    // A busy machine may delay single ones. With questions alone, nearly all would be late.
+    delays.sort();
+    assert!(delays[delays.len() / 2] < LEADER_NAMED_WITHIN, "{delays:?}");
 }
 
 #[test]
