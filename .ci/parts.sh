@@ -18,12 +18,15 @@ declare -A budgets commands needs afters chosen
 part() { # name, budget in minutes, [--needs 'names'], [--after 'names'], command...
     local name=$1 other
     [ ! -v "commands[$name]" ] || { echo "two parts are named $name"; exit 2; }
+    [[ $2 =~ ^[1-9][0-9]*$ ]] || { echo "the budget of $name must be a number of minutes"; exit 2; }
     budgets[$name]=$(($2 * 60)) needs[$name]='' afters[$name]=''
     shift 2
     [ "$1" != --needs ] || { needs[$name]=$2; shift 2; }
     [ "$1" != --after ] || { afters[$name]=$2; shift 2; }
     for other in ${needs[$name]} ${afters[$name]}; do
         [ -v "commands[$other]" ] || { echo "$name waits for $other, which is not declared before it"; exit 2; }
+        # The order also holds if the parts in between are not chosen.
+        afters[$name]+=" ${needs[$other]} ${afters[$other]}"
     done
     commands[$name]=${*@Q}
     declared+=("$name")

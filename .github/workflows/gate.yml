@@ -10,6 +10,8 @@ permissions:
 
 jobs:
   gate:
+    # The push to a branch of this repository has already started a run.
+    if: github.event_name == 'push' || github.event.pull_request.head.repo.fork
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -16,15 +16,15 @@ pub fn run<'a>(tasks: impl Iterator<Item = &'a str>) -> Result<()> {
     let parts = list(".ci/run")? + &list(".ci/full")?;
     let commands: Vec<Vec<&str>> = parts.lines().map(|line| line.split(' ').collect()).collect();
     let all = listed(&["--tests", "--"])?;
-    let built: BTreeSet<_> = all.iter().filter_map(|test| test.name.rsplit("::").next()).collect();
-    let mut orphans = tasks_without_part(tasks, &commands);
-    orphans.extend(tests_without_part(&commands)?);
+    let mut orphans = checks_without_part(tasks, &commands);
+    orphans.extend(tests_without_part(&commands, &all)?);
     for path in workspace::files()? {
         if path.ends_with(".rs") {
             let source = fs::read_to_string(workspace::root().join(&path))?;
-            let unknown = tests_in(&source).into_iter().filter(|name| !built.contains(name));
+            let is_built = |name: &&str| all.iter().any(|test| test.may_be(name, &path));
+            let unbuilt = tests_in(&source).into_iter().filter(|name| !is_built(name));
             orphans
-                .extend(unknown.map(|name| format!("{name} in {path}: cargo does not build it")));
+                .extend(unbuilt.map(|name| format!("{name} in {path}: cargo does not build it")));
         } else if let Some(place) = proper_place(&path) {
             orphans.push(format!("{path}: move it to {place}"));
         }
@@ -34,68 +34,97 @@ pub fn run<'a>(tasks: impl Iterator<Item = &'a str>) -> Result<()> {
     Ok(())
 }
 
-/// A Rust test, and the program that contains it.
+/// A Rust test.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Test {
+    /// The directory of its package, relative to the workspace.
+    package: PathBuf,
     program: String,
     name: String,
 }
 
-fn tasks_without_part<'a>(
+impl Test {
+    /// True if it has the name of this function, and the package of its file.
+    fn may_be(&self, function: &str, file: &str) -> bool {
+        self.name.rsplit("::").next() == Some(function)
+            && Path::new(file).starts_with(&self.package)
+    }
+}
+
+/// Each task and each of the other checks needs a part that runs all of it.
+fn checks_without_part<'a>(
     tasks: impl Iterator<Item = &'a str>,
     commands: &[Vec<&str>],
 ) -> Vec<String> {
-    let is_run = |task| commands.iter().any(|command| task_of(command) == Some(task));
-    let missing = tasks.filter(|task| !OTHER_TASKS.contains(task) && !is_run(*task));
-    missing.map(|task| format!("cargo xtask {task}")).collect()
+    let tasks = tasks.filter(|task| !OTHER_TASKS.contains(task));
+    let checks = tasks.map(|task| format!("{XTASK} {task}")).chain(OTHER_CHECKS.map(str::to_owned));
+    let is_whole = |command: &&Vec<&str>| !NARROWING.iter().any(|flag| command.contains(flag));
+    let is_run = |check: &str| {
+        let has_words = |command: &Vec<&str>| check.split(' ').all(|word| command.contains(&word));
+        commands.iter().filter(is_whole).any(has_words)
+    };
+    checks.filter(|check| !is_run(check)).collect()
 }
 
-fn task_of<'a>(command: &[&'a str]) -> Option<&'a str> {
-    command.iter().skip_while(|word| !word.ends_with("/tribune-xtask")).nth(1).copied()
-}
-
-/// The gate's `cargo test` runs all tests but the ignored ones. Each of those needs another part.
-fn tests_without_part(commands: &[Vec<&str>]) -> Result<Vec<String>> {
-    let mut missing = listed(&["--tests", "--", "--ignored", "--skip", MEASUREMENTS])?;
-    for arguments in commands.iter().filter_map(|command| ignored_tests_of(command)) {
-        let covered = listed(arguments)?;
+/// Also names the filters that select no test.
+fn tests_without_part(commands: &[Vec<&str>], all: &BTreeSet<Test>) -> Result<Vec<String>> {
+    let ignored = listed(&["--tests", "--", "--ignored"])?;
+    let mut missing: Vec<_> = all.iter().filter(|test| !test.name.contains(MEASUREMENTS)).collect();
+    let mut orphans = Vec::new();
+    for arguments in commands.iter().filter_map(|command| test_arguments(command)) {
+        let mut covered = listed(&arguments)?;
+        // The list also names the tests that the run would ignore.
+        covered.retain(|test| arguments.contains(&"--ignored") || !ignored.contains(test));
         missing.retain(|test| !covered.contains(test));
+        let filters = arguments.iter().filter(|word| word.ends_with("::"));
+        let unused = filters.filter(|filter| !all.iter().any(|test| test.name.contains(**filter)));
+        orphans.extend(unused.map(|filter| format!("{filter}, since no test has that name")));
     }
-    Ok(missing.iter().map(|test| format!("the test {} of {}", test.name, test.program)).collect())
+    orphans
+        .extend(missing.iter().map(|test| format!("the test {} of {}", test.name, test.program)));
+    Ok(orphans)
 }
 
-/// The arguments for `cargo test`, if a command runs ignored tests.
-fn ignored_tests_of<'a>(command: &'a [&'a str]) -> Option<&'a [&'a str]> {
-    if task_of(command) == Some("sim") && command.contains(&"--tests") {
-        return Some(&crate::sim::SLOW_TESTS);
+/// The arguments with which a command calls `cargo test`, without its runner and always with `--`.
+fn test_arguments<'a>(command: &[&'a str]) -> Option<Vec<&'a str>> {
+    if command.contains(&XTASK) && command.contains(&"--tests") {
+        return Some(crate::sim::SLOW_TESTS.into());
     }
-    let arguments =
-        &command[command.windows(2).position(|words| words == ["cargo", "test"])? + 2..];
-    arguments.contains(&"--ignored").then_some(arguments)
+    let start = command.windows(2).position(|words| words == ["cargo", "test"])? + 2;
+    let end = command.iter().position(|word| *word == "--config").unwrap_or(command.len());
+    let rest = command.iter().skip(end).skip_while(|word| **word != "--");
+    let words = command[start..end].iter().chain(rest).copied();
+    let mut arguments: Vec<_> = words.filter(|word| *word != "--quiet").collect();
+    if !arguments.contains(&"--") {
+        arguments.push("--");
+    }
+    Some(arguments)
 }
 
 /// The tests that `cargo test` selects with these arguments, which include `--`.
 fn listed(arguments: &[&str]) -> Result<BTreeSet<Test>> {
     let mut cargo = workspace::cargo();
-    cargo.args(["test", "--config", NAMING_RUNNER]);
-    cargo.args(arguments.iter().filter(|word| **word != "--quiet")).arg("--list");
-    Ok(parse_list(&workspace::output(&mut cargo)?))
+    cargo.args(["test", "--config", NAMING_RUNNER]).args(arguments).arg("--list");
+    Ok(parse_list(&workspace::output(&mut cargo)?, &workspace::root()))
 }
 
-fn parse_list(printed: &str) -> BTreeSet<Test> {
-    let (mut program, mut tests) = ("", BTreeSet::new());
+fn parse_list(printed: &str, root: &Path) -> BTreeSet<Test> {
+    let (mut package, mut program, mut tests) = (Path::new(""), "", BTreeSet::new());
     for line in printed.lines() {
-        if let Some(path) = line.strip_prefix("program: ") {
+        if let Some(path) = line.strip_prefix("package: ") {
+            package = Path::new(path).strip_prefix(root).unwrap_or(Path::new(path));
+        } else if let Some(path) = line.strip_prefix("program: ") {
             program = path.rsplit('/').next().unwrap_or(path);
         } else if let Some(name) = line.strip_suffix(": test") {
-            tests.insert(Test { program: program.to_owned(), name: name.to_owned() });
+            let (program, name) = (program.to_owned(), name.to_owned());
+            tests.insert(Test { package: package.to_owned(), program, name });
         }
     }
     tests
 }
 
-/// The names of the test functions in a file. Cargo misses them if no `mod` declares the file, or if
-/// its target has `test = false`.
+/// The names of the test functions in a file. Cargo misses them if no `mod` declares the file, or
+/// if its target has `test = false`.
 fn tests_in(source: &str) -> Vec<&str> {
     let (mut lines, mut names) = (source.lines().map(str::trim_start), Vec::new());
     while lines.any(|line| line == "#[test]" || line.starts_with("#[tokio::test")) {
@@ -124,11 +153,26 @@ fn proper_place(path: &str) -> Option<&'static str> {
 
 /// These tasks change files, or only combine checks that have parts of their own.
 const OTHER_TASKS: [&str; 4] = ["check", "fix", "tidy", "verify"];
+/// How the scripts call this tool.
+const XTASK: &str = "target/debug/tribune-xtask";
+/// The checks that are not a task of their own, by the words of their commands.
+const OTHER_CHECKS: [&str; 8] = [
+    ".ci/lint-scripts",
+    "packaging/test.sh",
+    "target/debug/tribune-sim --short",
+    "bench --smoke",
+    "bench --counts",
+    "sim --plant-rate",
+    "sim --guards",
+    "compat --capability all",
+];
+/// With one of these, a task does only some of its work.
+const NARROWING: [&str; 4] = ["--prepare", "--only", "--file", "--list"];
 /// Benchmarks in the form of tests. They print figures for the documentation.
 const MEASUREMENTS: &str = "::measure_";
-/// Prints the path of each test program before its list.
-const NAMING_RUNNER: &str =
-    r#"target.'cfg(unix)'.runner = ['sh', '-c', 'echo "program: $0"; exec "$0" "$@"']"#;
+/// Prints the package and the path of each test program before its list.
+const NAMING_RUNNER: &str = r#"target.'cfg(unix)'.runner = [
+    'sh', '-c', 'echo "package: $CARGO_MANIFEST_DIR"; echo "program: $0"; exec "$0" "$@"']"#;
 
 #[cfg(test)]
 mod tests {
@@ -139,37 +183,47 @@ mod tests {
     }
 
     #[test]
-    fn a_task_needs_a_part_that_runs_it() {
-        let commands =
-            ["ui: env A=b target/debug/tribune-xtask ui", "dist: packaging/test.sh dist"];
-        let missing = tasks_without_part(["ui", "dist", "fix"].into_iter(), &commands.map(words));
-        assert_eq!(missing, ["cargo xtask dist"]);
+    fn a_check_needs_a_part_that_runs_all_of_it() {
+        let own = [
+            "ui: env A=b target/debug/tribune-xtask ui",
+            "third-party: target/debug/tribune-xtask programs --prepare",
+            "packages: packaging/test.sh dist",
+        ];
+        let others = OTHER_CHECKS.into_iter().filter(|check| *check != "bench --counts");
+        let commands: Vec<_> = others.chain(own).map(words).collect();
+        let missing = checks_without_part(["ui", "programs", "dist", "fix"].into_iter(), &commands);
+        let expected = [&format!("{XTASK} programs"), &format!("{XTASK} dist"), "bench --counts"];
+        assert_eq!(missing, expected);
     }
 
     #[test]
-    fn only_commands_that_ask_for_ignored_tests_cover_them() {
+    fn the_arguments_of_cargo_test_are_found_in_a_command() {
         for (command, expected) in [
-            ("a: cargo test --quiet", None),
-            ("b: cargo test --test cluster -- end::", None),
+            ("a: cargo test --quiet --config runner = [x]", Some("--")),
+            ("b: cargo test --lib --config runner = [x] -- --skip a", Some("--lib -- --skip a")),
             ("c: nice cargo test --lib -- --ignored", Some("--lib -- --ignored")),
             ("d: target/debug/tribune-xtask sim --guards", None),
             ("e: target/debug/tribune-xtask sim --tests", Some("--test=simulated -- --ignored")),
         ] {
-            assert_eq!(ignored_tests_of(&words(command)), expected.map(words).as_deref());
+            assert_eq!(test_arguments(&words(command)), expected.map(words));
         }
     }
 
     #[test]
-    fn tests_with_one_name_in_two_programs_differ() {
-        let printed = "program: x/a-1\nm::t: test\n\n1 test\nprogram: x/b-2\nm::t: test\n";
-        let test = |program: &str| Test { program: program.to_owned(), name: "m::t".to_owned() };
-        assert_eq!(parse_list(printed), BTreeSet::from([test("a-1"), test("b-2")]));
+    fn a_test_belongs_to_its_package_and_program() {
+        let printed = "package: /w/a\nprogram: x/a-1\nm::t: test\n\n1 test\n\
+                       package: /w/b\nprogram: x/b-2\nm::t: test\n";
+        let tests = Vec::from_iter(parse_list(printed, Path::new("/w")));
+        assert_eq!(Vec::from_iter(tests.iter().map(|test| &test.program)), ["a-1", "b-2"]);
+        assert!(tests[0].may_be("t", "a/src/m.rs"));
+        assert!(!tests[0].may_be("t", "b/src/m.rs") && !tests[0].may_be("m", "a/src/m.rs"));
     }
 
     #[test]
     fn test_functions_are_found_behind_their_attributes() {
         let source = "fn helper() {}\n  #[test]\n  #[ignore]\n  fn one() {}\n\
-                      \n#[tokio::test(start_paused = true)]\nasync fn two() {}\n#[test]\nfn $name() {}";
+                      \n#[tokio::test(start_paused = true)]\nasync fn two() {}\
+                      \n#[test]\nfn $name() {}";
         assert_eq!(tests_in(source), ["one", "two"]);
     }
 

@@ -19,8 +19,13 @@ pub fn run() -> Result<()> {
         let says = |switched_off: &str, result: &str| {
             let mut test = workspace::cargo();
             test.args(["test", "--test=cluster", name]);
-            let output = test.env("TRIBUNE_PROGRAM", &program).env(VARIABLE, switched_off).output();
-            output.map(|output| String::from_utf8_lossy(&output.stdout).contains(result))
+            test.env("TRIBUNE_PROGRAM", &program).env(VARIABLE, switched_off);
+            let output = test.output()?;
+            let printed = String::from_utf8_lossy(&output.stdout);
+            if !printed.contains(result) {
+                println!("{printed}{}", String::from_utf8_lossy(&output.stderr));
+            }
+            anyhow::Ok(printed.contains(result))
         };
         let (passes, fails) = (says("", " 1 passed")?, says(name, " 1 failed")?);
         println!("{name}: passes with its guard: {passes}, fails without: {fails}");

@@ -54,9 +54,16 @@ fn a_named_part_runs_with_what_it_needs_and_nothing_else() {
 }
 
 #[test]
-fn a_wrong_name_runs_nothing() {
+fn the_order_holds_without_the_parts_in_between() {
+    let parts = "part a 1 true; part b 1 --after a true; part c 1 --after b true";
+    assert_eq!(bash(&format!("{parts}; echo ${{afters[c]}}")).0, "b a\n");
+}
+
+#[test]
+fn a_wrong_name_or_budget_runs_nothing() {
     for (lines, expected) in [
         ("part a 1 true; run_parts a b", "there is no part \"b\"; the parts are: a\n"),
+        ("part a 0.5 true; run_parts", "the budget of a must be a number of minutes\n"),
         ("part a 1 true; part a 1 true; run_parts", "two parts are named a\n"),
         ("part a 1 --after b true; run_parts", "a waits for b, which is not declared before it\n"),
     ] {

@@ -3,3 +3,4 @@
 mod ci;
 mod limits;
 mod release;
+mod suites;

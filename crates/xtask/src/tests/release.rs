@@ -1,5 +1,5 @@
-//! `.ci/release` publishes only intact packages, under the tag of their version. A function stands in
-//! for `gh`.
+//! `.ci/release` publishes only intact packages, under the tag of their version. A function
+//! stands in for `gh`.
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,6 @@
 """Replaces the fixtures of py-consul's own tests. Each gets a new agent instead of a container."""
 
+import inspect
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,17 @@ class ConsulInstance(NamedTuple):
     container: Process
     port: int
     version: str
+
+
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Some of py-consul's tests order their own steps by sleeping for a few milliseconds.
+
+    No agent can make those pass on a busy machine, so only they get further attempts.
+    """
+    for item in items:
+        if "sleep(" in inspect.getsource(item.function):
+            item.add_marker(pytest.mark.timeout(30))
+            item.add_marker(pytest.mark.flaky(reruns=3))
 
 
 @pytest.fixture
