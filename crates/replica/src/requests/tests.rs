@@ -7,6 +7,7 @@ use tribune_state::acl::{Resolver, TokenRules};
 use tribune_state::catalog::{
     Catalog, CatalogCommand, CatalogQuery, NodeRow, Register, ServiceRow,
 };
+use tribune_state::codec::encode_query;
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::{LEVEL_ACL, LEVEL_FIRST};

@@ -35,7 +35,7 @@ use self::dialer::CONNECT_TIME_MAX;
 pub use self::dialer::{Dialer, NoCertificate, Remote};
 use self::traffic::{Connection, LastContact, Receipt, Recipient, Traffic};
 use crate::clock::{Clock, wall_ms, whole_ms};
-use crate::cluster::{ClusterError, Consistency, Contact, Status};
+use crate::cluster::{ClusterError, Consistency, Contact};
 use crate::entropy::random_bytes;
 use crate::metrics::{Counter, Registry};
 use crate::rpc::agent_message::{self, AgentRead, AgentWork, Reply};
