@@ -16,6 +16,8 @@ fn texts(directory: &str, extension: &str) -> String {
     let top = list(&workspace::root().join(directory));
     let files = top.iter().flat_map(|path| list(path)).chain(top.clone());
     let files = files.filter(|path| path.extension().is_some_and(|found| found == extension));
+    // The tests of the harness make up their own pages.
+    let files = files.filter(|path| !path.ends_with("test_harness.py"));
     files.map(|path| fs::read_to_string(path).unwrap()).collect()
 }
 
