@@ -108,7 +108,7 @@ async fn pushes(root: &Client) -> Outcome {
 
 fn client_with_token(file: &str, secret: &str) -> Outcome<Client> {
     std::fs::write(file, secret)?;
-    let timeouts = Timeouts { connect: PATIENCE, answer: PATIENCE, ..Default::default() };
+    let timeouts = Timeouts { connect: TIMEOUT, answer: TIMEOUT, ..Default::default() };
     Ok(Client::from_env()?.with_timeouts(timeouts).with_token_file(file))
 }
 
@@ -129,4 +129,4 @@ async fn until<T: Send + 'static>(read: impl Fn() -> Read<T>, is_done: impl Fn(&
 /// Far longer than any of the events takes on a busy machine.
 const WAIT_MAX: Duration = Duration::from_secs(180);
 /// Longer than the whole run may take, so that no request expires.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);

@@ -1,6 +1,6 @@
 //! One directory in `suites/`. Its files declare what it needs:
 //!
-//! - `requirements.txt`: Python packages, in addition to those of all suites
+//! - `requirements.txt`: Python packages, in addition to the common ones
 //! - `wheels.txt`: programs from PyPI, pinned by their hashes
 //! - `conda.txt`: programs from conda-forge
 //! - `debian.txt`: programs from Debian, each as `PACKAGE/RELEASE`

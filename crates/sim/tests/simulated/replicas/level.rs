@@ -113,8 +113,8 @@ fn a_write_through_a_server_that_has_no_data_yet_has_its_author_and_reason() {
     assert_recorded(&mut cluster);
 }
 
-#[test]
-fn the_first_write_of_an_upgraded_leader_has_its_author_and_reason() {
+/// Server 1 was the last old one. It restarts upgraded, and server 2 restarts with this level.
+fn after_last_upgrade(second_level: Level) -> Cluster {
     let mut cluster = new_cluster(1, &[LEVEL_RELAY, LEVEL_MAX, LEVEL_MAX]);
     cluster.run(Duration::from_secs(3));
     // Only the upgraded server has the newest entry, so the other one elects it.
@@ -122,11 +122,16 @@ fn the_first_write_of_an_upgraded_leader_has_its_author_and_reason() {
     cluster.server(2).sync_ms = 20_000;
     cluster.write(0);
     cluster.run(Duration::from_millis(50));
-    cluster.servers[0].level = LEVEL_MAX;
-    for server in &mut cluster.servers[..2] {
-        (server.writing, server.sync_ms) = (None, SYNC_MS);
+    for (server, level) in cluster.servers.iter_mut().zip([LEVEL_MAX, second_level]) {
+        (server.writing, server.sync_ms, server.level) = (None, SYNC_MS, level);
         server.start(cluster.now, 0, true, server.id);
     }
+    cluster
+}
+
+#[test]
+fn the_first_write_of_an_upgraded_leader_has_its_author_and_reason() {
+    let mut cluster = after_last_upgrade(LEVEL_MAX);
     write(&mut cluster, 1);
     assert_eq!(cluster.leader(), 1);
     assert_recorded(&mut cluster);
@@ -134,16 +139,7 @@ fn the_first_write_of_an_upgraded_leader_has_its_author_and_reason() {
 
 #[test]
 fn an_upgraded_leader_stays_at_the_level_of_a_server_that_was_rolled_back() {
-    let mut cluster = new_cluster(1, &[LEVEL_RELAY, LEVEL_MAX, LEVEL_MAX]);
-    cluster.run(Duration::from_secs(3));
-    pause(&mut cluster, 3);
-    cluster.server(2).sync_ms = 20_000;
-    cluster.write(0);
-    cluster.run(Duration::from_millis(50));
-    for (server, level) in cluster.servers.iter_mut().zip([LEVEL_MAX, LEVEL_RELAY]) {
-        (server.writing, server.sync_ms, server.level) = (None, SYNC_MS, level);
-        server.start(cluster.now, 0, true, server.id);
-    }
+    let mut cluster = after_last_upgrade(LEVEL_RELAY);
     introduce(&mut cluster, 2, 1);
     write(&mut cluster, 1);
     cluster.run(Duration::from_secs(1));
