@@ -146,6 +146,24 @@ impl Membership {
         self.met.values().any(|met| met.name == name)
     }
 
+    /// True for a server that is no member and names no cluster, while this one has one. If it has
+    /// a log, that is of a cluster which never formed. Raft could not tell the two logs apart,
+    /// because both begin in the first term.
+    pub fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
+        !members.contains(id)
+            && !view.system().cluster_id.is_nil()
+            && self.met.get(&id).is_some_and(|met| met.cluster.is_nil())
+    }
+
+    /// A server that has formed a cluster of the size that this one expects, and has its leader.
+    pub fn formed_elsewhere(&self) -> Option<&Hello> {
+        let expected = self.own.as_ref()?.bootstrap_expect;
+        self.introduced().find(|other| {
+            let is_formed = other.is_member && other.has_leader && !other.cluster_id.is_nil();
+            is_formed && other.bootstrap_expect == expected
+        })
+    }
+
     /// The highest level that a server supports, by its last introduction.
     pub fn level_of(&self, id: u64) -> Option<Level> {
         self.met.get(&id).map(|met| met.level)

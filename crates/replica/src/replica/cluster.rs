@@ -134,6 +134,25 @@ pub(super) fn give_way(
     }
 }
 
+/// Stops a server that began a cluster and failed before any other had stored an entry, if enough
+/// others have formed one without it. That needs more empty servers than `bootstrap_expect`.
+///
+/// # Errors
+/// If it must stop. It then joins the other cluster without its data.
+pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Result<(), Fatal> {
+    let (log, membership) = (&replica.log, &replica.membership);
+    // Only a leader that has applied its own term knows that the log has no later members.
+    let is_alone = !membership.is_formed(log.view(), members)
+        && members.voters == [replica.config.id]
+        && log.consensus.is_elected()
+        && log.applied_own_term()
+        && !members.learners.iter().any(|id| log.consensus.has_entries(*id, u64::MAX));
+    let Some(other) = membership.formed_elsewhere().filter(|_| is_alone) else { return Ok(()) };
+    let recoveries = u32::try_from(other.recoveries.len()).unwrap_or(u32::MAX);
+    let cluster = ClusterId { id: other.cluster_id, recoveries, is_temporary: false };
+    Err(Fatal::GivesWay { name: other.server.name.clone(), cluster })
+}
+
 /// The number of servers in the cluster of this one. A server that was accepted while it had no
 /// data may have joined another cluster instead.
 pub(super) fn own_servers(replica: &ReplicaState) -> usize {

@@ -160,6 +160,7 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     }
     let tag = cluster::tag(replica, &members);
     cluster::give_way(replica, &members, tag)?;
+    cluster::give_up_forming(replica, &members)?;
     let obstacle = cluster::obstacle(replica, &members);
     // A server that has heard a leader belongs to its cluster, however long the snapshot takes.
     if members == Members::default()
@@ -278,7 +279,9 @@ fn change_members(
             let earlier = earlier.filter(|known| members.contains(known.raft_id));
             let earlier: Vec<&ServerRow> = earlier.collect();
             let mut running = earlier.iter();
-            if !may_join(&view, hello) {
+            let has_other_log =
+                hello.is_member && replica.membership.is_outsider(row.raft_id, &view, members);
+            if !may_join(&view, hello) || has_other_log {
                 continue;
             } else if row.level < level {
                 refused.push((hello.clone(), Refusal::OldVersion));

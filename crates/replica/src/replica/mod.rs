@@ -201,7 +201,11 @@ fn receive(
     // An introduction says whether the process may be heard.
     let is_introduction = matches!(&message.body, MessageBody::Hello(hello)
         if hello.server.raft_id == message.from);
-    if !is_introduction && !replica.membership.hear(&message, replica.clock.now()) {
+    let (membership, log) = (&mut replica.membership, &replica.log);
+    if !is_introduction
+        && (membership.is_outsider(message.from, log.view(), log.members())
+            || !membership.hear(&message, replica.clock.now()))
+    {
         return Ok(());
     }
     if message.from == replica.log.consensus.leader() {

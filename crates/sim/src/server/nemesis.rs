@@ -57,6 +57,9 @@ const WAITS_FOR_BATCH_PER_MILLE: u64 = 350;
 const SOON_PER_MILLE: u32 = 300;
 const SOON: Duration = Duration::from_millis(500);
 
+/// Servers that start together form a cluster within this time.
+const FORMED_AFTER: Duration = Duration::from_secs(2);
+
 /// Schedules the next fault.
 pub fn schedule_next(world: &mut World) {
     world.faults_enabled = true;
@@ -71,6 +74,9 @@ pub fn schedule_next(world: &mut World) {
 
 /// Injects a random fault, or lets it wait for a snapshot or a batch.
 pub fn inject_next(world: &mut World) {
+    if world.setup.may_begin_twice() && world.now() < FORMED_AFTER {
+        return;
+    }
     let Some(fault) = world.rng.nemesis.pick(&world.setup.faults).copied() else { return };
     let roll = world.rng.nemesis.below(1000);
     let within = if roll < WAITS_FOR_SNAPSHOT_PER_MILLE {

@@ -74,6 +74,13 @@ impl Setup {
         self
     }
 
+    /// True if the servers are enough for a second cluster, should the first one fail as it begins.
+    /// The rules of this world know only one log. The tests of replicas cover that case.
+    pub fn may_begin_twice(&self) -> bool {
+        usize::try_from(self.bootstrap_expect)
+            .is_ok_and(|expected| (2..self.servers).contains(&expected))
+    }
+
     /// Creates the properties for a seed.
     pub fn new(seed: u64, scale: Scale) -> Setup {
         let mut rng = Rng::new(seed, Stream::Setup);

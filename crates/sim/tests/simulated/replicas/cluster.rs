@@ -30,6 +30,8 @@ pub struct Counts {
     pub answers: BTreeMap<RequestId, Answer>,
     /// The servers that know that an operator has removed them.
     pub removed: BTreeSet<u64>,
+    /// The servers that ended their cluster, and returned without data.
+    pub gave_way: Vec<u64>,
     /// Why leaders let another server lead.
     pub hand_overs: Vec<HandOver>,
 }
@@ -327,6 +329,11 @@ impl Cluster {
                 server.snapshot = found.or(server.snapshot.take());
                 server.inputs.push(Input::SnapshotFetched(restored));
                 self.counts.fetched += 1;
+            }
+            Effect::Stop(Fatal::GivesWay { .. }) => {
+                let Server { id, node, .. } = self.servers[at];
+                self.counts.gave_way.push(id);
+                self.servers[at] = Server::new(id + 100, node);
             }
             Effect::Stop(fatal) => panic!("stopped: {fatal}"),
             _ => {}

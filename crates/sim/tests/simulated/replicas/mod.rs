@@ -79,6 +79,37 @@ fn a_new_cluster_accepts_writes_within_two_seconds() {
 }
 
 #[test]
+fn a_server_that_failed_while_it_began_a_cluster_joins_that_of_the_others() {
+    for restarts in [false, true] {
+        let mut cluster = Cluster::new(1, 5, true);
+        cluster.is_writing = false;
+        let has_begun = |server: &&Server| {
+            server.replica.as_ref().is_some_and(|replica| !replica.members().learners.is_empty())
+        };
+        let first = loop {
+            cluster.run(Duration::from_millis(10));
+            if let Some(server) = cluster.servers.iter().find(has_begun) {
+                break server.id;
+            }
+        };
+        let back = cluster.now + Duration::from_secs(8);
+        cluster.partition = Some((first, (1..=5).collect(), back));
+        if restarts {
+            let server = cluster.server(first);
+            (server.replica, server.writing, server.paused_until) = (None, None, back);
+        }
+        cluster.is_writing = true;
+        cluster.run(Duration::from_secs(8));
+        assert!(!cluster.acknowledged.is_empty(), "the others have formed a cluster");
+
+        cluster.heal_and_check();
+
+        assert_eq!(cluster.counts.gave_way, [first]);
+        assert_eq!(autopilot::members(&mut cluster).voters.len(), 5);
+    }
+}
+
+#[test]
 #[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_lost_its_data_is_replaced() {
     for seed in 0..6 {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tribune_replica::*;
+use tribune_sim::server::process::config::first_root;
 use tribune_state::acl::{AclSettings, Resolver};
 use tribune_state::level::{LEVEL_MAX, Level};
 use tribune_state::system::ServerRow;
@@ -82,6 +83,7 @@ impl Server {
             id: self.id,
             voters: if finds_others { Vec::new() } else { (1..=servers).collect() },
             hello: finds_others.then_some(hello),
+            first: finds_others.then(|| (uuid::Uuid::from_u128(u128::from(self.id)), first_root())),
             snapshot_entries: u64::MAX,
             snapshot_bytes: u64::MAX,
             leader_wait: Duration::from_secs(7),
