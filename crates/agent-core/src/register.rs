@@ -172,8 +172,11 @@ pub(crate) fn plan_in(
         (Scripts::Disabled, true) => Some(messages::SCRIPTS_OF_FILES_DISABLED),
         (Scripts::Disabled | Scripts::FilesOnly, false) => Some(messages::SCRIPTS_DISABLED),
     };
-    let allowed =
-        CheckLimits { scripts_refused, output_bytes_max: settings.check_output_bytes_max };
+    let allowed = CheckLimits {
+        scripts_refused,
+        output_bytes_max: settings.check_output_bytes_max,
+        remove_after_min: settings.check_remove_after_min,
+    };
     plan::plan(check, scope, allowed).map_err(|error| match error {
         // Errors for files begin with the check's name instead.
         RequestError::Invalid(why) if !is_file => {

@@ -24,6 +24,8 @@ pub struct Settings {
     pub flap: Option<FlapSettings>,
     /// The most bytes of a check's output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
+    /// The shortest time for which a check must be critical before its service is removed.
+    pub check_remove_after_min: Duration,
     /// About how long a changed output waits before it is written to the catalog, if the status is
     /// the same.
     pub check_update_interval: Duration,
@@ -83,6 +85,7 @@ impl Settings {
             probes_max: ProbesMax::DEFAULT,
             flap: None,
             check_output_bytes_max: CHECK_OUTPUT_BYTES_MAX,
+            check_remove_after_min: Duration::ZERO,
             check_update_interval: CHECK_UPDATE_INTERVAL,
             discard_check_output: false,
             sync_interval: SYNC_INTERVAL,

@@ -23,6 +23,7 @@ pub fn settings(config: &RuntimeConfig, node: NodeRow, seed: [u8; 32]) -> Settin
             reuse: flap.reuse_threshold,
         }),
         check_output_bytes_max: usize::try_from(checks.output_bytes_max).unwrap_or_default(),
+        check_remove_after_min: checks.deregister_after_min,
         check_update_interval: checks.update_interval,
         discard_check_output: checks.discard_output,
         sync_interval: checks.sync_interval,

@@ -77,6 +77,7 @@ pub(crate) struct CheckLimits {
     /// The error for scripts, if the agent does not allow them.
     pub scripts_refused: Option<&'static str>,
     pub output_bytes_max: usize,
+    pub remove_after_min: Duration,
 }
 
 /// Smaller intervals are raised to this. Source: Consul 2.1 documentation, "Health checks".
@@ -163,7 +164,8 @@ pub(crate) fn plan(
             Ok(0) | Err(_) => allowed.output_bytes_max,
             Ok(bytes) => bytes.min(allowed.output_bytes_max),
         },
-        remove_after: positive(check.deregister_critical_service_after),
+        remove_after: positive(check.deregister_critical_service_after)
+            .map(|after| after.max(allowed.remove_after_min)),
     })
 }
 

@@ -5,7 +5,7 @@
 //! Invariants: a check has at most one probe under way; a result for an earlier registration is
 //! dropped; a service is removed only after a run that failed at or after its deadline.
 //! Source: Consul 2.1 documentation, "Health checks". Different from Consul: frequent first runs,
-//! removal without a minimum time, and intervals from start to start.
+//! removal without a default minimum, and intervals from start to start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -234,7 +234,10 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
         state.schedule.timers.set(timer, at);
     }
     for check in state.checks.values_mut() {
-        if let Stage::Starting { until } = &mut check.stage {
+        // The time for the start may be over while the last probe of it is still under way.
+        if let Stage::Starting { until } = &mut check.stage
+            && *until > state.now
+        {
             *until += span;
         }
     }

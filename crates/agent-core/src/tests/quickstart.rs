@@ -100,6 +100,19 @@ fn a_server_that_never_starts_is_removed() {
 }
 
 #[test]
+fn a_configured_minimum_delays_only_a_shorter_removal() {
+    for (minimum, expected) in [(5.0, 20.0), (60.0, 70.0)] {
+        let settings = Settings { check_remove_after_min: secs(minimum), ..settings(7) };
+        let mut world = World::with(settings, Vec::new());
+        (world.target.listens, world.target.fails_in) = (Vec::new(), secs(0.001));
+        world.register(PROGRAM).unwrap();
+        world.run_to(secs(100.0));
+        let removed = world.removed_at().unwrap().as_secs_f64();
+        assert!((expected..expected + 0.1).contains(&removed), "{minimum}: {removed}");
+    }
+}
+
+#[test]
 fn a_server_that_listens_again_at_the_deadline_is_not_removed() {
     // Critical at 21 at the latest, so the removal is due at 31.
     let mut world = world(1.0, &[(1.0, 15.0), (30.9, 1000.0)], 0.001);
@@ -129,6 +142,18 @@ fn time_in_suspend_does_not_count() {
             assert!(world.removed_at().is_some());
         }
     }
+}
+
+#[test]
+fn a_suspension_does_not_extend_a_start_that_is_over() {
+    // Probes begin at 1, 3.25, 5.5, 7.75, 10 and 12. The start ends at 11.
+    let mut world = world(1.0, &[], 2.0);
+    world.run_to(secs(13.0));
+    world.step(Input::Suspended(secs(5.0)));
+    world.run_to(secs(60.0));
+    // The probe that fails at 14 counts. Ten seconds later, the last one takes two more.
+    let removed = world.removed_at().unwrap().as_secs_f64();
+    assert!((26.0..26.1).contains(&removed), "{removed}");
 }
 
 #[test]

@@ -10,7 +10,6 @@ pub const INTERNAL: &[Row] = keys! {
     "revision" Text "" : "ignored: the revision is built in";
     "build_date" Text "" : "ignored: the date is built in";
     "dev_mode" Bool "false" : "ignored: the flag -dev decides";
-    "check_deregister_interval_min" Duration "1m" : "shortest deregister_critical_service_after";
     "check_reap_interval" Duration "30s" : "how often critical services are checked for removal";
     "sync_coordinate_rate_target" Float "64" : "coordinates sent to the servers per second";
     "sync_coordinate_interval_min" Duration "15s"

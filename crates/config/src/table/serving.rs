@@ -68,6 +68,8 @@ settings! { ChecksConfig "Services and checks of this agent."
         : "how late a check's new output may be sent to the servers";
     output_bytes_max "check_output_max_size" Int "4096" flag("check_output_max_size")
         : "bytes of a check's output that are kept";
+    deregister_after_min "check_deregister_interval_min" Duration "0s"
+        : "shortest deregister_critical_service_after";
     discard_output "discard_check_output" Bool "false" reload : "keep no output of checks";
     enable_scripts "enable_script_checks" Bool "false" flag("enable-script-checks") guards
         : "checks may run programs";

@@ -5,9 +5,7 @@ use std::path::Path;
 use std::{fs, thread};
 
 use anyhow::{Context, Result};
-use tribune_testkit::recording::{
-    Bindings, Client, Exchange, Request, Transcript, compare, expand,
-};
+use tribune_testkit::recording::{Bindings, Client, Exchange, Transcript, compare, expand};
 use tribune_testkit::{Agent, AgentCommand};
 
 use crate::workspace;
@@ -43,7 +41,7 @@ pub fn play(program: &Path, transcript: &Transcript) -> Vec<Outcome> {
     for exchange in &transcript.exchanges {
         thread::sleep(exchange.wait);
         let (request, unknown) = exchange.request.filled(&bindings);
-        let answer = player.client.send(&with_recorded_minimum(request));
+        let answer = player.client.send(&request);
         let mut differences = compare(exchange, &answer, &mut bindings);
         if !differences.is_empty() && !unknown.is_empty() {
             differences.push(format!("sent without a value for {}", unknown.join(", ")));
@@ -53,15 +51,9 @@ pub fn play(program: &Path, transcript: &Transcript) -> Vec<Outcome> {
     outcomes
 }
 
-/// Consul raises `DeregisterCriticalServiceAfter` to a minute, and Tribune does not. With the
-/// second that some random requests ask for, the later answers would depend on the machine's speed.
-fn with_recorded_minimum(mut request: Request) -> Request {
-    if let Request::Http { body: Some(body), .. } = &mut request {
-        let field = |time| format!(r#""DeregisterCriticalServiceAfter": "{time}""#);
-        *body = body.replace(&field("1s"), &field("1m"));
-    }
-    request
-}
+/// Consul's default. With the second that some random requests ask for, the later answers would
+/// depend on the machine's speed.
+const RECORDED_MINIMUM: &str = r#"-hcl=check_deregister_interval_min = "1m""#;
 
 /// A new agent. Its folder has its log, the program under the name `consul`, and `work`: the
 /// transcript's files, among which the command line runs.
@@ -85,7 +77,7 @@ impl Player {
             fs::write(path, expand(text))?;
         }
         let command = AgentCommand::dev(&consul).folder(&folder);
-        let command = command.config(&transcript.config.join("\n"));
+        let command = command.config(&transcript.config.join("\n")).arg(RECORDED_MINIMUM);
         let command =
             transcript.args.iter().fold(command, |command, argument| command.arg(argument));
         let agent = command.start()?;
