@@ -305,7 +305,7 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
         Effect::Role(role) => server.role = role,
         // The replica itself writes with the number 0.
         Effect::Reply { request, result } if request.0 > 0 && result.is_ok() => {
-            world.rules.acknowledged.insert(request.0);
+            world.rules.acknowledged.insert(request.0, world.queue.now());
             world.stats.done("kv:set");
         }
         Effect::Snapshot(order) => {

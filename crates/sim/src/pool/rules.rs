@@ -1,6 +1,6 @@
 //! The rules of a pool.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_state::Key;
@@ -16,8 +16,8 @@ use crate::violation::{RuleResult, hold};
 pub struct Rules {
     /// The id of the cluster.
     cluster: Option<Uuid>,
-    /// The acknowledged writes.
-    pub acknowledged: BTreeSet<u64>,
+    /// The acknowledged writes, and when each one was.
+    pub acknowledged: BTreeMap<u64, Duration>,
     /// When a server last lost its data.
     pub lost_at: Option<Duration>,
     /// The only server that still has data.
@@ -26,6 +26,9 @@ pub struct Rules {
 
 /// A server that has run for this time must have a leader.
 const WORKS_AFTER: Duration = Duration::from_secs(30);
+
+/// A follower has applied a write this long after the leader has.
+const FOLLOWS_WITHIN: Duration = Duration::from_secs(1);
 
 /// There is one cluster besides those of foreign servers, and it has none of these.
 ///
@@ -87,8 +90,9 @@ pub fn works(world: &mut World) -> RuleResult {
         let (role, why) = (server.role, server.no_leader.clone());
         hold("every server has a leader", works, || format!("server {machine}: {role:?}: {why}"))?;
         let view = server.replica.view().clone();
-        let has = |number: &&u64| view.kv().get(&Key::from(number.to_string().as_str())).is_some();
-        let lost = world.rules.acknowledged.iter().find(|number| !has(number));
+        let has = |number: &u64| view.kv().get(&Key::from(number.to_string().as_str())).is_some();
+        let is_due = |at: &Duration| role.is_leader || now >= *at + FOLLOWS_WITHIN;
+        let lost = world.rules.acknowledged.iter().find(|(number, at)| is_due(at) && !has(number));
         hold("acknowledged writes are in the cluster", lost.is_none(), || {
             format!("server {machine} lacks {lost:?}")
         })?;

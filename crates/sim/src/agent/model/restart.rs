@@ -73,7 +73,10 @@ pub fn restarted(
     clocks_diverged: bool,
 ) -> Result<(), String> {
     let came_back = came_back(model, shown)?;
-    for (item, was) in came_back {
+    for (item, mut was) in came_back {
+        if let Some(check) = &mut was.check {
+            check.states.extend(states_of_equals(model, check));
+        }
         match item {
             Item::Service(id) => match was.service {
                 Some(service) => drop(model.services.insert(id, service)),
@@ -120,6 +123,18 @@ pub fn restarted(
         restore_last_report(check, now);
     }
     Ok(())
+}
+
+/// The states of equal registrations since the last save. If a client removed a check and then
+/// repeated it, the restored row does not tell which of the two it is.
+fn states_of_equals(model: &Model, check: &Check) -> Vec<Persisted> {
+    let earlier = model.undo.iter().filter_map(|undo| undo.check.as_deref());
+    let equals = earlier.filter(|earlier| {
+        earlier.incarnation != check.incarnation
+            && (&earlier.desired.id, earlier.desired.version)
+                == (&check.desired.id, check.desired.version)
+    });
+    equals.flat_map(|equal| equal.states.iter().cloned()).collect()
 }
 
 /// Finds the restored state of each item that was changed since the last save.
