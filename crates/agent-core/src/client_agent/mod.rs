@@ -117,7 +117,7 @@ impl<W> ServerRequests<W> {
     }
 
     /// True if this connection gets the requests.
-    pub fn is_current(&self, connection: ConnectionId) -> bool {
+    fn is_current(&self, connection: ConnectionId) -> bool {
         self.connections.current() == Some(connection)
     }
 
@@ -219,11 +219,22 @@ impl<W> ServerRequests<W> {
         request.callers.values().next().filter(|_| is_stream)
     }
 
-    /// A server with a leader has added its status to another message.
-    pub fn reported_status(&mut self, now: Duration, connection: ConnectionId) {
-        if self.is_current(connection) && !self.connections.is_doubted() {
+    /// A server has sent its status unasked. False if that does not count: a server that the agent
+    /// has left may be cut off from the leader.
+    ///
+    /// A routine report saves a question. News of another leader moves no timer, because all agents
+    /// of a server get it at once. They would then ask, and look for another server, in step.
+    pub fn reported_status(
+        &mut self,
+        now: Duration,
+        connection: ConnectionId,
+        has_same_leader: bool,
+    ) -> bool {
+        let counts = self.is_current(connection);
+        if counts && has_same_leader && !self.connections.is_doubted() {
             self.watch.reported(now);
         }
+        counts
     }
 
     /// The server has answered the question for its status.

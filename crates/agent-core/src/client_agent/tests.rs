@@ -559,7 +559,7 @@ fn a_server_that_reports_its_status_is_asked_only_once_it_falls_silent() {
     let mut asked_at = Vec::new();
     for second in 1..28 {
         if second <= 20 {
-            requests.reported_status(seconds(second), connection);
+            requests.reported_status(seconds(second), connection, true);
         }
         requests.tick(seconds(second));
         for effect in requests.take_effects() {

@@ -46,8 +46,8 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     if !replica.requests.can_ask_leader(now, &replica.log) {
         return;
     }
+    let (leader, supported) = (replica.log.consensus.leader(), leader_level(replica));
     for mut request in replica.requests.forwarding.take_unsent(now) {
-        let supported = leader_level(replica);
         if let Some(result) = refusal(replica, supported, &request.work) {
             let response =
                 LeaderResponse { process: request.process, number: request.number, result };
@@ -58,7 +58,6 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
             options.caller = replica.config.acl.for_peer(supported, &options.caller);
             options.note.take_if(|_| supported < LEVEL_HISTORY);
         }
-        let leader = replica.log.consensus.leader();
         replica.outbox.send(leader, MessageBody::Request(Box::new(request)));
     }
 }
@@ -101,10 +100,6 @@ pub(super) fn carry_out(
             let requester = Some(Requester::Client(request));
             write(replica, PendingWrite { requester, command, options, origin, deadline: None });
         }
-        LeaderWork::Signal(signal) if autopilot::level(replica) < signal.level() => {
-            origin.into_iter().for_each(|origin| replica.requests.forwarding.end(origin));
-            effects.push(Effect::Signalled { request, result: Err(ClusterError::UnknownRequest) });
-        }
         LeaderWork::Signal(signal) => {
             let outcome = carry_out_signal(replica, &signal);
             if let (None, Some(origin)) = (&outcome, origin) {
@@ -116,7 +111,7 @@ pub(super) fn carry_out(
                 return;
             }
             origin.into_iter().for_each(|origin| replica.requests.forwarding.end(origin));
-            let result = outcome.ok_or(ClusterError::LeadershipLost);
+            let result = outcome.unwrap_or(Err(ClusterError::LeadershipLost));
             effects.push(Effect::Signalled { request, result });
         }
     }
@@ -139,14 +134,10 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
             let deadline = Some(replica.clock.now() + Duration::from_millis(remaining_ms));
             write(replica, PendingWrite { requester, command, options, origin, deadline });
         }
-        LeaderWork::Signal(signal) if autopilot::level(replica) < signal.level() => {
-            let result = Err(ClusterError::UnknownRequest);
-            respond(replica, from, LeaderResponse { process, number, result });
-        }
         LeaderWork::Signal(signal) => {
             // Otherwise the other server sends it to the next leader.
             if let Some(outcome) = carry_out_signal(replica, &signal) {
-                let result = Ok(LeaderAnswer::Signal(outcome));
+                let result = outcome.map(LeaderAnswer::Signal);
                 respond(replica, from, LeaderResponse { process, number, result });
             }
         }
@@ -166,10 +157,16 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
 }
 
 /// None if the next leader has the outcome.
-fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> Option<SignalOutcome> {
+fn carry_out_signal(
+    replica: &mut ReplicaState,
+    signal: &Signal,
+) -> Option<Result<SignalOutcome, ClusterError>> {
+    if autopilot::level(replica) < signal.level() {
+        return Some(Err(ClusterError::UnknownRequest));
+    }
     let state = &mut replica.leadership.tasks.state;
-    Some(match signal {
-        Signal::TransferLeadership { term, to } => return transfer::request(replica, *term, *to),
+    Some(Ok(match signal {
+        Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         Signal::SessionRenew(id) => {
             state.renew_session(replica.clock.now(), replica.log.view(), *id)
         }
@@ -211,7 +208,7 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> Option<Signa
             SignalOutcome::Election(succession.election(now, replica.config.id, replica.log.view()))
         }
         Signal::Members { .. } => SignalOutcome::Members(members::status(replica)),
-    })
+    }))
 }
 
 fn write(replica: &mut ReplicaState, write: PendingWrite) {

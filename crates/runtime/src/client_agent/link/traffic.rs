@@ -110,9 +110,7 @@ impl Traffic {
         Ok(Receipt::Answer(answered.callers, result))
     }
 
-    /// Handles a status that the agent has not asked for. All agents of a server get the news of
-    /// another leader at once, so it must not move their timers: they would then ask, and look for
-    /// another server, all at the same time.
+    /// Handles a status that the agent has not asked for.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -120,15 +118,12 @@ impl Traffic {
         head: &AnswerHead,
         bytes: &[u8],
     ) -> io::Result<Receipt> {
-        // A server that the agent has left may be cut off from the leader.
-        if !self.requests.is_current(id) {
-            return Ok(Receipt::Handled);
-        }
         let Reply::Status(status) = agent_message::decode(bytes).map_err(io::Error::other)? else {
             return Ok(Receipt::Handled);
         };
-        if head.leader != 0 && head.leader == self.contact.leader {
-            self.requests.reported_status(now, id);
+        let has_same_leader = head.leader != 0 && head.leader == self.contact.leader;
+        if !self.requests.reported_status(now, id, has_same_leader) {
+            return Ok(Receipt::Handled);
         }
         self.note_contact(now, id, head);
         self.status = *status;
