@@ -49,6 +49,19 @@ async function tab(t, path) {
   return page;
 }
 
+test('the times of a check of another agent outlast an error, and then go on', async (t) => {
+  const page = await tab(t, 'dc1/services/web?node=c2&id=web-1');
+  const times = page.getByText(/last run .* next run /).first();
+  const firstTimes = await times.innerText();
+  const outage = (route) => route.fulfill({ status: 500, body: 'c2 is away' });
+  await page.route(/node\/runs/, outage, { times: 1 });
+  await page.press('Refresh');
+  await page.sees('c2 is away');
+  await page.getByText('c2 is away').waitFor({ state: 'detached' });
+  assert(await times.isVisible());
+  await times.filter({ hasNotText: firstTimes }).waitFor();
+});
+
 test('an instance of another agent is drained, maintained and deregistered', async (t) => {
   await until('both get requests', async () => (await answers()).size === 2);
   const page = await tab(t, 'dc1/services/web?node=c2&id=web-1');

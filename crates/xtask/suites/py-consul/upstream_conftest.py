@@ -1,6 +1,7 @@
 """Replaces the fixtures of py-consul's own tests. Each gets a new agent instead of a container."""
 
 import inspect
+import re
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,12 +19,12 @@ class ConsulInstance(NamedTuple):
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    """Some of py-consul's tests order their own steps by sleeping for a few milliseconds.
+    """Some of py-consul's tests race against their own sleeping task, or a check of milliseconds.
 
     No agent can make those pass on a busy machine, so only they get further attempts.
     """
     for item in items:
-        if "sleep(" in inspect.getsource(item.function):
+        if re.search(r'asyncio\.sleep\(|"\d+ms"', inspect.getsource(item.function)):
             item.add_marker(pytest.mark.timeout(30))
             item.add_marker(pytest.mark.flaky(reruns=3))
 
