@@ -230,6 +230,7 @@ impl Membership {
                         | Refusal::InUse { .. }
                         | Refusal::Removed
                         | Refusal::OldVersion
+                        | Refusal::Unformed
                 )
         };
         let refused = self.refused.iter().filter(|(_, refused)| is_due(refused));

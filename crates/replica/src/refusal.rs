@@ -81,6 +81,12 @@ pub enum Refusal {
          which one has the data that you want, and delete the data directories of the other"
     )]
     Divided,
+    /// It is no member, and has a log from before any cluster had formed. That may be another log.
+    #[error(
+        "it failed while the cluster was forming, and has no user data: unless it rejoins by \
+         itself, delete its data directory"
+    )]
+    Unformed,
 }
 
 /// What to do with a server that has no data of value. Only those of the smaller cluster may be

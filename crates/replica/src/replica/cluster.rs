@@ -12,6 +12,7 @@ use crate::fatal::Fatal;
 use crate::formation;
 use crate::formation::{Formation, NewCluster, Obstacle, WantedCluster};
 use crate::leader::pool::PoolStatus;
+use crate::refusal::Refusal;
 
 /// A server that looks for its cluster; none if it has one, or fixed members.
 fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formation<'a>> {
@@ -134,20 +135,27 @@ pub(super) fn give_way(
     }
 }
 
-/// Stops a server that began a cluster and failed before any other had stored an entry, if enough
-/// others have formed one without it. That needs more empty servers than `bootstrap_expect`.
+/// Stops a server that failed while a cluster was forming, if the others have formed one without
+/// it. That needs more empty servers than `bootstrap_expect`.
 ///
 /// # Errors
 /// If it must stop. It then joins the other cluster without its data.
 pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Result<(), Fatal> {
     let (log, membership) = (&replica.log, &replica.membership);
+    if !log.view().system().cluster_id.is_nil() || replica.role.is_leader {
+        return Ok(());
+    }
     // Only a leader that has applied its own term knows that the log has no later members.
     let is_alone = !membership.is_formed(log.view(), members)
         && members.voters == [replica.config.id]
         && log.consensus.is_elected()
         && log.applied_own_term()
         && !members.learners.iter().any(|id| log.consensus.has_entries(*id, u64::MAX));
-    let Some(other) = membership.formed_elsewhere().filter(|_| is_alone) else { return Ok(()) };
+    // Any other server may be a member that lags, until the leader of the others denies that.
+    let is_refused = membership.refused_by == Some(Refusal::Unformed)
+        && !(log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now()));
+    let other = membership.formed_elsewhere().filter(|_| is_alone || is_refused);
+    let Some(other) = other else { return Ok(()) };
     let recoveries = u32::try_from(other.recoveries.len()).unwrap_or(u32::MAX);
     let cluster = ClusterId { id: other.cluster_id, recoveries, is_temporary: false };
     Err(Fatal::GivesWay { name: other.server.name.clone(), cluster })

@@ -279,9 +279,11 @@ fn change_members(
             let earlier = earlier.filter(|known| members.contains(known.raft_id));
             let earlier: Vec<&ServerRow> = earlier.collect();
             let mut running = earlier.iter();
-            let has_other_log =
-                hello.is_member && replica.membership.is_outsider(row.raft_id, &view, members);
-            if !may_join(&view, hello) || has_other_log {
+            let is_unformed = hello.is_member && hello.cluster_id.is_nil();
+            if !may_join(&view, hello) {
+                continue;
+            } else if is_unformed && !view.system().cluster_id.is_nil() {
+                refused.push((hello.clone(), Refusal::Unformed));
                 continue;
             } else if row.level < level {
                 refused.push((hello.clone(), Refusal::OldVersion));

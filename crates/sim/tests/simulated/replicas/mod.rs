@@ -110,6 +110,34 @@ fn a_server_that_failed_while_it_began_a_cluster_joins_that_of_the_others() {
 }
 
 #[test]
+fn a_server_that_failed_while_the_cluster_formed_rejoins_after_its_removal() {
+    let mut cluster = Cluster::new(1, 4, true);
+    cluster.is_writing = false;
+    let learns = |server: &&Server| {
+        server.replica.as_ref().is_some_and(|replica| {
+            replica.members().learners.contains(&server.id)
+                && replica.view().system().cluster_id.is_nil()
+        })
+    };
+    let failed = loop {
+        cluster.run(Duration::from_millis(10));
+        if let Some(server) = cluster.servers.iter().find(learns) {
+            break server.id;
+        }
+    };
+    let back = cluster.now + Duration::from_secs(70);
+    let server = cluster.server(failed);
+    (server.replica, server.writing, server.paused_until) = (None, None, back);
+    cluster.run(Duration::from_secs(69));
+    assert!(!autopilot::members(&mut cluster).contains(failed));
+
+    cluster.heal_and_check();
+
+    assert_eq!(cluster.counts.gave_way, [failed]);
+    assert_eq!(autopilot::members(&mut cluster).voters.len(), 4);
+}
+
+#[test]
 #[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_lost_its_data_is_replaced() {
     for seed in 0..6 {
