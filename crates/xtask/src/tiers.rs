@@ -156,7 +156,7 @@ const OTHER_TASKS: [&str; 4] = ["check", "fix", "tidy", "verify"];
 /// How the scripts call this tool.
 const XTASK: &str = "target/debug/tribune-xtask";
 /// The checks that are not a task of their own, by the words of their commands.
-const OTHER_CHECKS: [&str; 8] = [
+const OTHER_CHECKS: [&str; 9] = [
     ".ci/lint-scripts",
     "packaging/test.sh",
     "target/debug/tribune-sim --short",
@@ -165,6 +165,7 @@ const OTHER_CHECKS: [&str; 8] = [
     "sim --plant-rate",
     "sim --guards",
     "compat --capability all",
+    "conformance --v2",
 ];
 /// With one of these, a task does only some of its work.
 const NARROWING: [&str; 4] = ["--prepare", "--only", "--file", "--list"];
