@@ -63,7 +63,7 @@ fn end(world: &mut World, agent: usize, presence: Presence) {
     let now = world.now();
     let host = &mut world.agents[agent];
     host.host.end(now);
-    host.presence = presence;
+    (host.presence, host.is_leaving) = (presence, false);
     host.process = None;
     let machine = world.servers.len() + agent;
     world.nodes[machine] = None;
@@ -103,6 +103,7 @@ fn start_later(world: &mut World, agent: usize) {
 }
 
 fn leave(world: &mut World, agent: usize, delay: Duration) {
+    world.agents[agent].is_leaving = true;
     gossip::after(world, world.servers.len() + agent, delay, GossipEvent::Leave);
 }
 
@@ -117,12 +118,20 @@ pub fn left(world: &mut World, machine: Machine) {
 /// After the last fault, all agents run. Often one of them is then killed for good, and another one
 /// leaves.
 pub fn settle(world: &mut World) {
-    (0..world.agents.len()).for_each(|agent| start(world, agent));
+    for agent in 0..world.agents.len() {
+        // One that began to leave during the faults may have reached nobody.
+        if world.agents[agent].is_leaving {
+            end(world, agent, Presence::Gone);
+        }
+        start(world, agent);
+    }
     if !world.agents.is_empty() && world.rng.gossip.chance(500) {
         end(world, 0, Presence::Gone);
     }
     if world.agents.len() > 1 && world.rng.gossip.chance(500) {
         // It cannot tell the others before it has joined them.
-        leave(world, 1, JOINED_AFTER);
+        let now = world.now();
+        let runs_at = world.agents[1].host.paused_until(now).unwrap_or(now);
+        leave(world, 1, runs_at.saturating_sub(now) + JOINED_AFTER);
     }
 }

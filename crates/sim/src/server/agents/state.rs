@@ -15,6 +15,8 @@ use crate::server::machine::Host;
 pub struct AgentMachine {
     pub host: Host,
     pub presence: Presence,
+    /// True if its process was told to leave, and has not ended yet.
+    pub is_leaving: bool,
     /// Its cluster, which it remembers.
     pub cluster: OwnCluster,
     pub process: Option<Box<AgentProcess>>,
