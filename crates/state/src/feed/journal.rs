@@ -32,8 +32,8 @@ pub(crate) struct FeedJournal {
     /// It has all changes after this index; none before the first entry.
     floor: Option<Index>,
     pub turned: Index,
-    /// When the smallest index of all prefixes last rose, which changes no row.
-    pub floor_raised: Index,
+    /// When tombstones were last reaped, which may raise the index of a prefix and changes no row.
+    pub reaped: Index,
     bytes_since_turn: usize,
 }
 

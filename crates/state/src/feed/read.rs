@@ -77,7 +77,9 @@ impl Reading<'_> {
         let is_quiet = |topic: &FeedTopic| {
             self.view.indexes(&topic.query()).is_some_and(|indexes| indexes.answer <= since)
         };
-        if topics.iter().all(is_quiet) {
+        // Reaping may raise the index of a prefix to one that the reader has already passed.
+        let is_reaped = *is_for_view && journal.reaped > since;
+        if !is_reaped && topics.iter().all(is_quiet) {
             return (journal.turned, batch);
         }
         let (filter, mut has_changed) = (RowFilter::new(self.rights), false);
@@ -126,7 +128,7 @@ impl Reading<'_> {
             FeedTopic::Prefix(prefix) => {
                 let is_empty = || kv.under(prefix).next().is_none();
                 let has_all = prefix.is_empty() || is_empty();
-                self.view.journal().floor_raised > since || kv.index > since && has_all
+                self.view.journal().reaped > since || kv.index > since && has_all
             }
             _ => true,
         }

@@ -205,3 +205,24 @@ fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
     let scope = start.scope.map(|scope| Scope { rights: 7, ..scope });
     assert_eq!(cause(&quiet, Position { scope, ..start }), Some(ResetCause::Rights));
 }
+
+#[test]
+fn a_view_follows_an_index_that_reaping_raises_below_its_position() {
+    let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("a/".into()));
+    let mut view = reader(topic.clone());
+    put(&mut store, "a/1", 1);
+    put(&mut store, "a/2", 1);
+    apply(&mut store, Command::Kv(KvCommand::DeleteTree("a/".into())));
+    put(&mut store, "b", 1);
+    view.follow(&store, true);
+    let (before, through) = (view.index, store.view().index());
+
+    // Both tombstones have the same index, so only the first one raises the floor.
+    for _ in 0..2 {
+        let reap = crate::system::SystemCommand::ReapOldest { through, most: 1 };
+        apply(&mut store, Command::System(reap));
+        view.follow(&store, true);
+        assert_eq!(view.index, store.view().answer(&topic.query(), &Rights::All).index);
+    }
+    assert!(view.index > before);
+}

@@ -23,7 +23,7 @@ use crate::kv::KeyChanges;
 use crate::level::{self, UnknownLevel};
 use crate::outcome::Outcome;
 use crate::stamp::Origin;
-use crate::system::Recovery;
+use crate::system::{Recovery, SystemCommand};
 use crate::txn::Answers;
 use crate::view::View;
 use crate::{
@@ -175,8 +175,9 @@ impl Store {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
         }
-        if self.tables.kv.floor != floor {
-            self.journal.floor_raised = applied.index;
+        let reaps = matches!(entry.command, Command::System(SystemCommand::ReapOldest { .. }));
+        if reaps || self.tables.kv.floor != floor {
+            self.journal.reaped = applied.index;
         }
         applied
     }
