@@ -59,11 +59,15 @@ impl Simulated for World {
 }
 
 fn begin(world: &mut World) {
+    // While the only server moves, the pool does not show it, and a newcomer may start a cluster.
+    let servers = world.machines.iter().filter(|host| matches!(host.part, Part::Server { .. }));
+    let moved =
+        FIRST_MOVE + if servers.count() == 1 { nemesis::AWAY.1 + START } else { Duration::ZERO };
     for machine in 0..world.machines.len() {
         // An empty server joins any cluster that exists, so the first ones come alone.
         let (from, to) = match world.machines[machine].part {
             Part::Server { .. } | Part::Client => (Duration::ZERO, START),
-            Part::Newcomer { .. } | Part::Foreign => (FIRST_MOVE, LATER),
+            Part::Newcomer { .. } | Part::Foreign => (moved, LATER),
         };
         let at = world.rng.between(from, to);
         world.queue.at(at, Event::Start(machine));

@@ -7,7 +7,7 @@ use crate::pool::setup::Part;
 use crate::pool::world::{Event, World};
 
 /// How long a process is away.
-const AWAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(8));
+pub const AWAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(8));
 
 /// The time between two servers of a rolling restart.
 const ROLLING: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
