@@ -79,6 +79,7 @@ fn a_new_cluster_accepts_writes_within_two_seconds() {
 }
 
 #[test]
+#[ignore = "needs the optimised simulator: cargo xtask sim --tests"]
 fn a_server_that_failed_while_it_began_a_cluster_joins_that_of_the_others() {
     for restarts in [false, true] {
         let mut cluster = Cluster::new(1, 5, true);
