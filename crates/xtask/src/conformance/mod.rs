@@ -64,6 +64,7 @@ pub fn run(options: &Options) -> Result<()> {
         // It is older, and lacks the tests of Consul 2.1.
         let known = client.tests()?;
         tests.retain(|test| known.contains(&test.name));
+        tests.retain(|test| !client::V2_OUTDATED.contains(&test.name.as_str()));
     }
     if !isolate::is_possible() {
         println!("no namespaces here: leftovers of failed tests may disturb later ones");
