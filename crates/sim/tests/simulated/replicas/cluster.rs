@@ -299,16 +299,7 @@ impl Cluster {
                 self.read_ready(at, request, result);
             }
             Effect::AnswerQuery(query) => self.answer_query(at, query),
-            Effect::Role(role) => {
-                if role.is_leader {
-                    let leader = *self.leaders.entry(role.term).or_insert(self.servers[at].id);
-                    assert_eq!(leader, self.servers[at].id, "two leaders in term {}", role.term);
-                }
-                let server = &mut self.servers[at];
-                let applied = server.replica.as_ref().map_or(0, |replica| replica.view().at().0);
-                assert!(!role.caught_up || applied >= server.published, "{at} went back");
-                server.role = role;
-            }
+            Effect::Role(role) => self.set_role(at, role),
             Effect::Publish(update) => {
                 let server = &mut self.servers[at];
                 server.published = server.published.max(update.view.at().0);
@@ -338,6 +329,17 @@ impl Cluster {
             Effect::Stop(fatal) => panic!("stopped: {fatal}"),
             _ => {}
         }
+    }
+
+    fn set_role(&mut self, at: usize, role: Role) {
+        if role.is_leader {
+            let leader = *self.leaders.entry(role.term).or_insert(self.servers[at].id);
+            assert_eq!(leader, self.servers[at].id, "two leaders in term {}", role.term);
+        }
+        let server = &mut self.servers[at];
+        let applied = server.replica.as_ref().map_or(0, |replica| replica.view().at().0);
+        assert!(!role.caught_up || applied >= server.published, "{at} went back");
+        server.role = role;
     }
 
     fn read_ready(
