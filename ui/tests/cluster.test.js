@@ -57,8 +57,8 @@ test('the times of a check of another agent outlast an error, and then go on', a
   await page.route(/node\/runs/, outage, { times: 1 });
   await page.press('Refresh');
   await page.sees('c2 is away');
-  await page.getByText('c2 is away').waitFor({ state: 'detached' });
   assert(await times.isVisible());
+  await page.getByText('c2 is away').waitFor({ state: 'detached' });
   await times.filter({ hasNotText: firstTimes }).waitFor();
 });
 

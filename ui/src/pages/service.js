@@ -269,29 +269,32 @@ function InstanceCard({ service, instance, why, at, failing }) {
  * @param {string | false} path
  * @returns {[Loaded<Record<string, Runs>>, () => void]} The runs, and a function that asks now. */
 function useRemoteRuns(path) {
-  const last = useRef({ dueAt: 0, token: '', answer: {} });
-  async function ask() {
-    const { dueAt, token: askedWith, answer } = last.current;
-    if (!path || (Date.now() < dueAt && askedWith === token.peek())) return answer;
-    // After an error, the agent is asked again as soon as that is allowed.
-    last.current = { dueAt: Date.now() + RUNS_PACE_MS_MIN, token: token.peek(), answer };
-    if (askedWith !== token.peek()) last.current.answer = {};
+  const last = useRef({ dueAt: 0, token: '', answer: Promise.resolve({}) });
+  async function load(/** @type {string} */ from) {
     /** @type {Record<string, Runs>} */
-    const data = await get(path);
+    const data = await get(from);
     const waits = Object.values(data).map(({ RunningFor, NextDueIn, ExpiresIn }) =>
       RunningFor ? '0s' : (NextDueIn ?? ExpiresIn),
     );
     const waitsMs = waits.map((wait) => (wait ? seconds(wait) * 1000 : RUNS_PACE_MS_MAX));
     const wait = Math.max(RUNS_PACE_MS_MIN, Math.min(RUNS_PACE_MS_MAX, ...waitsMs));
-    Object.assign(last.current, { dueAt: Date.now() + wait, answer: { data, at: Date.now() } });
+    last.current.dueAt = Date.now() + wait;
+    return { data, at: Date.now() };
+  }
+  function ask() {
+    if (path && (Date.now() >= last.current.dueAt || last.current.token !== token.peek())) {
+      // An error stays until the agent is asked again, which is as soon as that is allowed.
+      const dueAt = Date.now() + RUNS_PACE_MS_MIN;
+      last.current = { dueAt, token: token.peek(), answer: load(path) };
+    }
     return last.current.answer;
   }
-  const [{ data = {} }] = useLive([!!path && ask], false);
+  const [{ data, error }] = useLive([!!path && ask], false);
   const askNow = () => {
     last.current.dueAt = 0;
     refresh();
   };
-  return [data, askNow];
+  return [{ ...data, error }, askNow];
 }
 
 /** @param {{service: string, instance: WhyInstance, at: number}} props */
