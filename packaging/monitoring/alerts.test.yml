@@ -176,6 +176,42 @@ tests:
               summary: tribune has had no backup for two intervals.
               runbook_url: docs/user/platforms/monitoring.md#tribunebackupmissed
 
+  - name: TribuneCopyBehind fires when no server can copy, but not for one that lags
+    interval: 1m
+    input_series:
+      - series: consul_copies_lag{job="west", instance="s1", copy="app/", source="east"}
+        values: 100x20
+      - series: consul_copies_lag{job="west", instance="s2", copy="app/", source="east"}
+        values: 0x9 100x10
+    alert_rule_test:
+      - alertname: TribuneCopyBehind
+        eval_time: 11m
+        exp_alerts: []
+      - alertname: TribuneCopyBehind
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: west, copy: app/, source: east}
+            exp_annotations:
+              summary: west does not copy app/ from east.
+              runbook_url: docs/user/platforms/monitoring.md#tribunecopybehind
+
+  - name: TribuneCopyDiffers fires until the differences are settled
+    interval: 1m
+    input_series:
+      - series: consul_copies_differences{job="west", instance="s1", copy="app/", source="east"}
+        values: 3x9 0x10
+    alert_rule_test:
+      - alertname: TribuneCopyDiffers
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: west, copy: app/, source: east}
+            exp_annotations:
+              summary: The copy of app/ in west differs from east.
+              runbook_url: docs/user/platforms/monitoring.md#tribunecopydiffers
+      - alertname: TribuneCopyDiffers
+        eval_time: 10m
+        exp_alerts: []
+
   - name: TribuneConfigurationRefused fires when a sync block fails
     interval: 1m
     input_series:

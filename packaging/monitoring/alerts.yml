@@ -90,6 +90,24 @@ groups:
           summary: "{{ $labels.job }} has had no backup for two intervals."
           runbook_url: docs/user/platforms/monitoring.md#tribunebackupmissed
 
+      - alert: TribuneCopyBehind
+        expr: min by (job, copy, source) (consul_copies_lag) > 60 or min by (job, copy, source) (consul_copies_failing) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} does not copy {{ $labels.copy }} from {{ $labels.source }}."
+          runbook_url: docs/user/platforms/monitoring.md#tribunecopybehind
+
+      - alert: TribuneCopyDiffers
+        expr: min by (job, copy, source) (consul_copies_differences) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The copy of {{ $labels.copy }} in {{ $labels.job }} differs from {{ $labels.source }}."
+          runbook_url: docs/user/platforms/monitoring.md#tribunecopydiffers
+
       - alert: TribuneConfigurationRefused
         expr: consul_sync_failed > 0
         for: 2m

@@ -72,6 +72,7 @@ impl AgentAccess {
             denies_by_default: security.acl_default_policy == "deny",
             has_key_list_policy: security.acl_key_list_policy,
             datacenter: config.node.datacenter.clone(),
+            is_secondary: config.node.primary_datacenter != config.node.datacenter,
             initial_management: configured(config, "initial_management").expose().into(),
             initial_rows: initial::read(config)?,
         }));

@@ -4,6 +4,7 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod coordinate;
+mod copies;
 mod data;
 mod file_watch;
 mod gauges;

@@ -19,6 +19,7 @@ use tribune_mesh::plan::{Report, Update};
 use tribune_mesh::write::EntryWrite;
 use tribune_runtime::local::Local;
 use tribune_runtime::server::mesh::{MeshSettings, MeshState};
+use tribune_runtime::server::{Server, copies};
 use tribune_runtime::server_call::MeshCall;
 use tribune_runtime::task::{Task, boxed};
 use tribune_runtime::tls::built_in::Lifetimes;
@@ -42,7 +43,6 @@ pub fn server_state(config: &RuntimeConfig) -> MeshState {
             policy => policy == "deny",
         },
         datacenter: node.datacenter.clone(),
-        primary: Some(node.primary_datacenter.clone()).filter(|it| *it != node.datacenter),
         lifetimes: Lifetimes { root: ca.root_ttl, leaf: ca.leaf_ttl },
     })
 }
@@ -151,7 +151,7 @@ fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
 }
 
 /// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
-pub async fn bootstrap_entries(handle: Arc<ApiHandle>) {
+pub async fn bootstrap_entries(server: Server, handle: Arc<ApiHandle>) {
     let mut config = handle.config();
     loop {
         let mut rows = Vec::new();
@@ -177,7 +177,7 @@ pub async fn bootstrap_entries(handle: Arc<ApiHandle>) {
             tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
         }
         let write = async {
-            write_missing(&api, rows).await;
+            write_missing(&server, &api, rows).await;
             std::future::pending().await
         };
         tokio::select! {
@@ -203,9 +203,10 @@ fn denial_for(sent: &Value) -> Option<tribune_mesh::EntryRow> {
 }
 
 /// An entry may depend on a later one, so the rounds go on while any succeeds.
-async fn write_missing(api: &Api, mut rows: Vec<tribune_mesh::EntryRow>) {
+async fn write_missing(server: &Server, api: &Api, mut rows: Vec<tribune_mesh::EntryRow>) {
     while !rows.is_empty() {
-        while !api.cluster.status().is_leader {
+        // After a promotion, the files may still name this datacenter as the primary.
+        while !api.cluster.status().is_leader || !copies::is_primary(server) {
             sleep(SCAN_PAUSE).await;
         }
         let (count, mut errors) = (rows.len(), Vec::new());

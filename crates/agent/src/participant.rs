@@ -24,7 +24,7 @@ use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
 use tribune_runtime::gossip::{DiskHealth, GossipKey};
 use tribune_runtime::local::Local;
 use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::secondary::Secondary;
+use tribune_runtime::server::copies::CopiesState;
 use tribune_runtime::server::{
     self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
 };
@@ -309,14 +309,10 @@ async fn server_config(
     let access = &parts.security.access;
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
     let trust_id = config.ca.cluster_id.unwrap_or(cluster_id);
-    let primary = &config.node.primary_datacenter;
     let forms_alone = config.dev || config.role.bootstrap;
     Ok(ServerConfig {
         calls: CallSettings {
-            secondary: (*primary != config.node.datacenter).then(|| {
-                let has_all_tokens = config.security.acl_token_replication;
-                Secondary::new(primary, has_all_tokens, access.tokens.subscribe()).into()
-            }),
+            copies: CopiesState::new(crate::copies::settings(config, access)).into(),
             backups: tribune_backup::previous::start(config, parts.long_work.0.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),

@@ -29,9 +29,7 @@ use tribune_pool::wan_pool::WanPool;
 use tribune_pool::{LanPool, own_cluster};
 use tribune_runtime::local::{CatalogAccess, Local};
 use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::datacenters::keys;
-use tribune_runtime::server::mesh::copies;
-use tribune_runtime::server::secondary::replication;
+use tribune_runtime::server::mesh::roots;
 use tribune_runtime::server::{DataDir, Identity, Server};
 use tribune_runtime::task::{Task, boxed};
 use tribune_telemetry::{Collector, Telemetry};
@@ -374,12 +372,11 @@ fn run_on_server(
     let (config, access) = (api.config.clone(), api.security.access.clone());
     let deletion = tribune_access::initial::delete_when_stored(server.clone(), config, access);
     spawn_until(shutdown, tasks, deletion);
-    spawn_until(shutdown, tasks, replication::run(server.clone()));
+    spawn_until(shutdown, tasks, crate::copies::run(server.clone(), handle.clone()));
     if api.config.security.connect_enabled {
-        spawn_until(shutdown, tasks, copies::run(server.clone()));
+        spawn_until(shutdown, tasks, roots::run(server.clone()));
     }
-    spawn_until(shutdown, tasks, mesh::bootstrap_entries(handle.clone()));
-    spawn_until(shutdown, tasks, copy_keys(server.clone(), handle.clone()));
+    spawn_until(shutdown, tasks, mesh::bootstrap_entries(server.clone(), handle.clone()));
     spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     spawn_until(shutdown, tasks, sampling::run(server.clone(), registry.clone(), data_dir.clone()));
@@ -388,20 +385,6 @@ fn run_on_server(
     }
 
     gauges::register_state(registry, api.config.clone(), move || server.view());
-}
-
-/// Copies the keys of `kv_replication`, and starts again when a reload changes that.
-async fn copy_keys(server: Server, handle: Arc<ApiHandle>) {
-    let (mut config, tokens) = (handle.config(), handle.api().security.access.tokens.subscribe());
-    loop {
-        let sources = config.borrow_and_update().node.kv_replication.clone();
-        let changed =
-            async { config.wait_for(|it| it.node.kv_replication != sources).await.is_ok() };
-        tokio::select! {
-            never = keys::run(&server, &sources, &tokens) => match never {},
-            true = changed => {}
-        }
-    }
 }
 
 #[expect(clippy::print_stdout, reason = "the banner comes before the log")]

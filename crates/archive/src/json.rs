@@ -59,6 +59,7 @@ pub fn to_json(row: &Row) -> Value {
         }
         Row::MeshCa(_) => json!({ "Provider": "consul", "Config": HIDDEN }),
         Row::History(row) => history(row),
+        Row::Lineage(row) => json!(row),
         Row::Autopilot(row) => autopilot(row),
         Row::FeatureGates(row) => {
             row.gates.iter().map(|(name, gate)| (name.as_str(), gate.is_enabled)).collect()

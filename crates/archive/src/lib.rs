@@ -85,7 +85,10 @@ fn read_rows(
     while let part @ [_, ..] = state.fill_buf()? {
         let visited = decoder.decode(part, |row| {
             contents.count_record(record_name(&row), row.bytes() as u64);
-            contents.count_taken(&row);
+            // Lineage is not data of users, so a restore does not report it.
+            if !matches!(row, Row::Lineage(_)) {
+                contents.count_taken(&row);
+            }
             visit(row)
         });
         visited.map_err(invalid)??;
@@ -109,6 +112,7 @@ pub fn record_name(row: &Row) -> &'static str {
         Row::Entry(_) => "ConfigEntry",
         Row::Prepared(_) => "PreparedQuery",
         Row::History(_) => "KVHistory",
+        Row::Lineage(_) => "Lineage",
         Row::Autopilot(_) => "Autopilot",
         Row::FeatureGates(_) => "FeatureGates",
     }

@@ -17,7 +17,7 @@ use tribune_runtime::entropy::random_u64;
 use tribune_runtime::task::spawn_blocking;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
-use tribune_state::level::{LEVEL_HISTORY, LEVEL_MESH, LEVEL_QUERIES, Level};
+use tribune_state::level::{LEVEL_COPIES, LEVEL_HISTORY, LEVEL_MESH, LEVEL_QUERIES, Level};
 use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
 
 use super::{previous, tokens};
@@ -93,6 +93,7 @@ impl CheckedArchive {
                 Row::History(_) => Some(LEVEL_HISTORY),
                 Row::Prepared(_) => Some(LEVEL_QUERIES),
                 Row::Entry(_) | Row::MeshCa(_) => Some(LEVEL_MESH),
+                Row::Lineage(_) => Some(LEVEL_COPIES),
                 _ => None,
             });
             if let Row::Acl(row) = row {

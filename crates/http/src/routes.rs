@@ -55,6 +55,7 @@ routes! {
     ],
     "/v1/kv-undo/" Quick [PUT: Named(&[Key], Write) => kv::history::undo],
     "/v1/kv-purge/" Quick [PUT: Named(&[Key], Write) => kv::history::purge],
+    "/v1/kv-copies/" Quick [GET: Named(&[Key], Read) => kv::history::unreached_copies],
     "/v1/kv-limits/" Quick [
         GET: Needs(Operator, Read) => kv::history::limits,
         PUT DELETE: Needs(Operator, Write) => kv::history::limit
@@ -204,6 +205,14 @@ routes! {
     "/v1/operator/datacenter/" Quick [
         GET: Needs(Operator, Read) => operator::datacenter::test,
         DELETE: Needs(Operator, Write) => operator::datacenter::remove
+    ],
+    "/v1/operator/copies" Quick [
+        GET: Needs(Operator, Read) => operator::copies::differences,
+        PUT: Needs(Operator, Write) => operator::copies::settle
+    ],
+    "/v1/operator/promote/" Quick [PUT: Needs(Operator, Write) => operator::copies::promote],
+    "/v1/dry-run/operator/promote/" Quick [
+        PUT: Needs(Operator, Write) => operator::copies::try_promotion
     ],
     "/v1/operator/usage" Long [GET: Needs(Operator, Read) => operator::usage::usage],
     "/v1/operator/utilization" Quick [GET: Needs(Operator, Read) => unsupported::utilization],

@@ -14,8 +14,6 @@ use crate::{EntryRow, EntryTables, Fields, WILDCARD, entry, intention, kind, req
 
 /// Five for each of ten thousand services.
 const ENTRIES_MAX: usize = 50_000;
-/// A command of copies has about so many bytes at most, or one longer entry.
-const BATCH_BYTES: usize = 256 << 10;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +31,12 @@ pub enum EntryWrite {
     Intention(IntentionWrite, String),
     /// Gives a service these virtual addresses, and takes them from others.
     Addresses(String, Vec<String>),
+}
+
+impl EntryWrite {
+    pub fn only_deletes(&self) -> bool {
+        matches!(self, EntryWrite::Delete { .. } | EntryWrite::Intention(IntentionWrite::Delete, _))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,26 +226,4 @@ fn with_dependants(routing: &[&Arc<EntryRow>], name: &str) -> Vec<String> {
         }
     }
     found
-}
-
-/// The next change that syncs the entries with the primary datacenter; none if they are in sync.
-pub fn next_copy(own: &EntryTables, primary: &EntryTables) -> Option<EntryCommand> {
-    let mut command = EntryCommand { checked_at: own.indexes.all, ..EntryCommand::default() };
-    let mut bytes = 0;
-    let mut fits = |row: &EntryRow| {
-        let is_first = bytes == 0;
-        bytes += row.json.expose().len();
-        is_first || bytes <= BATCH_BYTES
-    };
-    for row in primary.list("") {
-        if own.get(&row.kind, &row.name).is_none_or(|held| held.json != row.json) && fits(row) {
-            command.put.push(EntryRow::clone(row));
-        }
-    }
-    for row in own.list("") {
-        command
-            .delete
-            .extend((primary.get(&row.kind, &row.name).is_none() && fits(row)).then(|| row.key()));
-    }
-    (bytes > 0).then_some(command)
 }

@@ -38,9 +38,12 @@ pub const KEEPER: &str = "keeper";
 
 /// In the pool of all servers: the primary datacenter of a server with access control.
 pub const PRIMARY: &str = "primary";
+/// In the same pool: the last promotion that a server knows, as `TERM/DATACENTER`.
+pub const PROMOTION: &str = "promotion";
 
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 6] = [CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION, PRIMARY];
+pub const OWN_TAGS: [&str; 7] =
+    [CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION, PRIMARY, PROMOTION];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };

@@ -17,6 +17,7 @@ pub mod gossip;
 pub mod local;
 pub mod login;
 pub mod metrics;
+pub mod promotion;
 mod rpc;
 pub mod server;
 pub mod server_call;

@@ -6,17 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tribune_api::operator::copies::{Differences, Promotion, Settlement, Unreached};
 use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
+use tribune_federation::Standing;
 use tribune_gossip::KeyAction;
 use tribune_mesh::write::EntryWrite;
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::requests::Consistency;
 use tribune_state::config_entry::EntryKey;
 use tribune_state::connect::Trust;
+use tribune_state::copies::{Claim, EpochIndex};
 use tribune_state::prepared_query::PreparedError;
 use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
-use tribune_state::{Index, Secret};
+use tribune_state::{Index, Key, Secret};
 
 use crate::tls::signatures::{Note, ServerKeys};
 
@@ -56,6 +59,7 @@ pub enum ServerCall {
     /// Asks for the last hour of the cluster, or of the service with this name.
     ClusterTrend,
     ServiceTrend(String),
+    Copies(Box<CopyCall>),
 }
 
 /// Variants are appended, never reordered.
@@ -81,6 +85,49 @@ pub enum CallOutcome {
         trend: ServiceTrend,
         is_filtered: bool,
     },
+    Copies(CopyOutcome),
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyCall {
+    /// Asks which datacenter this one takes for the primary. It needs no token.
+    Standing,
+    /// Lists the rows in which its copies differ from their sources.
+    Differences,
+    Settle(Settlement),
+    /// Makes this datacenter the primary.
+    Promote(PromoteOptions),
+    /// Lets the primary give its rows up.
+    HandOver(Claim),
+    /// Asks for the fingerprint of the token with which it copies.
+    TokenFingerprint,
+    /// Names the datacenters whose copies of these keys lack this one's last purge.
+    Unreached(Key),
+    /// Waits a moment until its copies of these keys have a write of that source. It needs no token.
+    AwaitWrite {
+        source: String,
+        keys: Key,
+        write: EpochIndex,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromoteOptions {
+    pub is_forced: bool,
+    pub is_dry_run: bool,
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum CopyOutcome {
+    Done,
+    /// None until all its servers record lineage.
+    Standing(Option<Box<Standing>>),
+    Differences(Differences),
+    Promotion(Box<Promotion>),
+    Fingerprint(u64),
+    Unreached(Vec<Unreached>),
 }
 
 /// Variants are appended, never reordered.

@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 use crate::backup::{BackupCommand, RestoreScope};
 use crate::config_entry::EntryCommand;
 use crate::connect::ConnectCommand;
+use crate::copies::CopyCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
-    LEVEL_ACL, LEVEL_BACKUP, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR,
-    LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level, known,
+    LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_MESH,
+    LEVEL_OPERATOR, LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level, known,
 };
 use crate::outcome::Refusal;
 use crate::prepared_query::PreparedCommand;
@@ -46,6 +47,8 @@ pub enum Command {
     Prepared(PreparedCommand),
     /// Stores or deletes configuration entries.
     Entries(Box<EntryCommand>),
+    /// A step of copying from another datacenter, or a move of the primary.
+    Copies(Box<CopyCommand>),
 }
 
 crate::codec::compile_once!(Command);
@@ -72,6 +75,12 @@ fn level_of(command: &Command) -> Level {
             LEVEL_OPERATOR
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::Copies(_) | Command::Connect(ConnectCommand::Inherit(..)) => LEVEL_COPIES,
+        Command::Acl(acl::AclCommand::Create(row) | acl::AclCommand::Update(row))
+            if row.grants().iter().any(acl::Grant::is_for_replication) =>
+        {
+            LEVEL_COPIES
+        }
         Command::Prepared(_) | Command::Acl(acl::AclCommand::Copy(_)) => LEVEL_QUERIES,
         Command::Acl(_)
         | Command::Backup(BackupCommand::Finish { scope: RestoreScope::Acl(_), .. }) => LEVEL_ACL,
@@ -239,7 +248,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 12 is above 11, the highest that this program knows"
+            "the level cannot rise: level 13 is above 12, the highest that this program knows"
         );
     }
 }

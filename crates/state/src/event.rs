@@ -85,4 +85,6 @@ pub enum Event {
     PreparedQueries,
     /// A configuration entry was stored or deleted.
     ConfigEntry(Box<crate::config_entry::EntryKey>),
+    /// Another datacenter has something new to copy, or the primary has moved.
+    Copies,
 }

@@ -46,8 +46,11 @@ pub const LEVEL_QUERIES: Level = Level(10);
 /// This level has configuration entries, and certificates for services.
 pub const LEVEL_MESH: Level = Level(11);
 
+/// This level records the lineage of copied rows, and which datacenter is the primary.
+pub const LEVEL_COPIES: Level = Level(12);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_MESH;
+pub const LEVEL_MAX: Level = LEVEL_COPIES;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -20,6 +20,7 @@ pub mod command;
 pub mod config_entry;
 pub mod connect;
 pub mod coordinate;
+pub mod copies;
 pub mod deadlines;
 pub mod entry;
 pub mod event;

@@ -122,6 +122,9 @@ pub enum Refusal {
     /// Another write is in the way of a push or an undo.
     #[error("{0}")]
     Conflict(String),
+    /// The rows are copies of those in this datacenter. The server passes the write on to it.
+    #[error("the primary datacenter {0:?} must make this change")]
+    NotOwner(String),
 }
 
 #[cfg(test)]

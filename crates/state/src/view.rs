@@ -10,6 +10,7 @@ use tribune_api::listing::HealthCounts;
 use crate::acl::{self, Resource, Rights, RowFilter};
 use crate::codec::{self, Header, Record};
 use crate::config_entry::{self, gateways};
+use crate::copies::{self, CopyScope, CopyTables, RowFamily, RowId, VersionedRow};
 use crate::feed::{self, FeedJournal};
 use crate::ids::{Index, LogIndex};
 use crate::outcome::Outcome;
@@ -123,6 +124,10 @@ impl View {
             }
             Query::Entries(query) => config_entry::answer(tables, query, filter),
             Query::Trust => (tables.connect.index, Body::Trust(self.trust())),
+            Query::Copies(query) => {
+                let (index, changes) = copies::answer(self, query, rights);
+                (index, Body::Copies(changes))
+            }
             Query::SignOnMethods => {
                 (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
             }
@@ -160,6 +165,7 @@ impl View {
             Query::Session(query) => query.topics(&self.tables.sessions),
             Query::Catalog(query) => gateways::topics(&self.tables, query),
             Query::Entries(_) => vec![Topic::ConfigEntries],
+            Query::Copies(query) => query.topics(),
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()
             }
@@ -208,9 +214,15 @@ impl View {
 
     /// Servers that do not know access control cannot restore the CA.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
-        !matches!(row, backup::Row::CaRoot(_))
-            || self.acl().is_initialized()
-            || self.system().level >= crate::level::LEVEL_MESH
+        match row {
+            backup::Row::CaRoot(_) => {
+                self.acl().is_initialized() || self.system().level >= crate::level::LEVEL_MESH
+            }
+            backup::Row::Lineage(row) => {
+                self.acl().is_initialized() || row.family() != RowFamily::Access
+            }
+            _ => true,
+        }
     }
 
     /// How scheduled backups go; none without them.
@@ -274,6 +286,29 @@ impl View {
         self.tables.settings.has_acl_copies
     }
 
+    /// What this datacenter copies from others, and the lineage of its rows.
+    pub fn copies(&self) -> &CopyTables {
+        &self.tables.copies
+    }
+
+    pub fn copied_row(&self, id: &RowId) -> Option<VersionedRow> {
+        id.row(&self.tables).map(|row| self.copies().with_version(row))
+    }
+
+    pub fn copied_rows<'a>(&'a self, scope: &'a CopyScope) -> impl Iterator<Item = VersionedRow> {
+        scope.rows(&self.tables).map(|row| self.copies().with_version(row))
+    }
+
+    /// A copy of keys that has seen this write has all purges and limits of their history.
+    pub fn last_erasure(&self) -> copies::EpochIndex {
+        self.copies().own_write(RowFamily::Keys, self.journal.turned)
+    }
+
+    /// True if the history keeps no old values of this key.
+    pub fn is_history_off(&self, key: &[u8]) -> bool {
+        self.history().is_off(key)
+    }
+
     pub fn catalog(&self) -> &catalog::CatalogTables {
         &self.tables.catalog
     }
@@ -332,12 +367,12 @@ impl View {
 
     /// The servers of the cluster, by Raft id.
     pub fn servers(&self) -> impl Iterator<Item = &system::ServerRow> {
-        self.tables.servers.values().map(|row| &**row)
+        self.tables.members.servers.values().map(|row| &**row)
     }
 
     /// The server with a Raft id.
     pub fn server(&self, raft_id: u64) -> Option<&system::ServerRow> {
-        self.tables.servers.get(&raft_id).map(|row| &**row)
+        self.tables.members.servers.get(&raft_id).map(|row| &**row)
     }
 
     /// The servers that have not left the cluster, and are not about to.
@@ -347,12 +382,12 @@ impl View {
 
     /// The servers that have left the cluster or are about to, by Raft id.
     pub fn left_servers(&self) -> impl Iterator<Item = &system::LeftServer> {
-        self.tables.left_servers.values().map(|left| &**left)
+        self.tables.members.left_servers.values().map(|left| &**left)
     }
 
     /// The server with a Raft id, if it has left or is about to.
     pub fn left_server(&self, raft_id: u64) -> Option<&system::LeftServer> {
-        self.tables.left_servers.get(&raft_id).map(|left| &**left)
+        self.tables.members.left_servers.get(&raft_id).map(|left| &**left)
     }
 
     /// The outcome of a write that was already applied; none if it is new, or very old.

@@ -53,6 +53,8 @@ pub enum Topic {
     ConfigEntries,
     /// The configuration entries of gateways.
     Gateways,
+    /// What other datacenters copy, besides keys.
+    Copies,
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -96,6 +98,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
                 wake(Topic::Gateways);
             }
         }
+        Event::Copies => wake(Topic::Copies),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
         Event::Reset | Event::Restored => {}

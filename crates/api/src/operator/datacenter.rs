@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const ALL_DATACENTERS: &str = "*";
 /// Names the datacenters that are missing from such a response, separated by commas.
 pub const UNANSWERED_HEADER: &str = "x-tribune-unanswered-datacenters";
+/// The `Prefix` of the copy of configuration entries and of the mesh's roots.
+pub const MESH_ENTRIES: &str = "mesh entries";
 
 /// A row of `operator/datacenters`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,7 +40,7 @@ pub struct DatacenterReport {
 impl DatacenterReport {
     /// The prefixes that it copies.
     pub fn key_copies(&self) -> impl Iterator<Item = &Replication> {
-        self.replication.iter().filter(|copy| !copy.prefix.is_empty())
+        self.replication.iter().filter(|copy| copy.prefix.ends_with('/'))
     }
 }
 
@@ -46,7 +48,8 @@ impl DatacenterReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replication {
-    /// The prefix of the keys; empty for tokens and policies.
+    /// The prefix of the keys, which ends with a slash; empty for tokens and policies, and
+    /// [`MESH_ENTRIES`] for those.
     pub prefix: String,
     pub source: String,
     /// The time since the copy was last known to be current; 0 while it is.

@@ -71,7 +71,11 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
         Row::Entry(row) => return super::mesh::write_entry(out, row),
-        Row::MeshCa(_) | Row::FeatureGates(_) | Row::CaRoot(_) | Row::History(_) => return Ok(()),
+        Row::MeshCa(_)
+        | Row::FeatureGates(_)
+        | Row::CaRoot(_)
+        | Row::History(_)
+        | Row::Lineage(_) => return Ok(()),
     };
     out.push(code);
     put(out, &record)

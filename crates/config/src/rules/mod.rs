@@ -22,8 +22,8 @@ use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
 use tribune_balancer::LoadBalancer;
 use tribune_state::acl::SECRET_BYTES_MAX;
+use tribune_state::copies::KEY_ORIGINS;
 use tribune_state::filter::{Filter, INSTANCE};
-use tribune_state::push::copies::ORIGINS;
 use tribune_watch::Watching;
 
 use super::error::Findings;
@@ -263,8 +263,8 @@ fn kv_replication(config: &mut RuntimeConfig, host: Host, findings: &mut Finding
             findings.rule(format!(
                 "kv_replication: the prefix {prefix:?} must end with a slash, and not start with it"
             ));
-        } else if ORIGINS.starts_with(prefix.as_str()) || prefix.starts_with(ORIGINS) {
-            findings.rule(format!("kv_replication: each datacenter has its own {ORIGINS:?}"));
+        } else if KEY_ORIGINS.starts_with(prefix.as_str()) || prefix.starts_with(KEY_ORIGINS) {
+            findings.rule(format!("kv_replication: each datacenter has its own {KEY_ORIGINS:?}"));
         } else if let Some(outer) = outer.filter(|outer| prefix.starts_with(outer)) {
             findings.rule(format!("kv_replication: {prefix:?} is already a part of {outer:?}"));
         } else {

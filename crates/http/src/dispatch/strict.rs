@@ -27,7 +27,7 @@ const COMMON: [&str; 14] = [
 /// Some clients send the options of a write or a read with a delete too. None of them narrows it.
 const IGNORED_BY_DELETE: [&str; 6] = ["flags", "keys", "index", "acquire", "release", "raw"];
 /// The routes that Consul does not have start with one of these.
-const OWN_ROUTES: [&str; 13] = [
+const OWN_ROUTES: [&str; 15] = [
     "/v1/kv-",
     "/v1/dry-run/",
     "/v1/snapshot/",
@@ -40,7 +40,9 @@ const OWN_ROUTES: [&str; 13] = [
     "/v1/acl/explain",
     "/v1/acl/who-can",
     "/v1/operator/backup",
+    "/v1/operator/copies",
     "/v1/operator/datacenter",
+    "/v1/operator/promote/",
 ];
 /// On Consul's routes, only the presence of these counts.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
@@ -84,7 +86,8 @@ pub(crate) fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         ("/node/deregister/" | "/node/drain/" | "/node/maintenance/", _) => {
             &["name", "service-id", "enable", "reason"]
         }
-        ("/operator/certificates/rotate" | "/operator/datacenter/", _) => &[],
+        ("/operator/certificates/rotate" | "/operator/datacenter/" | "/operator/copies", _) => &[],
+        ("/operator/promote/", _) => &["force"],
         _ => return Ok(()),
     };
     refuse_unknown(call, known, if route == "/kv/" { &IGNORED_BY_DELETE } else { &[] })
@@ -106,7 +109,8 @@ fn refuse_unclear_switch(params: &Params) -> Result<(), HttpError> {
             .iter()
             .any(|on| params.get(name).eq_ignore_ascii_case(on))
     };
-    match ["recurse", "all"].into_iter().find(|name| params.is_on(name) && !is_true(*name)) {
+    match ["recurse", "all", "force"].into_iter().find(|name| params.is_on(name) && !is_true(*name))
+    {
         Some(name) => Err(HttpError::bad(format!("the parameter {name:?} must be true or false"))),
         None => Ok(()),
     }

@@ -2,6 +2,7 @@
 //!
 //! Source: Consul 2.1 documentation, "Service mesh intentions"; recording intention/basic.
 
+pub mod merge;
 mod policy;
 pub(crate) mod write;
 

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tribune_state::acl::{AclCommand, AclSettings, AclTables, UsageReport, UsedRight};
+use tribune_state::acl::{AclCommand, AclSettings, UsageReport, UsedRight};
 use tribune_state::cache::Cache;
 use tribune_state::codec::encoded_bytes;
-use tribune_state::{Command, NodeName};
+use tribune_state::copies::CopyScope;
+use tribune_state::{Caller, Command, NodeName, View};
 
 use super::admission::Admission;
 use crate::clock::Clock;
@@ -33,13 +34,19 @@ impl AclTasks {
     pub fn tick(
         &mut self,
         clock: &Clock,
-        tables: &AclTables,
+        view: &View,
         settings: &AclSettings,
         ids: &mut Admission,
     ) -> Vec<Command> {
-        let mut commands = Vec::new();
+        let (mut commands, tables) = (Vec::new(), view.acl());
         if !std::mem::replace(&mut self.has_built_ins, true) {
-            commands = AclCommand::missing(tables, settings, &ids.uuid().to_string());
+            let mut settings = settings.clone();
+            // A promotion must not turn a forgotten secret into a token of all datacenters.
+            let is_copy = view.copies().streams().contains_key(&CopyScope::Access);
+            if view.has_acl_copies() && (settings.is_secondary || is_copy) {
+                settings.initial_management = Caller::Anonymous;
+            }
+            commands = AclCommand::missing(tables, &settings, &ids.uuid().to_string());
         }
         if clock.now() >= self.expiry_due && tables.expired(clock.wall_ms).next().is_some() {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;

@@ -4,6 +4,7 @@
 
 use tribune_state::acl::AclCommand;
 use tribune_state::backup::BackupCommand;
+use tribune_state::copies::{CopyCommand, RowChange};
 use tribune_state::history::HistoryCommand;
 use tribune_state::prepared_query::PreparedCommand;
 use tribune_state::push::PushCommand;
@@ -95,6 +96,13 @@ fn frees_space(command: &Command) -> bool {
         Command::Push(command) => matches!(command, PushCommand::Stop { .. }),
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Entries(command) => command.put.is_empty(),
+        Command::Copies(command) => match &**command {
+            CopyCommand::Store(part) => {
+                !part.changes.iter().any(|it| matches!(it, RowChange::Put(..)))
+            }
+            // A primary with a full disk must be able to hand over.
+            command => matches!(command, CopyCommand::Arrange(_)),
+        },
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }
 }

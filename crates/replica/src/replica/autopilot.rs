@@ -156,12 +156,7 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     let settings = &replica.config.acl.settings;
     if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;
-        commands.extend(state.acl.tick(
-            &replica.clock,
-            view.acl(),
-            settings,
-            &mut writes.admission,
-        ));
+        commands.extend(state.acl.tick(&replica.clock, view, settings, &mut writes.admission));
     }
     commands
 }

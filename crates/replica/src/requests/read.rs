@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tribune_state::acl::Denial;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::{decode_answer, encode_query};
-use tribune_state::level::{LEVEL_MESH, LEVEL_QUERIES};
+use tribune_state::level::{LEVEL_COPIES, LEVEL_MESH, LEVEL_QUERIES};
 use tribune_state::{LogIndex, Query, Rights, View};
 
 use super::answer_cache::CountedAnswer;
@@ -80,6 +80,7 @@ impl ReadRequest {
         // A leader of an earlier version cannot read this query, and there is no such row yet.
         let is_too_new = match self.query {
             Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
+            Query::Copies(_) => view.system().level < LEVEL_COPIES,
             Query::Trust
             | Query::Entries(_)
             | Query::Catalog(CatalogQuery { what: Catalog::Ingress(_), .. }) => {

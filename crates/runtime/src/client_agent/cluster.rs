@@ -9,7 +9,7 @@ use tribune_agent_core::client_agent::RequestKind;
 use tribune_replica::ENTRY_BYTES_MAX;
 use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::{Caller, Command, Origin, Outcome, Query, Rights, Source};
+use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
 
 use super::ClientAgent;
 use super::link::{ServerLink, lock};
@@ -23,7 +23,7 @@ use crate::export::Export;
 use crate::feed::Feeds;
 use crate::login::{Login, LoginOutcome};
 use crate::rpc::agent_message::{self, AgentWork, ExportStep, Reply};
-use crate::server_call::{CallOutcome, MeshCall, ServerCall};
+use crate::server_call::{CallOutcome, CopyCall, MeshCall, ServerCall};
 use crate::shared::SharedAnswer;
 
 /// How long the error of a request waits for its cause.
@@ -32,11 +32,12 @@ const WHY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The bytes of a request besides its command.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
+/// Sends a write in the form that `work` gives it.
 pub(super) async fn write_command(
     link: &Arc<ServerLink>,
     command: Command,
     write: Write,
-    origin: Option<Origin>,
+    work: impl FnOnce(Command, Write) -> AgentWork,
 ) -> Result<Outcome, ClusterError> {
     check_datacenter(write.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
     let priority = Priority::of_write(&command, write.source);
@@ -46,10 +47,7 @@ pub(super) async fn write_command(
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
     };
-    let work = agent_message::encode(&match origin {
-        Some(origin) => AgentWork::WriteOf(origin, command, write),
-        None => AgentWork::Write(command, write),
-    });
+    let work = agent_message::encode(&work(command, write));
     let (have, limit) = (work.len(), ENTRY_BYTES_MAX);
     if have > limit + REQUEST_FIXED_BYTES {
         return Err(ClusterError::TooLarge { have, limit });
@@ -140,7 +138,7 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
 impl Cluster for ClientAgent {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
         Box::pin(async move {
-            let send = |write| write_command(&self.link, command.clone(), write, None);
+            let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
             let mut outcome = Err(ClusterError::UnknownRequest);
             if write.note.is_some() {
                 outcome = send(write.clone()).await;
@@ -200,6 +198,10 @@ impl Cluster for ClientAgent {
                 ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
                     MeshCall::Status => RequestKind::Stale,
                     MeshCall::Write(_) | MeshCall::SetCaConfig(_) => RequestKind::Once,
+                    _ => RequestKind::Read,
+                },
+                ServerCall::Copies(ref call) => match **call {
+                    CopyCall::Settle(_) | CopyCall::Promote(_) => RequestKind::Once,
                     _ => RequestKind::Read,
                 },
                 _ => RequestKind::Read,

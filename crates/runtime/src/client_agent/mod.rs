@@ -37,7 +37,7 @@ use crate::entropy::random_u64;
 use crate::feed::Feeds;
 use crate::metrics::{ComputedGauge, Registry, count_as_f64};
 use crate::rpc::PortAccess;
-use crate::rpc::agent_message::Greeting;
+use crate::rpc::agent_message::{AgentWork, Greeting};
 use crate::task::{BoxFuture, Task, boxed};
 use crate::tls::built_in::CertificateRequest;
 
@@ -161,8 +161,16 @@ impl ClientAgent {
         write: Write,
         origin: Option<Origin>,
     ) -> Result<Outcome, ClusterError> {
-        match cluster::write_command(&self.link, command.clone(), write.clone(), origin).await {
-            // The server has an earlier version.
+        let work = |command, write| AgentWork::WriteIfOwner(origin, command, write);
+        let mut outcome =
+            cluster::write_command(&self.link, command.clone(), write.clone(), work).await;
+        // The server has an earlier version.
+        if let (Err(ClusterError::UnknownRequest), Some(origin)) = (&outcome, origin) {
+            let work = |command, write| AgentWork::WriteOf(origin, command, write);
+            outcome =
+                cluster::write_command(&self.link, command.clone(), write.clone(), work).await;
+        }
+        match outcome {
             Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
             outcome => outcome,
         }

@@ -1,7 +1,7 @@
 //! What the parts of an agent that do not own a pool can do with it.
 
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tribune_gossip::{Input, Member, Members, NodeName, Tags, UserEvent};
+use tribune_gossip::{Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent};
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
 use tribune_state::coordinate::Coordinate;
 
@@ -42,6 +42,19 @@ impl PoolHandle {
     /// The last agent that could not be joined, and why.
     pub fn join_failure(&self) -> Option<(String, String)> {
         self.join_failure.borrow().clone()
+    }
+
+    /// The servers of all other datacenters that have not left.
+    pub(crate) fn members_outside(&self, datacenter: &str) -> Vec<Member> {
+        let is_other = |member: &&Member| {
+            member.tags.get("dc").is_some_and(|name| name != datacenter)
+                && member.status != MemberStatus::Left
+        };
+        self.members.borrow().values().filter(is_other).cloned().collect()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Members> {
+        self.members.clone()
     }
 
     /// Lists a server from before a restart as failed, until it answers.

@@ -120,6 +120,7 @@ impl RequestMetrics {
             | Command::Acl(_)
             | Command::Prepared(_)
             | Command::Entries(_)
+            | Command::Copies(_)
             | Command::Coordinate(_) => return None,
         })
     }

@@ -95,6 +95,9 @@ pub(crate) enum AgentWork {
     },
     /// The write of another agent, which a secondary datacenter passes on to the primary.
     WriteOf(Origin, Command, Write),
+    /// The same, or the write of a secondary's own client. A datacenter that is not the primary
+    /// names the one that is.
+    WriteIfOwner(Option<Origin>, Command, Write),
 }
 
 /// A step of a backup.

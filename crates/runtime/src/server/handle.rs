@@ -20,8 +20,9 @@ use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
 
 use super::access;
+use super::copies::writes::{self, WriteSender};
+use super::copies::{self, lookup};
 use super::jobs::{JobSender, ReplicaJob, Responder};
-use super::secondary::Secondary;
 use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{
@@ -149,10 +150,10 @@ impl Server {
         if read.source != Source::Agent {
             self.check_rate(false, &read.caller, read.client)?;
         }
-        if let Some(secondary) = &self.profile.calls.secondary
-            && let Some(primary) = Box::pin(secondary.prepare(self, &query, &read.caller)).await?
+        if lookup::concerns(self, &query, &read.caller)
+            && let Some(primary) = Box::pin(lookup::prepare(self, &query, &read)).await?
         {
-            return primary.ask(query, read).await;
+            return primary.ask(query, Read { source: Source::Agent, ..read }).await;
         }
         let shared = &*self.shared;
         let priority = Priority::of_read(&query, &read);
@@ -210,14 +211,11 @@ impl Server {
         command: Command,
         write: Write,
         origin: Option<Origin>,
+        sender: WriteSender,
     ) -> impl Future<Output = Result<Outcome, ClusterError>> {
-        let may_need_primary =
-            || matches!(command, Command::Acl(_)) || Secondary::lacks_token(self, &write.caller);
-        match &self.profile.calls.secondary {
-            Some(secondary) if may_need_primary() => {
-                Either::Left(Box::pin(secondary.write(self, command, write, origin)))
-            }
-            _ => Either::Right(self.write_here(command, write, origin)),
+        match writes::needs_route(self, &command, &write.caller) {
+            true => Either::Left(Box::pin(writes::write(self, command, write, origin, sender))),
+            false => Either::Right(self.write_here(command, write, origin)),
         }
     }
 
@@ -267,6 +265,9 @@ impl Server {
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
         let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
+        if let Ok(SignalOutcome::Tokens(tokens)) = &mut outcome {
+            tokens.extend(Box::pin(copies::calls::replication_tokens(self, &caller)).await);
+        }
         if let Ok(reports @ (SignalOutcome::Reports(..) | SignalOutcome::Traffic(_))) = &mut outcome
         {
             access::filter_reports(self, caller, reports).await?;
@@ -376,7 +377,7 @@ impl Server {
 
 impl Cluster for Server {
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
-        Box::pin(self.write(command, write, None))
+        Box::pin(self.write(command, write, None, WriteSender::Client))
     }
 
     fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {

@@ -6,8 +6,9 @@ mod accepted_agents;
 mod access;
 mod calls;
 mod client_agents;
+pub mod copies;
 mod data_dir;
-pub mod datacenters;
+mod datacenters;
 mod disk_thread;
 mod driver;
 mod exports;
@@ -20,7 +21,6 @@ pub mod mesh;
 mod meter;
 mod new_log;
 pub mod recovery;
-pub mod secondary;
 mod shared;
 mod start;
 #[cfg(test)]

@@ -130,6 +130,20 @@ impl CaSettings {
 const NOT_P256: &str = "PrivateKey is not a P-256 key in PEM form: create one with `openssl \
                         ecparam -name prime256v1 -genkey -noout`";
 
+/// A root for the trust domain of `earlier`. With a name, it has that name and the key of `own`.
+pub(crate) fn promoted_root(
+    own: &CaRoot,
+    name: Option<String>,
+    earlier: &str,
+    life: Duration,
+) -> Result<CaRoot, String> {
+    let mut spec = built_in::root_spec(built_in::cluster_of(earlier).unwrap_or_default(), life);
+    let key = keys::pkcs8(own.signing_key.expose()).filter(|_| name.is_some());
+    spec.common_name = name.unwrap_or(spec.common_name);
+    let made = spec.create(key.map(|key| keys::to_pem("PRIVATE KEY", &key)).as_deref());
+    made.and_then(built_in::root_row).map_err(|why| why.to_string())
+}
+
 pub fn trust_domain(root: &str) -> String {
     format!("{}.consul", built_in::cluster_of(root).unwrap_or_default())
 }

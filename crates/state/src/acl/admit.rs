@@ -24,7 +24,7 @@ use crate::push::PushCommand;
 use crate::session::SessionCommand;
 use crate::system::SystemCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
-use crate::{Command, Outcome, Refusal, View, prepared_query};
+use crate::{Command, Outcome, Refusal, View, copies, prepared_query};
 
 /// Checks a write before it enters the log. Returns its outcome if it ends here.
 ///
@@ -35,6 +35,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Prepared(command) => return prepared_query::admit(view.tables(), rights, command),
         _ if *rights == Rights::All => {}
         Command::Kv(command) => kv(rights, command)?,
+        Command::Copies(command) => copies::admit(rights, command)?,
         Command::Session(SessionCommand::Create(row)) => {
             rights.require(Session.write(&row.node))?
         }

@@ -43,6 +43,7 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             PushQuery::Followers(prefix) => &[keys_below(settings, rights, prefix)?, all(Node)],
         },
         Query::Entries(query) => return crate::config_entry::may_ask(rights, query),
+        Query::Copies(query) => return crate::copies::may_ask(rights, query),
         Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[all(Session)],

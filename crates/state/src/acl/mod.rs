@@ -10,7 +10,6 @@ mod admit_read;
 mod api;
 mod authorizer;
 mod caller;
-pub mod copies;
 mod read;
 mod resolver;
 mod rights;
@@ -45,8 +44,8 @@ pub use self::settings::AclSettings;
 pub use self::tables::{AclIndexes, AclTables};
 pub use self::usage::{UsageCounts, UsageReport, UsedRight};
 pub use self::validate::{is_identity_name, is_name, is_uuid};
-pub use self::write::AclCommand;
-pub(crate) use self::write::apply;
+pub use self::write::{AclCommand, CopyChange};
+pub(crate) use self::write::{apply, copy, mark_as_copy};
 
 /// The rest of a longer secret is ignored. A UUID has 36 bytes.
 pub const SECRET_BYTES_MAX: usize = 1024;

@@ -67,6 +67,33 @@ impl AclRow {
         if let Details::Token(token) = &self.details { Some(token) } else { None }
     }
 
+    /// True for the rows that the primary owns. Auth methods and their rules belong to a datacenter.
+    pub fn is_global(&self) -> bool {
+        self.token().map_or(self.kind() <= AclKind::Role, |token| !token.is_local)
+    }
+
+    /// True if they differ only in their indexes, and in the order and the names of their grants.
+    pub fn has_content_of(&self, other: &AclRow) -> bool {
+        let content = |row: &AclRow| {
+            let mut row = row.as_stored();
+            row.grants_mut().into_iter().for_each(|grants| grants.sort());
+            row
+        };
+        content(self) == content(other)
+    }
+
+    /// The row without indexes, and without the names in its links.
+    #[must_use]
+    pub fn as_stored(&self) -> AclRow {
+        let mut row = AclRow { create_index: Index(0), modify_index: Index(0), ..self.clone() };
+        for grant in row.grants_mut().into_iter().flatten() {
+            if let Grant::Link { name, .. } = grant {
+                name.clear();
+            }
+        }
+        row
+    }
+
     pub fn has_expired(&self, wall_ms: u64) -> bool {
         self.token().and_then(|token| token.expires_ms).is_some_and(|at_ms| at_ms <= wall_ms)
     }
@@ -173,6 +200,10 @@ pub enum Grant {
 }
 
 impl Grant {
+    pub fn is_for_replication(&self) -> bool {
+        matches!(self.template(), Some((templates::REPLICATION, ..)))
+    }
+
     /// The template, its variable and the datacenters; none for a link.
     pub fn template(&self) -> Option<(&str, &str, &[String])> {
         Some(match self {

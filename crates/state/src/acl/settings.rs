@@ -10,6 +10,8 @@ pub struct AclSettings {
     /// True if a list of keys needs the right `list`.
     pub has_key_list_policy: bool,
     pub datacenter: String,
+    /// True if the configuration names another datacenter as the primary.
+    pub is_secondary: bool,
     /// The leader makes a token with this secret and all permissions.
     pub initial_management: Caller,
     /// The first leader of a new cluster writes these policies and tokens.

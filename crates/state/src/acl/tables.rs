@@ -43,8 +43,8 @@ impl AclTables {
         self.get(AclKind::Token, ANONYMOUS_ID).is_some()
     }
 
-    /// Identifies the cluster that these rows come from. Copies and backups keep it.
-    pub(crate) fn origin(&self) -> Option<u64> {
+    /// Identifies the cluster that these rows come from, for versions that record no lineage.
+    pub fn origin(&self) -> Option<u64> {
         self.get(AclKind::Token, ANONYMOUS_ID)?.token().map(|token| token.created_ms)
     }
 

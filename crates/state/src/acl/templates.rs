@@ -9,6 +9,7 @@ pub const MANAGEMENT_ID: &str = "00000000-0000-0000-0000-000000000001";
 pub const READ_ONLY_ID: &str = "00000000-0000-0000-0000-000000000002";
 pub const SERVICE: &str = "builtin/service";
 pub const NODE: &str = "builtin/node";
+pub const REPLICATION: &str = "tribune/replication";
 
 #[derive(Debug)]
 pub struct Template {
@@ -67,9 +68,18 @@ pub const TEMPLATES: &[Template] = &[
     },
 ];
 
+/// Consul does not have it, so the API's list of templates leaves it out.
+const REPLICATION_TEMPLATE: Template = Template {
+    name: REPLICATION,
+    number: 128,
+    needs_name: false,
+    description: "Lets a secondary datacenter copy tokens, policies, entries and keys.",
+    rules: |_| rules(&[Acl.write(""), all(Key)]),
+};
+
 impl Template {
     pub fn named(name: &str) -> Option<&'static Template> {
-        TEMPLATES.iter().find(|template| template.name == name)
+        TEMPLATES.iter().chain([&REPLICATION_TEMPLATE]).find(|template| template.name == name)
     }
 
     pub fn id(&self) -> String {

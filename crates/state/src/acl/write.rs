@@ -10,6 +10,7 @@ use super::{
     ANONYMOUS_ID, AclKind, AclRow, AclSettings, AclTables, Caller, Credential, Details, Grant,
     TokenDetails, validate,
 };
+use crate::copies::{CopyScope, RowId};
 use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal};
 
@@ -33,11 +34,29 @@ pub enum AclCommand {
     /// Writes a row that a server has made, unless it exists.
     BuiltIn(Box<AclRow>),
     RemoveExpired,
-    /// Changes the copies of the primary datacenter's rows.
+    /// Changes the copies of the primary datacenter's rows, while either records no lineage.
     Copy(Vec<CopyChange>),
 }
 
 impl AclCommand {
+    /// True if it concerns a row that the primary datacenter owns, or would own.
+    pub fn is_global(&self, tables: &AclTables) -> bool {
+        let is_global = |kind: AclKind, id| match kind {
+            AclKind::Method | AclKind::BindingRule => false,
+            _ => tables.get(kind, id).is_none_or(|row| row.is_global()),
+        };
+        match self {
+            AclCommand::Create(row) => row.is_global(),
+            AclCommand::Update(row) => is_global(row.kind(), &row.id),
+            AclCommand::Delete(kind, id) => is_global(*kind, id),
+            AclCommand::Bootstrap { .. }
+            | AclCommand::AllowBootstrap(_)
+            | AclCommand::BuiltIn(_)
+            | AclCommand::RemoveExpired
+            | AclCommand::Copy(_) => false,
+        }
+    }
+
     /// The commands for the built-in rows that are missing. The anonymous token comes last: it
     /// marks the tables as complete.
     pub fn missing(tables: &AclTables, settings: &AclSettings, accessor: &str) -> Vec<Self> {
@@ -112,19 +131,24 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, S
             Outcome::Done
         }
         AclCommand::Copy(changes) => {
-            // Nobody may bootstrap, also if this datacenter becomes the primary.
-            if tables.indexes.bootstrap.0 == 0 {
-                tables.indexes.bootstrap = writer.index;
-            }
-            writer.tables.settings.has_acl_copies = true;
+            mark_as_copy(writer);
             changes.iter().for_each(|change| copy(writer, change));
             Outcome::Done
         }
     })
 }
 
+/// Nobody may bootstrap from now on, also if this datacenter becomes the primary.
+pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
+    let indexes = &mut writer.tables.acl.indexes;
+    if indexes.bootstrap.0 == 0 {
+        indexes.bootstrap = writer.index;
+    }
+    writer.tables.settings.has_acl_copies = true;
+}
+
 /// A copy takes the name or the secret from any row that has it.
-fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
+pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
     let mut row = match change {
         CopyChange::Put(row) => AclRow::clone(row),
         CopyChange::Delete(kind, id) => return remove(writer, *kind, id),
@@ -132,7 +156,9 @@ fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
     let (tables, kind) = (&mut writer.tables.acl, row.kind());
     if let Some(rival) = tables.rival(&row).cloned() {
         tables.remove(kind, &rival.id);
+        writer.global_rows.push(RowId::acl(kind, &rival.id));
     }
+    writer.global_rows.push(RowId::acl(kind, &row.id));
     row.create_index = tables.get(kind, &row.id).map_or(writer.index, |old| old.create_index);
     row.modify_index = writer.index;
     tables.put(Arc::new(row));
@@ -162,6 +188,7 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         token.created_ms = old.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
     let changes_rights = old.is_some() || !tables.is_initialized();
+    writer.global_rows.extend(row.is_global().then(|| RowId::acl(row.kind(), &row.id)));
     let shown = super::read::with_names(tables, &row);
     tables.put(Arc::new(row));
     touch(writer, shown.kind(), changes_rights);
@@ -169,7 +196,13 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
 }
 
 fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, String> {
-    let Some(row) = writer.tables.acl.get(kind, id) else { return Ok(false) };
+    let Some(row) = writer.tables.acl.get(kind, id) else {
+        // Another datacenter may have the row, if a restore has removed it here.
+        let is_copied =
+            validate::is_uuid(id) && kind != AclKind::Method && kind != AclKind::BindingRule;
+        writer.global_rows.extend(is_copied.then(|| RowId::acl(kind, id)));
+        return Ok(false);
+    };
     match (kind, id) {
         (AclKind::Policy, MANAGEMENT_ID | READ_ONLY_ID) => {
             return Err(format!(
@@ -182,7 +215,10 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, Stri
         }
         (AclKind::Method, _) => {
             let before = writer.tables.acl.clone();
-            for row in before.all().filter(|row| row.method().eq_ignore_ascii_case(id)) {
+            // The global tokens of a secondary come from a method of the primary.
+            let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
+            let made = before.all().filter(|row| row.method().eq_ignore_ascii_case(id));
+            for row in made.filter(|row| !keeps_copies || !row.is_global()) {
                 remove(writer, row.kind(), &row.id);
             }
         }
@@ -193,6 +229,9 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, Stri
 }
 
 fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
+    if writer.tables.acl.get(kind, id).is_some_and(|row| row.is_global()) {
+        writer.global_rows.push(RowId::acl(kind, id));
+    }
     writer.tables.acl.remove(kind, id);
     touch(writer, kind, true);
 }

@@ -18,7 +18,10 @@ use crate::{push, session};
 /// Replaces the tables of users. Later indexes are above `highest`, and above all earlier ones.
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
+    // Only a secondary has the roots of a primary.
+    let is_of_copy = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
+    writer.tables.settings.has_acl_copies |= is_of_copy && writer.tables.copies.has_begun();
     push::stop_all(writer);
     let Writer { tables, index, events, .. } = writer;
     let index = *index;
@@ -77,9 +80,13 @@ fn continue_above(writer: &mut Writer<'_>, highest: Index) {
     writer.index.0 += gap;
 }
 
+pub(super) fn has_tokens(staged: &AclTables) -> bool {
+    staged.list(AclKind::Token).next().is_some()
+}
+
 /// A backup without tokens keeps those of the cluster, and none lets anybody bootstrap again.
 fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
-    if staged.list(AclKind::Token).next().is_none() {
+    if !has_tokens(&staged) {
         return;
     }
     if staged.indexes.bootstrap.0 == 0 {

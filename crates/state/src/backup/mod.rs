@@ -25,6 +25,7 @@ pub use self::staged::RestoreProgress;
 use self::staged::StagedRestore;
 pub use self::tables::Schedule;
 pub(crate) use self::tables::{BackupHistory, BackupTables};
+use crate::copies::{self, RowFamily};
 use crate::ids::{Index, Key};
 use crate::outcome::{Outcome, Refusal};
 use crate::push;
@@ -83,9 +84,20 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
                 RestoreScope::All(index) | RestoreScope::Acl(index) if index.0 > INDEX_MAX => {
                     return Err(format!("its index is above {INDEX_MAX}"));
                 }
-                RestoreScope::All(index) => finish::all(writer, tables, highest.max(*index)),
-                RestoreScope::Acl(index) => {
-                    finish::only_acl(writer, tables.acl, highest.max(*index))
+                RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
+                    let (lineage, has_tokens) =
+                        (tables.copies.clone(), finish::has_tokens(&tables.acl));
+                    let highest = highest.max(*saved_at);
+                    let mut families = Vec::from_iter(has_tokens.then_some(RowFamily::Access));
+                    if matches!(scope, RestoreScope::All(_)) {
+                        finish::all(writer, tables, highest);
+                        families.extend([RowFamily::Entries, RowFamily::Keys]);
+                    } else {
+                        finish::only_acl(writer, tables.acl, highest);
+                    }
+                    for family in families {
+                        copies::restore(writer, &lineage, family, *saved_at, *id);
+                    }
                 }
                 RestoreScope::Keys(prefix) => {
                     push::rules::allow_push(writer.tables, prefix, None)

@@ -13,6 +13,7 @@ use crate::codec::{append, encoded_bytes};
 use crate::config_entry::EntryRow;
 use crate::connect::{CaRoot, MeshCa};
 use crate::coordinate::CoordinateRow;
+use crate::copies::{self, LineageRow, RowFamily};
 use crate::history::HistoryRow;
 use crate::ids::Index;
 use crate::kv::{KvRow, KvTables};
@@ -47,6 +48,7 @@ pub enum Row {
     Prepared(Arc<PreparedRow>),
     Entry(Arc<EntryRow>),
     MeshCa(Box<MeshCa>),
+    Lineage(Box<LineageRow>),
 }
 
 impl Row {
@@ -63,6 +65,7 @@ impl Row {
             Row::CaRoot(_) => "CA roots",
             Row::MeshCa(_) => "CA settings",
             Row::Entry(_) => "configuration entries",
+            Row::Lineage(_) => "records of lineage",
             Row::Prepared(_) => "prepared queries",
             Row::History(_) => "rows of the history of keys",
             Row::Acl(row) => match row.kind() {
@@ -82,7 +85,10 @@ impl Row {
 
     /// True for the rows of access control.
     pub fn is_acl(&self) -> bool {
-        matches!(self, Row::Acl(_) | Row::AclBootstrap(_))
+        match self {
+            Row::Lineage(row) => row.family() == RowFamily::Access,
+            row => matches!(row, Row::Acl(_) | Row::AclBootstrap(_)),
+        }
     }
 
     /// A row refers only to rows of a lower rank.
@@ -93,7 +99,7 @@ impl Row {
             Row::Check(_) | Row::Coordinate(_) | Row::Session(_) => 2,
             Row::Key(_) | Row::Autopilot(_) | Row::FeatureGates(_) | Row::Prepared(_) => 3,
             Row::Acl(_) | Row::AclBootstrap(_) | Row::CaRoot(_) | Row::History(_) => 3,
-            Row::Entry(_) | Row::MeshCa(_) => 3,
+            Row::Entry(_) | Row::MeshCa(_) | Row::Lineage(_) => 3,
         }
     }
 
@@ -124,6 +130,7 @@ impl Row {
             Row::Prepared(row) => row.create_index.max(row.modify_index),
             Row::AclBootstrap(index) => *index,
             Row::History(row) => row.index(),
+            Row::Lineage(row) => row.index(),
             Row::Entry(row) => row.create_index.max(row.modify_index),
             Row::MeshCa(_) | Row::Coordinate(_) => Index(0),
         }
@@ -219,6 +226,7 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
             (tables.connect.mesh.ca != MeshCa::default())
                 .then(|| Row::MeshCa(tables.connect.mesh.ca.clone().into())),
         )
+        .chain(copies::backup_rows(&tables.copies).map(Box::new).map(Row::Lineage))
 }
 
 /// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
 use crate::catalog::{CatalogTables, ServiceRow};
-use crate::config_entry;
 use crate::ids::{Index, ServiceName};
 use crate::kv::KvRow;
 use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
+use crate::{config_entry, copies};
 
 const UNORDERED: &str = "the history of its keys is out of order";
 
@@ -142,6 +142,7 @@ impl StagedRestore {
             }
             Row::Entry(row) => config_entry::load(&mut self.tables, Arc::unwrap_or_clone(row)),
             Row::MeshCa(ca) => Arc::make_mut(&mut self.tables.connect.mesh).ca = *ca,
+            Row::Lineage(row) => copies::load_row(Arc::make_mut(&mut self.tables.copies), *row),
             Row::Prepared(row) => self.load_prepared(row)?,
             Row::AclBootstrap(index) => self.tables.acl.indexes.bootstrap = index,
             Row::CaRoot(root) => self.tables.connect.roots.push(root),

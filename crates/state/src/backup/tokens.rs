@@ -44,6 +44,7 @@ pub fn keep_needed(
         .any(|row| same_token(restored, row).is_some_and(|old| is_lasting_manager(restored, old)));
     for row in tokens(present) {
         let is_needed = serves_agents(present, row)
+            || serves_copies(present, row)
             || row.token().is_some_and(|it| in_use.contains(&fingerprint(it.secret.expose())))
             || !has_manager && is_lasting_manager(present, row);
         // The backup's version counts if it does the job, so that a restore repairs a policy.
@@ -86,6 +87,12 @@ fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
     };
     !may_write(tables, token, Resource::Acl)
         && (tables.all_grants(token).any(is_for_agents) || may_write(tables, token, Resource::Node))
+}
+
+/// A secondary that is cut off cannot name its token. Earlier versions of `setup` described it so.
+fn serves_copies(tables: &AclTables, token: &AclRow) -> bool {
+    tables.all_grants(token).any(Grant::is_for_replication)
+        || token.description.starts_with("Replication to ")
 }
 
 fn may_write(tables: &AclTables, token: &AclRow, resource: Resource) -> bool {

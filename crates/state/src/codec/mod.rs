@@ -23,6 +23,7 @@ use crate::command::Command;
 use crate::config_entry::{self, EntryIndexes, EntryRow};
 use crate::connect::{CaRoot, MeshCa};
 use crate::coordinate::CoordinateRow;
+use crate::copies::{self, CopyRecord};
 use crate::history::HistoryRow;
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName};
 use crate::kv::{KvRow, Tombstone};
@@ -31,7 +32,7 @@ use crate::push::PushRecord;
 use crate::query::{Answer, Query};
 use crate::session::{SavedDelay, SessionRow};
 use crate::stamp::Stamp;
-use crate::store::Tables;
+use crate::store::{Members, Tables};
 use crate::system::{AutopilotRow, FeatureGates, LeftServer, ServerRow, System, SystemCommand};
 use crate::txn::TxnOp;
 use crate::write_results::{Process, WriteResult, WriteResults};
@@ -200,6 +201,7 @@ pub(crate) enum Record {
     EntryIndexes(EntryIndexes),
     Entry(Arc<EntryRow>),
     MeshCa(Box<MeshCa>),
+    Copies(Box<CopyRecord>),
 }
 
 /// Appends the bytes of a record.
@@ -239,7 +241,8 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
 
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables { kv, sessions, catalog, connect, coordinates, .. } = tables;
-    let Tables { servers, left_servers, settings, write_results, prepared, .. } = tables;
+    let Tables { settings, write_results, prepared, .. } = tables;
+    let Members { servers, left_servers } = &tables.members;
     let (indexes, WriteResults { processes, results, .. }) = (&catalog.indexes, write_results);
     // Earlier versions do not know these two records, so they are absent until they are needed.
     let backup_history = Some(&tables.backup.history).filter(|it| **it != BackupHistory::default());
@@ -276,6 +279,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(prepared.iter().cloned().map(Record::Prepared))
         .chain(settings.has_acl_copies.then_some(Record::HasAclCopies))
         .chain(records_of_mesh(tables))
+        .chain(copies::records(&tables.copies).map(Box::new).map(Record::Copies))
 }
 
 fn records_of_mesh(tables: &Tables) -> Vec<Record> {
@@ -316,11 +320,11 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Process(id, process) => tables.write_results.load_process(id, process),
         Record::WriteResult(id, result) => tables.write_results.load(id, result),
         Record::Server(row) => {
-            tables.servers.insert(row.raft_id, row);
+            tables.members.servers.insert(row.raft_id, row);
         }
         Record::Autopilot(row) => tables.settings.autopilot = Some(row),
         Record::LeftServer(left) => {
-            tables.left_servers.insert(left.server.raft_id, left);
+            tables.members.left_servers.insert(left.server.raft_id, left);
         }
         Record::FeatureGates(row) => tables.settings.feature_gates = Some(row),
         Record::AclIndexes(indexes) => tables.acl.indexes = indexes,
@@ -335,6 +339,7 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         }
         Record::Entry(row) => config_entry::load(tables, Arc::unwrap_or_clone(row)),
         Record::MeshCa(ca) => Arc::make_mut(&mut tables.connect.mesh).ca = *ca,
+        Record::Copies(record) => copies::load_record(Arc::make_mut(&mut tables.copies), *record),
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),

@@ -50,6 +50,8 @@ pub enum ConnectCommand {
     /// Removes the root with this id, unless it signs.
     Retire(String),
     Change(Box<CaChange>),
+    /// The same in a datacenter that has become the primary. It goes on trusting these roots.
+    Inherit(Box<CaChange>, Vec<Arc<PublicCaRoot>>),
 }
 
 /// The most roots that are trusted at a time.
@@ -66,6 +68,16 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
             Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
             has_changed = true;
         }
+        ConnectCommand::Inherit(change, roots) if change.checked_at == connect.index => {
+            change.root.iter().for_each(|root| add(connect, root, index));
+            Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
+            for root in roots.iter().rev() {
+                if connect.roots.iter().all(|own| own.id != root.id) {
+                    connect.roots.insert(0, Arc::new(root.inherited(index)));
+                }
+            }
+            has_changed = true;
+        }
         ConnectCommand::InitialRoot(root) if count == 0 => add(connect, root, index),
         ConnectCommand::Rotate { root, replaces }
             if active.as_ref() == Some(replaces) && count < ROOTS_MAX =>
@@ -75,6 +87,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
         ConnectCommand::Retire(id) => connect.roots.retain(|root| root.active || root.id != *id),
         ConnectCommand::InitialRoot(_)
         | ConnectCommand::Change(_)
+        | ConnectCommand::Inherit(..)
         | ConnectCommand::Rotate { .. } => {}
     }
     has_changed |= connect.roots.len() != count;

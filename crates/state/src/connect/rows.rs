@@ -61,6 +61,28 @@ impl From<&CaRoot> for PublicCaRoot {
     }
 }
 
+impl PublicCaRoot {
+    /// Another datacenter's root as one of this CA. It is trusted, and signs nothing.
+    pub(super) fn inherited(&self, index: Index) -> CaRoot {
+        let root = self.clone();
+        CaRoot {
+            id: root.id,
+            name: root.name,
+            serial_number: root.serial_number,
+            signing_key_id: root.signing_key_id,
+            not_before_s: root.not_before_s,
+            not_after_s: root.not_after_s,
+            root_cert: root.root_cert,
+            signing_key: Secret::new(String::new()),
+            private_key_type: root.private_key_type,
+            private_key_bits: root.private_key_bits,
+            active: false,
+            create_index: index,
+            modify_index: index,
+        }
+    }
+}
+
 /// The CA's roots and the mesh's tables.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectTables {

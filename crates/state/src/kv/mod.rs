@@ -8,7 +8,7 @@ mod rows;
 mod tests;
 mod write;
 
-pub use self::read::{KvBody, KvQuery};
+pub use self::read::{KvBody, KvQuery, list_index};
 pub(crate) use self::read::{answer, names};
 pub(crate) use self::rows::{KeyChanges, Tombstone};
 pub use self::rows::{KvRow, KvTables, Lock};

@@ -82,6 +82,11 @@ pub(crate) fn answer(
     }
 }
 
+/// The index of a list of the keys with a prefix. This visits them all.
+pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
+    prefix_index(tables, prefix, tables.under(prefix).map(|row| row.modify_index).max())
+}
+
 /// The index of the newest change under the prefix, deletions included. The empty prefix has the
 /// index of the whole table, and so has one without keys and tombstones. Tombstones of the deletion
 /// of a larger tree do not count for that.

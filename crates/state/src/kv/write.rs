@@ -157,7 +157,7 @@ fn unlock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
 
 /// Deletes a key, as part of a tree if the bytes of that tree's prefix are given.
 fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
-    let Writer { tables, index, events, keys } = writer;
+    let Writer { tables, index, events, keys, .. } = writer;
     if let Some(row) = tables.kv.remove(key, Tombstone { index: *index, tree_bytes }) {
         keys.push((Some(row), None));
         events.push(Event::Kv { key: key.clone(), removed: true });

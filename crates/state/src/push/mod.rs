@@ -4,7 +4,6 @@
 //! far get them. The last step writes the keys. The leader decides when a step has passed.
 //! Invariant: a push writes all of its keys or none.
 
-pub mod copies;
 pub(crate) mod errors;
 mod parts;
 mod progress;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::typed::*;
 use crate::config_entry::{EntryQuery, EntryRow};
+use crate::copies::{CopyDetail, CopyQuery, SourceChanges};
 use crate::ids::{Index, LogIndex};
 use crate::prepared_query::{PreparedError, PreparedRead, PreparedRow};
 use crate::summary::Summary;
@@ -63,6 +64,8 @@ pub enum Query {
     Entries(Box<EntryQuery>),
     /// The roots that the mesh trusts.
     Trust,
+    /// The changes that another datacenter copies.
+    Copies(Box<CopyQuery>),
 }
 
 impl Query {
@@ -104,6 +107,7 @@ impl Query {
                 query.after.is_none() && query.topics.iter().any(|it| it.query().reads_many())
             }
             Query::Entries(query) => matches!(**query, EntryQuery::List(_) | EntryQuery::Copies),
+            Query::Copies(query) => query.detail == CopyDetail::All,
             Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => false,
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
@@ -189,6 +193,8 @@ pub enum Body {
     Prepared(Result<Vec<PreparedRow>, PreparedError>),
     Entries(Vec<std::sync::Arc<EntryRow>>),
     Trust(connect::Trust),
+    /// None until all servers record lineage.
+    Copies(Option<Box<SourceChanges>>),
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::catalog::{
 use crate::config_entry::{EntryQuery, EntryRow};
 use crate::connect::{PublicCaRoot, Trust};
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
+use crate::copies::{CopyQuery, SourceChanges};
 use crate::history::{HistoryBody, HistoryQuery, KeyDiff, Rule, Target, Trial, Version};
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
@@ -80,6 +81,8 @@ queries! { Query: body => body;
         => Body::Prepared: Result<Vec<PreparedRow>, PreparedError>;
     entries(which: EntryQuery) = Query::Entries(which.into()) => Body::Entries: Vec<Arc<EntryRow>>;
     trust() = Query::Trust => Body::Trust: Trust;
+    copies(which: CopyQuery) = Query::Copies(which.into())
+        => Body::Copies: Option<Box<SourceChanges>>;
     sign_on_methods() = Query::SignOnMethods => Body::SignOnMethods: Vec<SignOnMethod>;
 }
 

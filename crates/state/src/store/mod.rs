@@ -11,7 +11,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 pub use self::tables::Tables;
-pub(crate) use self::tables::Writer;
+pub(crate) use self::tables::{Members, Writer};
 use crate::codec::{self, CodecError, DataFormat, Record};
 use crate::command::Command;
 use crate::entry::Entry;
@@ -27,7 +27,7 @@ use crate::system::{Recovery, SystemCommand};
 use crate::txn::Answers;
 use crate::view::View;
 use crate::{
-    acl, backup, catalog, config_entry, connect, coordinate, feed, format1, history, kv,
+    acl, backup, catalog, config_entry, connect, coordinate, copies, feed, format1, history, kv,
     prepared_query, push, session, system, txn,
 };
 
@@ -155,7 +155,8 @@ impl Store {
         self.begin_journal();
         let is_kv = matches!(entry.command, Command::Kv(_));
         let (before, floor) = ((!is_kv).then(|| self.tables.catalog.clone()), self.tables.kv.floor);
-        let is_of_mesh = matches!(entry.command, Command::Entries(_) | Command::Connect(_));
+        let is_of_mesh =
+            matches!(entry.command, Command::Entries(_) | Command::Connect(_) | Command::Copies(_));
         let mesh_before = is_of_mesh.then(|| Box::new(self.tables.clone()));
         let (mut applied, keys) = self.run(entry, Answers::Kept);
         let catalogs = before.as_ref().map(|before| [before, &self.tables.catalog]);
@@ -203,6 +204,7 @@ impl Store {
             Some(origin) => run_once(&mut writer, entry.at, origin, run),
             None => run(&mut writer),
         };
+        copies::track(&mut writer, &entry.command, &outcome);
         record_history(&mut writer, by);
         let Writer { events, keys, .. } = writer;
         if self.tables.has_safety_rules() {
@@ -238,6 +240,8 @@ impl Store {
         let at = self.at.0.checked_add(RECOVERY_GAP)?;
         let index = Index(at.checked_add(system.index_base)?);
         system.recoveries.push(Recovery { id, index });
+        let (last, (_, epoch)) = (Index(self.at.0 + system.index_base), id.as_u64_pair());
+        copies::recover(Arc::make_mut(&mut self.tables.copies), epoch, last, index);
         (self.at, self.journal) = (LogIndex(at), FeedJournal::default());
         (index.0 < INDEX_END).then_some(())
     }
@@ -305,7 +309,11 @@ fn run_command(
     answers: Answers,
     by: &mut Authorship,
 ) -> Outcome {
+    if let Some(refusal) = copies::refusal(writer.tables, command) {
+        return refusal;
+    }
     match command {
+        Command::Copies(command) => copies::apply(writer, command),
         Command::History(command) => history::apply(writer, command),
         Command::Push(command) => push::apply(writer, command, by),
         Command::Prepared(command) => prepared_query::apply(writer, command),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::backup::BackupTables;
 use crate::connect::ConnectTables;
+use crate::copies::{CopyTables, RowId};
 use crate::event::Event;
 use crate::ids::Index;
 use crate::kv::KeyChanges;
@@ -21,8 +22,7 @@ pub struct Tables {
     pub(crate) catalog: catalog::CatalogTables,
     pub(crate) connect: ConnectTables,
     pub(crate) system: System,
-    pub(crate) servers: Servers,
-    pub(crate) left_servers: LeftServers,
+    pub(crate) members: Members,
     pub(crate) settings: OperatorSettings,
     pub(crate) coordinates: coordinate::CoordinateTables,
     pub(crate) write_results: WriteResults,
@@ -32,6 +32,14 @@ pub struct Tables {
     pub(crate) pushes: push::PushTables,
     /// It changes seldom, and each view clones these tables.
     pub(crate) prepared: Arc<PreparedTables>,
+    pub(crate) copies: Arc<CopyTables>,
+}
+
+/// The servers of the cluster, and those that have left it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Members {
+    pub servers: Servers,
+    pub left_servers: LeftServers,
 }
 
 /// What operators set for the whole cluster; none in a new one.
@@ -74,11 +82,19 @@ pub(crate) struct Writer<'a> {
     pub events: Vec<Event>,
     /// For the journal.
     pub keys: KeyChanges,
+    /// The policies, roles and global tokens that have changed, for the copies.
+    pub global_rows: Vec<RowId>,
 }
 
 impl Writer<'_> {
     pub fn new(tables: &mut Tables, index: Index) -> Writer<'_> {
-        Writer { tables, index, events: Vec::new(), keys: KeyChanges::new() }
+        Writer {
+            tables,
+            index,
+            events: Vec::new(),
+            keys: KeyChanges::new(),
+            global_rows: Vec::new(),
+        }
     }
 
     /// Does all of `work`, or nothing of it if it fails.
@@ -91,6 +107,7 @@ impl Writer<'_> {
         let done = work(&mut trial)?;
         self.events.append(&mut trial.events);
         self.keys.append(&mut trial.keys);
+        self.global_rows.append(&mut trial.global_rows);
         *self.tables = tables;
         Ok(done)
     }

@@ -19,7 +19,7 @@ use crate::event::Event;
 use crate::ids::Index;
 use crate::level::Level;
 use crate::outcome::Outcome;
-use crate::store::{Tables, Writer};
+use crate::store::{Members, Tables, Writer};
 
 /// One write of the cluster's settings. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,8 +73,8 @@ impl SystemInfo {
 pub(crate) fn info(tables: &Tables) -> SystemInfo {
     SystemInfo {
         cluster_id: tables.system.cluster_id,
-        servers: tables.servers.values().cloned().collect(),
-        left_servers: tables.left_servers.values().cloned().collect(),
+        servers: tables.members.servers.values().cloned().collect(),
+        left_servers: tables.members.left_servers.values().cloned().collect(),
     }
 }
 
@@ -97,15 +97,15 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::Barrier => return Outcome::Done,
         SystemCommand::PutServer(row) => put_server(writer.tables, row),
         SystemCommand::RemoveServer(raft_id) => {
-            let left = &mut writer.tables.left_servers;
+            let left = &mut writer.tables.members.left_servers;
             if left.get(raft_id).is_some_and(|left| left.reason == LeaveReason::Pruned) {
                 left.remove(raft_id);
             }
-            writer.tables.servers.remove(raft_id).is_some()
+            writer.tables.members.servers.remove(raft_id).is_some()
         }
         SystemCommand::Leave { raft_id, reason } => {
-            let Tables { servers, left_servers, system, .. } = &mut *writer.tables;
             let now_ms = system.stamp_ms;
+            let Members { servers, left_servers } = &mut writer.tables.members;
             left::leave(servers, left_servers, *raft_id, *reason, now_ms)
         }
         SystemCommand::Autopilot(set) => {
@@ -128,7 +128,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
 
 /// True if this changes anything.
 fn put_server(tables: &mut Tables, row: &ServerRow) -> bool {
-    let Tables { servers, left_servers, .. } = tables;
+    let Members { servers, left_servers } = &mut tables.members;
     let back = left_servers.values().map(|left| &left.server);
     let back = back.filter(|left| left.raft_id == row.raft_id || left.conflicts(row));
     let back: Vec<u64> = back.map(|left| left.raft_id).collect();

@@ -11,6 +11,7 @@ use tribune_api::history::{HistoryLimits, KeyDiff, KeyVersion};
 use tribune_api::json::Base64;
 use tribune_api::time::GoTime;
 use tribune_runtime::cluster::ClusterError;
+use tribune_runtime::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_state::history::{
     self, Before, HistoryCommand, Limits, Target, Trial, VERSIONS_MAX, Version,
 };
@@ -144,6 +145,18 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .for_each(|key| call.notes.name("purge key", &key.to_string()));
     }
     Ok(Reply::json(&written, api.layout(&call.params)))
+}
+
+/// The datacenters whose copies of a key or prefix lack the last purge or limit.
+pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let ask = ServerCall::Copies(Box::new(CopyCall::Unreached(call.rest_text().as_str().into())));
+    match api.cluster.call(ask, call.caller).await? {
+        CallOutcome::Copies(CopyOutcome::Unreached(all)) => {
+            Ok(Reply::json(&all, api.layout(&call.params)))
+        }
+        _ => Err(ClusterError::UnknownRequest.into()),
+    }
 }
 
 /// A write of all keys must say `recurse`: an empty variable in a script must not mean that.

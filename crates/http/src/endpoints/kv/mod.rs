@@ -20,7 +20,7 @@ use tribune_api::json::{Layout, to_json};
 use tribune_api::messages;
 use tribune_runtime::cluster::Write;
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
-use tribune_state::{Command, Index, Key, Outcome, query};
+use tribune_state::{Command, Index, Key, Outcome, Refusal, query};
 
 use self::changed::ChangedKeys;
 use crate::api::reports::ListenerKey;
@@ -215,6 +215,7 @@ fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError>
 fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     match outcome {
         Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
+        Outcome::Refused(why @ Refusal::Conflict(_)) => Err(own::refused(why)),
         Outcome::Refused(why) => Err(HttpError::internal(format!("raft apply failed: {why}"))),
         _ => Ok(Reply::flag(true, layout)),
     }

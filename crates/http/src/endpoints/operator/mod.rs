@@ -2,6 +2,7 @@
 
 pub mod autopilot;
 pub mod certificates;
+pub mod copies;
 pub mod datacenter;
 pub mod feature;
 pub mod keyring;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use ring::digest;
 use tokio::sync::{mpsc, oneshot};
 use tribune_gossip::KeyAction;
-use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::{
     Access, AclCommand, AclKind, AclQuery, AclRow, Details, Grant, Resource, TokenDetails, is_uuid,
 };
@@ -24,8 +23,8 @@ use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
 use self::execute::Order;
+use super::copies::{self, CopiesState, SiteNow};
 use super::datacenters::{self, DatacenterState, Home, links};
-use super::secondary::Secondary;
 use super::{Server, access, mesh};
 use crate::clock::wall_ms;
 use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
@@ -68,8 +67,7 @@ pub struct CallSettings {
     /// The way to other datacenters. It is made after the server, and holds it.
     pub federation: OnceLock<Weak<Federation>>,
     pub lifetimes: Lifetimes,
-    /// None in the primary datacenter.
-    pub secondary: Option<Arc<Secondary>>,
+    pub copies: Arc<CopiesState>,
     pub datacenters: Arc<DatacenterState>,
     pub mesh: Arc<mesh::MeshState>,
     pub trends: Arc<Trends>,
@@ -104,7 +102,8 @@ pub(super) async fn call(
             found.await.map(CallOutcome::ExecutedForWatch)
         }
         ServerCall::Report(prefix) => {
-            Ok(CallOutcome::Report(datacenters::report(&home, &prefix, rights.await.ok().as_ref())))
+            let rights = rights.await.ok();
+            Ok(CallOutcome::Report(copies::status::report(server, &prefix, rights.as_ref())))
         }
         ServerCall::WhyDatacenter(name) => {
             rights.await?.require(Resource::Operator.read(""))?;
@@ -116,9 +115,8 @@ pub(super) async fn call(
             let error = datacenters::remove(&home, &name).await.err();
             Ok(error.map_or(CallOutcome::Done, |why| CallOutcome::Failed(why.to_string())))
         }
-        ServerCall::Replication => Ok(CallOutcome::Replication(
-            settings.secondary.as_ref().map(|it| it.status().clone()).unwrap_or_default(),
-        )),
+        ServerCall::Replication => Ok(CallOutcome::Replication(copies::status::of_tokens(server))),
+        ServerCall::Copies(call) => Box::pin(copies::calls::call(server, *call, caller)).await,
         ServerCall::Datacenters => Ok(CallOutcome::Datacenters(match &settings.wan {
             Some((pool, _)) => pool.datacenters().await,
             None => Vec::new(),
@@ -137,12 +135,8 @@ pub(super) async fn call(
             let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
             Ok(outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending))
         }
-        ServerCall::MeshOfPrimary(_) if settings.secondary.is_some() => {
-            Ok(CallOutcome::Failed(format!("{} is not the primary datacenter", home.datacenter)))
-        }
-        ServerCall::Mesh(call) | ServerCall::MeshOfPrimary(call) => {
-            Box::pin(mesh::call(server, *call, caller)).await
-        }
+        ServerCall::Mesh(call) => Box::pin(mesh::call(server, *call, caller, false)).await,
+        ServerCall::MeshOfPrimary(call) => Box::pin(mesh::call(server, *call, caller, true)).await,
         ServerCall::ClusterTrend => {
             let name = server.view().server(server.profile.raft_id).map(|row| row.name.to_string());
             let name = name.unwrap_or_else(|| server.profile.rpc_address.clone());
@@ -175,21 +169,29 @@ impl mesh::MeshHost for Server {
         Box::pin(access::await_level(self, LEVEL_MESH))
     }
 
-    fn primary(&self) -> BoxFuture<'_, Result<Arc<dyn Cluster>, ClusterError>> {
-        let secondary = self.profile.calls.secondary.as_ref();
-        Box::pin(
-            async move { secondary.ok_or(ClusterError::NoPathToDatacenter)?.cluster(self).await },
-        )
+    fn site(&self) -> SiteNow {
+        SiteNow::of(self)
+    }
+
+    fn is_own(&self, id: &tribune_state::copies::RowId) -> bool {
+        copies::state(self).is_own(&self.view(), id)
+    }
+
+    fn await_owner(&self, until: tokio::time::Instant) -> BoxFuture<'_, ()> {
+        Box::pin(copies::await_owner(self, until))
+    }
+
+    fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>> {
+        Box::pin(async { Ok(copies::link(self, name).await? as Arc<dyn Cluster>) })
     }
 }
 
 fn home(server: &Server) -> Home<'_> {
     let (settings, datacenter) = (&server.profile.calls, server.profile.datacenter.as_str());
-    let primary = settings.secondary.as_ref().map_or(datacenter, |it| &it.primary);
     Home {
         cluster: server,
         datacenter,
-        primary: server.shared.acl().settings.is_enabled.then_some(primary),
+        primary: copies::status::primary(&SiteNow::of(server)),
         raft_id: server.profile.raft_id,
         view: server.view(),
         wan: settings.wan.as_ref(),
@@ -336,7 +338,7 @@ async fn add_node(
     let mut accessor = node_accessor(node, None);
     // An earlier version has used the accessor of the primary datacenter in all of them.
     let earlier = server.view().acl().get(AclKind::Token, &accessor).cloned();
-    if server.profile.calls.secondary.is_some()
+    if (server.view().has_acl_copies() || !copies::is_primary(server))
         && !earlier.is_some_and(|row| row.grants().contains(&own_grant))
     {
         accessor = node_accessor(node, Some(&datacenter));

@@ -32,6 +32,7 @@ use self::frames::Frames;
 pub(super) use self::memory::AgentsMemory;
 use super::Server;
 use super::access::known_rights;
+use super::copies::writes::WriteSender;
 use super::exports::AgentExports;
 use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
 use crate::rpc::agent_message::{
@@ -185,7 +186,13 @@ impl AgentConnection {
         let AgentRequest { number, answered, remaining_ms, work } = request;
         let answering = Answering { agent: self.agent.clone(), number };
         let bytes = work.len();
-        let work = match agent_message::decode(&work) {
+        let work = agent_message::decode(&work);
+        let sender = match work {
+            Ok(AgentWork::WriteOf(..)) => WriteSender::EarlierSecondary,
+            Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,
+            _ => WriteSender::Client,
+        };
+        let work = match work {
             Err(_) => return answering.fail(ClusterError::UnknownRequest).await,
             Ok(AgentWork::Cancel) => {
                 self.running.remove(&number).into_iter().for_each(|task| task.abort());
@@ -208,7 +215,12 @@ impl AgentConnection {
             }
             Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
             Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
-            Ok(AgentWork::Write(command, write)) => {
+            Ok(AgentWork::WriteIfOwner(Some(origin), command, write)) => {
+                AgentWork::WriteOf(origin, command, write)
+            }
+            Ok(
+                AgentWork::Write(command, write) | AgentWork::WriteIfOwner(None, command, write),
+            ) => {
                 let origin = Origin { process: self.agent.process, sequence: number, answered };
                 AgentWork::WriteOf(origin, command, write)
             }
@@ -219,7 +231,7 @@ impl AgentConnection {
         };
         let remaining = Duration::from_millis(remaining_ms);
         let task = self.tasks.spawn(async move {
-            answering.run(work, remaining, memory).await;
+            answering.run(work, sender, remaining, memory).await;
             number
         });
         self.running.insert(number, task);
@@ -234,7 +246,13 @@ struct Answering {
 }
 
 impl Answering {
-    async fn run(self, work: AgentWork, remaining: Duration, memory: RequestMemory) {
+    async fn run(
+        self,
+        work: AgentWork,
+        sender: WriteSender,
+        remaining: Duration,
+        memory: RequestMemory,
+    ) {
         match work {
             AgentWork::Cancel
             | AgentWork::Status
@@ -242,6 +260,7 @@ impl Answering {
             | AgentWork::KnowsTokens
             | AgentWork::Follow { .. }
             | AgentWork::Write(..)
+            | AgentWork::WriteIfOwner(..)
             | AgentWork::Signal(_)
             | AgentWork::Export(..) => {}
             AgentWork::Login(login) => {
@@ -257,7 +276,7 @@ impl Answering {
             AgentWork::WriteOf(origin, command, mut write) => {
                 write.caller = write.caller.of_client_agent();
                 write.client = Some(self.agent.address);
-                let write = self.write(command, write, origin, memory);
+                let write = self.write(command, write, origin, sender, memory);
                 self.finish(timeout(remaining, write).await, Reply::Written).await;
             }
             AgentWork::ExportOf(caller, id, step) => {
@@ -308,11 +327,12 @@ impl Answering {
         command: Command,
         write: Write,
         origin: Origin,
+        sender: WriteSender,
         memory: RequestMemory,
     ) -> Result<Outcome, ClusterError> {
         self.agent.admit(Priority::of_write(&command, write.source))?;
         let server = self.agent.server.clone();
-        let write = async move { server.write(command, write, Some(origin)).await };
+        let write = async move { server.write(command, write, Some(origin), sender).await };
         until_done(write, memory).await
     }
 

@@ -207,7 +207,10 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         }
     };
     // The caller may read all of it: it has operator:read here.
-    let own = super::report(server, "", Some(&tribune_state::Rights::All));
+    let own = match server.cluster.call(ServerCall::Report(String::new()), Caller::Server).await {
+        Ok(CallOutcome::Report(report)) => report,
+        _ => DatacenterReport::default(),
+    };
     let mut tests = copy_results(out, &own);
     let back = Direction { from: out.to, to: out.from };
     let (report, refusal) = match timeout(ASK_TIME_MAX, ask).await {

@@ -9,9 +9,10 @@ use tribune_api::duration::GoDuration;
 use tribune_mesh::identity::ServiceIdentity;
 use tribune_mesh::{gateway, kind};
 use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, MeshCa, ROOTS_MAX};
+use tribune_state::level::LEVEL_COPIES;
 use tribune_state::{Command, Secret, View};
 
-use super::{MeshError, MeshHost, newest_view, propose};
+use super::{MeshError, MeshHost, newest_view, propose, roots};
 use crate::clock::wall_ms;
 use crate::entropy::random_u64;
 use crate::server_call::{LeafRequest, MeshOutcome};
@@ -21,12 +22,14 @@ use crate::tls::{LeafSpec, LeafUse};
 /// A server signs at once what its rate allows in this time.
 const BURST: Duration = Duration::from_secs(1);
 const NAME_BYTES_MAX: usize = 256;
+/// The start of the name in a secondary datacenter's certificate.
+pub(super) const INTERMEDIATE_NAME_START: &str = "sec-";
 
 fn stored_config(view: &View) -> Option<Value> {
     serde_json::from_str(view.mesh_ca().config.as_ref()?.expose()).ok()
 }
 
-fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
+pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
     let parse = |config| CaSettings::parse(&config, server.mesh().settings.lifetimes);
     parse(stored_config(view).unwrap_or_default())
         .or_else(|_| parse(Value::Null))
@@ -142,15 +145,24 @@ pub(super) async fn store(
     if is_stored { Ok(()) } else { Err("the CA was changed at the same time: try again".into()) }
 }
 
-/// The newest state. A datacenter that has become the primary first returns to its own root.
+/// The newest state. A datacenter that has become the primary first makes its root. Until all its
+/// servers can store that, it signs as it did before.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
-    if server.mesh().settings.primary.is_some() || view.mesh_ca().primary.is_none() {
-        return Ok(view);
+    let is_due = server.site().site().is_primary() && view.system().level >= LEVEL_COPIES;
+    let Some(held) = view.mesh_ca().primary.as_ref().filter(|_| is_due) else { return Ok(view) };
+    let lifetimes = settings(server, &view).lifetimes;
+    let mut ca = MeshCa { primary: None, ..view.mesh_ca().clone() };
+    let end_s = (wall_ms() / 1000 + 2 * lifetimes.leaf.as_secs()).cast_signed();
+    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
+    let (root, chain) = roots::successor(active(&view)?, held, lifetimes.root)?.unzip();
+    ca.cross_signed = chain.unwrap_or(ca.cross_signed);
+    let change = CaChange { checked_at: view.connect().index, ca, root };
+    let inherit = ConnectCommand::Inherit(change.into(), held.roots.clone());
+    if propose(server, Command::Connect(inherit)).await? {
+        tracing::info!("this datacenter is now the primary, so its root signs for the mesh");
     }
-    store(server, &view, MeshCa { primary: None, ..view.mesh_ca().clone() }, None).await?;
-    tracing::info!("this datacenter is now the primary, so its own root signs for the mesh");
-    Ok(server.state())
+    Ok(newest_view(server).await?)
 }
 
 /// The time that one server needs to sign for all proxies.
@@ -194,13 +206,15 @@ pub(super) async fn sign_leaf(
     if let Some(name) = host_names.iter().find(|name| !is_allowed(name)) {
         return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());
     }
-    let certificate = match (&server.mesh().settings.primary, &view.mesh_ca().primary) {
-        (None, _) => Some(&own.root_cert),
-        (Some(_), primary) => primary.as_ref().and_then(|trust| trust.chain.first()),
+    let now = server.site();
+    let was_primary = now.site().claim().is_some_and(|it| it.former.contains(now.site().name()));
+    let certificate = match &view.mesh_ca().primary {
+        Some(trust) => trust.chain.first(),
+        None => Some(&own.root_cert).filter(|_| now.site().is_primary() || was_primary),
     };
     let Some((certificate, root)) = certificate.zip(trust.active()) else {
-        let why = server.mesh().copy_error.lock().unwrap_or_else(PoisonError::into_inner);
-        let why = if why.is_empty() { "see the leader's log" } else { &why };
+        let why = server.mesh().last_root_error();
+        let why = why.as_ref().map_or("see the leader's log", |(_, why)| why);
         return Err(
             format!("the primary datacenter has not signed this one's CA yet: {why}").into()
         );
@@ -227,9 +241,12 @@ pub(super) async fn sign_intermediate(
     request: &[u8],
 ) -> Result<MeshOutcome, MeshError> {
     let view = signing_view(server).await?;
+    if view.mesh_ca().primary.is_some() {
+        return Err("the new primary has no root yet: all its servers need this version".into());
+    }
     let root = active(&view)?;
     let spec = LeafSpec {
-        common_name: format!("sec-{:08x}.consul.ca", random_u64() >> 32),
+        common_name: format!("{INTERMEDIATE_NAME_START}{:08x}.consul.ca", random_u64() >> 32),
         uri: Some(format!("spiffe://{}", mesh::trust_domain(&root.root_cert))),
         used_by: LeafUse::Intermediate,
         valid_for: settings(server, &view).intermediate_ttl,

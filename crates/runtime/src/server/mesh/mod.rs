@@ -1,18 +1,20 @@
 //! What a server does for the mesh: it checks writes of configuration entries, signs certificates,
-//! and copies both from the primary datacenter. See ADR 30.
+//! and copies the roots from the primary datacenter. See ADR 30.
 
 pub(super) mod ca;
-pub mod copies;
+mod pass_on;
+pub mod roots;
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tribune_mesh::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
-use tribune_state::config_entry::EntryKey;
-use tribune_state::{Caller, Command, Outcome, Source, View, query};
+use tribune_state::copies::RowId;
+use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
+use super::copies::{MOVE_WAIT_MAX, SiteNow};
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write};
 use crate::entropy::random_u64;
 use crate::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
@@ -21,11 +23,14 @@ use crate::tls::built_in::Lifetimes;
 
 /// A write waits this long for other writes of entries.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A write that has not found the primary is sent again after this time.
+const MOVE_PAUSE: Duration = Duration::from_millis(100);
 /// After a write of another server came first, it pauses for up to so many milliseconds.
 const CONFLICT_PAUSE_MS_MAX: u64 = 20;
-/// A write in a secondary datacenter waits this long for its copy.
-const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
-const COPY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The status shows an error with the roots after this time. The leader stores them meanwhile.
+const ROOT_ERROR_DELAY: Duration = Duration::from_secs(3);
+/// What follows its name when a secondary refuses a call for the primary. Servers compare it.
+const NOT_PRIMARY: &str = " is not the primary datacenter";
 
 /// What the mesh needs of its server.
 pub(super) trait MeshHost: Cluster {
@@ -33,7 +38,12 @@ pub(super) trait MeshHost: Cluster {
     fn mesh(&self) -> &MeshState;
     /// False if a server of an earlier version is in the cluster.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    fn primary(&self) -> BoxFuture<'_, Result<Arc<dyn Cluster>, ClusterError>>;
+    fn site(&self) -> SiteNow;
+    /// True for a row that the primary never had.
+    fn is_own(&self, id: &RowId) -> bool;
+    /// Waits while it is unclear which datacenter is the primary.
+    fn await_owner(&self, until: Instant) -> BoxFuture<'_, ()>;
+    fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>>;
 }
 
 #[derive(Debug, Default)]
@@ -41,8 +51,6 @@ pub struct MeshSettings {
     pub is_enabled: bool,
     pub denies_by_default: bool,
     pub datacenter: String,
-    /// None in the primary datacenter.
-    pub primary: Option<String>,
     pub lifetimes: Lifetimes,
 }
 
@@ -52,13 +60,31 @@ pub struct MeshState {
     writing: tokio::sync::Mutex<()>,
     /// The time by which the recent signatures would be done at the configured rate.
     signing_until: Mutex<Option<Instant>>,
-    /// Why this server could not copy from the primary datacenter; empty if it could.
-    copy_error: Mutex<String>,
+    /// Since when and why this server lacks the primary's roots.
+    root_error: Mutex<Option<(Instant, String)>>,
 }
 
 impl MeshState {
     pub fn new(settings: MeshSettings) -> MeshState {
         MeshState { settings, ..MeshState::default() }
+    }
+
+    /// Why the roots are not the primary's, if that has lasted.
+    pub(super) fn root_error(&self) -> Option<String> {
+        let (since, why) = self.last_root_error()?;
+        (since.elapsed() >= ROOT_ERROR_DELAY).then_some(why)
+    }
+
+    fn last_root_error(&self) -> Option<(Instant, String)> {
+        self.root_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns since when there has been an error.
+    fn set_root_error(&self, why: Option<String>) -> Option<Instant> {
+        let mut error = self.root_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = error.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        *error = why.map(|why| (since, why));
+        error.as_ref().map(|_| since)
     }
 }
 
@@ -70,23 +96,43 @@ pub(super) enum MeshError {
     #[error("{0}")]
     #[from(String, &str)]
     Refused(String),
+    /// With the name of the datacenter that was taken for the primary.
+    #[error("{0}{NOT_PRIMARY}")]
+    NotPrimary(String),
+    #[error("the primary datacenter {0:?} must make this change: {1}")]
+    Unreachable(String, ClusterError),
 }
 
 impl MeshError {
     pub fn into_outcome(self) -> Result<CallOutcome, ClusterError> {
         match self {
             MeshError::Cluster(error) => Err(error),
-            MeshError::Refused(why) => Ok(CallOutcome::Failed(why)),
+            why => Ok(CallOutcome::Failed(why.to_string())),
         }
     }
 }
 
+/// A call that a secondary has passed on is not passed on again.
 pub(super) async fn call(
     server: &dyn MeshHost,
     call: MeshCall,
     caller: Caller,
+    is_passed_on: bool,
 ) -> Result<CallOutcome, ClusterError> {
-    carry_out(server, call, caller).await.map(CallOutcome::Mesh).or_else(MeshError::into_outcome)
+    let until = Instant::now() + MOVE_WAIT_MAX;
+    loop {
+        if is_passed_on || matches!(call, MeshCall::Write(_)) {
+            server.await_owner(until).await;
+        }
+        if is_passed_on && !server.site().site().is_primary() {
+            return MeshError::NotPrimary(server.mesh().settings.datacenter.clone()).into_outcome();
+        }
+        match carry_out(server, call.clone(), caller.clone()).await {
+            // The primary is moving.
+            Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
+            result => return result.map(CallOutcome::Mesh).or_else(MeshError::into_outcome),
+        }
+    }
 }
 
 async fn carry_out(
@@ -108,13 +154,10 @@ async fn carry_out(
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
-    if let (MeshCall::Write(_), Some(primary)) = (&call, &server.mesh().settings.primary) {
-        return pass_on(server, call, caller).await.map_err(|error| match error {
-            MeshError::Cluster(why) if !matches!(why, ClusterError::Denied(_)) => {
-                format!("the primary datacenter {primary:?} must make this change: {why}").into()
-            }
-            error => error,
-        });
+    if let MeshCall::Write(write) = &call
+        && !server.site().site().is_primary()
+    {
+        return pass_on::write(server, write, caller).await;
     }
     let rights = server.rights(caller, Consistency::Default).await?;
     let as_operator = || rights.require(Resource::Operator.write(""));
@@ -168,33 +211,17 @@ async fn store(
     }
 }
 
-/// Waits for the copy too, so that the caller's next request finds it.
-async fn pass_on(
-    server: &dyn MeshHost,
-    call: MeshCall,
-    caller: Caller,
-) -> Result<MeshOutcome, MeshError> {
-    let before = server.state().entries().clone();
-    let outcome = ask_primary(server, call, caller).await?;
-    let is_old = |EntryKey { kind, name }: &EntryKey| {
-        server.state().entries().get(kind, name) == before.get(kind, name)
-    };
-    let until = Instant::now() + COPY_WAIT_MAX;
-    while matches!(&outcome, MeshOutcome::Written(keys) if keys.iter().any(is_old))
-        && Instant::now() < until
-    {
-        sleep(COPY_POLL_INTERVAL).await;
-    }
-    Ok(outcome)
-}
-
 async fn ask_primary(
     server: &dyn MeshHost,
+    primary: &str,
     call: MeshCall,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    match server.primary().await?.call(ServerCall::MeshOfPrimary(call.into()), caller).await? {
+    match server.link(primary).await?.call(ServerCall::MeshOfPrimary(call.into()), caller).await? {
         CallOutcome::Mesh(outcome) => Ok(outcome),
+        CallOutcome::Failed(why) if why.strip_suffix(NOT_PRIMARY) == Some(primary) => {
+            Err(MeshError::NotPrimary(primary.to_owned()))
+        }
         CallOutcome::Failed(why) => Err(why.into()),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
@@ -210,6 +237,9 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
 /// False if another write has come first. The limits for the writes of clients apply.
 async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshError> {
     match server.propose(command, Write { source: Source::Http, ..Write::of_server() }).await? {
+        Outcome::Refused(Refusal::NotOwner(_)) => {
+            Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()))
+        }
         Outcome::Refused(why) => Err(why.to_string().into()),
         outcome => Ok(outcome == Outcome::Flag(true)),
     }

@@ -1,5 +1,5 @@
 //! `kv push -wait -all-datacenters`: waits for the copies of a push, and for the nodes that apply
-//! them.
+//! them. A purge of the history waits for the copies too.
 //!
 //! Invariant: a datacenter that cannot be asked counts as one that lacks the keys.
 
@@ -8,6 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tribune_api::kv::KvPair;
+use tribune_api::operator::copies::Unreached;
 use tribune_api::operator::datacenter::{DatacenterStatus, Replication};
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
 
@@ -33,6 +34,15 @@ pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(),
         return Err(failure(format!("No datacenter copies {prefix}: add it to kv_replication")));
     }
     Ok(())
+}
+
+/// Waits for the copies after old values were erased, and names those that may still have them.
+pub(super) fn warn_of_unreached(console: &mut Console, home: &Requests, key: &str) {
+    // An agent of an earlier version has no such route.
+    let all: Vec<Unreached> = home.get(("/v1/kv-copies/", key), &Vec::new()).unwrap_or_default();
+    for Unreached { datacenter, why } in all {
+        console.error(&format!("Warning: {datacenter} may still have old values: {why}"));
+    }
 }
 
 /// The datacenter of the push, and the others.

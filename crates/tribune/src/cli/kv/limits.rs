@@ -7,7 +7,7 @@ use tribune_api::push::Written;
 use super::requests::{
     ALL, RECURSE, Requests, YES, all_flags, confirm, count, failure, params, written_target,
 };
-use super::{one_word, without_slash};
+use super::{datacenters, one_word, without_slash};
 use crate::cli::base::output::{self, FORMAT_FLAG, table, wants_json};
 use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
@@ -87,6 +87,9 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let head = ["Prefix", "History", "Age", "Bytes", "Used"].map(str::to_owned).into();
         table(&Vec::from_iter([head].into_iter().chain(all.iter().map(row))))
     });
+    if flags.text("history") == Some("0") {
+        datacenters::warn_of_unreached(console, &requests, path.1);
+    }
     Ok(())
 }
 
@@ -98,8 +101,9 @@ fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
     if purged.keys == 0 && query.is_empty() && !key.ends_with('/') {
         console.line(&format!("{key} has no old values. A prefix needs a trailing slash"));
-        return Ok(());
+    } else {
+        console.line(&format!("Purged the old values of {}", count(purged.keys, "key")));
     }
-    console.line(&format!("Purged the old values of {}", count(purged.keys, "key")));
+    datacenters::warn_of_unreached(console, &requests, key);
     Ok(())
 }

@@ -16,7 +16,7 @@ pub(crate) const LIST: Command = Command {
     synopsis: "Shows the health and lag of all datacenters",
     help: "
 Shows each datacenter with its servers and round-trip time, and how far its
-copies of tokens and keys lag behind.
+copies of tokens, mesh entries and keys lag behind.
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(list),
@@ -91,8 +91,9 @@ fn tables(all: &[DatacenterStatus]) -> String {
     let mut copies = head(&["Datacenter", "Copies", "From", "Lag", "Error"]);
     for DatacenterStatus { name, servers, alive_servers, round_trip_ms, error, report } in all {
         let state = match report {
-            Some(report) if report.has_leader => "ok",
-            Some(_) => "no leader",
+            Some(report) if !report.has_leader => "no leader",
+            Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
+            Some(_) => "see its copies",
             None => error,
         };
         let primary = report.as_ref().map(|it| it.primary.clone()).filter(|it| !it.is_empty());

@@ -3,6 +3,7 @@
 pub(crate) mod autopilot;
 pub(crate) mod backup;
 pub(crate) mod certificates;
+pub(crate) mod copies;
 pub(crate) mod datacenters;
 pub(crate) mod feature;
 pub(crate) mod raft;

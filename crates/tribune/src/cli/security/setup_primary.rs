@@ -120,7 +120,7 @@ pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryCh
         }
         text += &format!(
             "\nThe servers copy all tokens from {name}. Create their token there, with your \
-             management token:\n  {program} acl token create -policy-name=global-management \
+             management token:\n  {program} acl token create -templated-policy=tribune/replication \
              -description='Replication to {}' -secret={}\n",
             plan.datacenter, primary.replication_token
         );

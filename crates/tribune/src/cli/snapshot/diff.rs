@@ -75,7 +75,8 @@ fn name(row: &Row) -> Option<(&'static str, Vec<u8>)> {
         | Row::AclBootstrap(_)
         | Row::FeatureGates(_)
         | Row::Coordinate(_)
-        | Row::History(_) => {
+        | Row::History(_)
+        | Row::Lineage(_) => {
             return None;
         }
     })

@@ -1,0 +1,52 @@
+//! Gives a server its settings for the copies between datacenters, also after a reload.
+
+use std::sync::Arc;
+
+use tribune_access::AgentAccess;
+use tribune_config::RuntimeConfig;
+use tribune_http::ApiHandle;
+use tribune_runtime::server::Server;
+use tribune_runtime::server::copies::{self, Settings};
+
+pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
+    let RuntimeConfig { node, security, .. } = config;
+    let others = node.kv_replication.iter().filter(|(_, source)| **source != node.datacenter);
+    Settings {
+        datacenter: node.datacenter.clone(),
+        primary: node.primary_datacenter.clone(),
+        has_acl: security.acl_enabled,
+        has_mesh: security.connect_enabled,
+        has_all_tokens: security.acl_token_replication,
+        replication_token: access.tokens.borrow().replication.clone(),
+        initial_management: access.resolver.settings.initial_management.clone(),
+        key_sources: others
+            .map(|(prefix, source)| (prefix.as_str().into(), source.clone()))
+            .collect(),
+    }
+}
+
+/// Runs until it is dropped.
+pub async fn run(server: Server, handle: Arc<ApiHandle>) {
+    let api = handle.api();
+    let access = &api.security.access;
+    let acl = &access.resolver.settings;
+    if acl.is_enabled && acl.is_secondary && !acl.initial_management.is_anonymous() {
+        tracing::warn!(
+            "in a secondary datacenter, acl.tokens.initial_management works only until the first \
+             copy, unless the primary has a token with that secret: remove it"
+        );
+    }
+    let (mut config, mut tokens) = (handle.config(), access.tokens.subscribe());
+    let follow_settings = async {
+        loop {
+            let new = settings(&config.borrow_and_update(), access);
+            copies::state(&server).set_settings(new);
+            tokio::select! {
+                Ok(()) = config.changed() => {}
+                Ok(()) = tokens.changed() => {}
+                else => return,
+            }
+        }
+    };
+    tokio::join!(follow_settings, copies::run(server.clone(), api.monitoring.telemetry.registry()));
+}

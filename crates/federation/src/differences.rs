@@ -1,0 +1,151 @@
+//! Puts the rows in which a copy differs from its source into words.
+
+use std::fmt::Display;
+
+use tribune_api::operator::copies::{Difference, Differences};
+use tribune_mesh::intention::merge;
+use tribune_mesh::kind;
+use tribune_state::acl::{Access, AclRow, AclTables, Details, Grant, Need, Resource};
+use tribune_state::copies::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
+use tribune_state::{Rights, View};
+
+/// A status names this many rows.
+const NAMES_MAX: usize = 10;
+/// A list shows this many rows, and this many characters of each.
+const ROWS_MAX: usize = 1000;
+const CONTENT_CHARS_MAX: usize = 1000;
+
+/// What the status of a copy says about its conflicts; none if it has none.
+pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
+    let stream = view.copies().streams().get(scope)?;
+    let count = view.copies().conflicts(scope).count();
+    let names = view.copies().conflicts(scope).map(|(id, conflict)| {
+        let (kind, name) = kind_and_name(view, id, conflict);
+        format!("{kind} {name}")
+    });
+    let names = if shows_names { format!(": {}", some_names(names)) } else { String::new() };
+    let (source, rows) =
+        (&stream.settings.source, if count == 1 { "row differs" } else { "rows differ" });
+    match stream.is_foreign {
+        _ if count == 0 => None,
+        true => Some(format!(
+            "{source} has lost its data, or is another cluster, so only its revocations are copied. \
+             {count} {rows}{names}. Restore it from a backup, or see `tribune operator copies`"
+        )),
+        false => Some(format!(
+            "{count} {rows} from {source}{names}. All other changes arrive. Settle this with \
+             `tribune operator copies`"
+        )),
+    }
+}
+
+pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
+    let mut names = Vec::from_iter(names.take(NAMES_MAX + 1).map(|name| name.to_string()));
+    if let Some(last) = names.get_mut(NAMES_MAX) {
+        "and more".clone_into(last);
+    }
+    names.join(", ")
+}
+
+/// The conflicts of all copies, or those that `is_wanted` chooses.
+pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) -> Differences {
+    let mut all = Differences::default();
+    for (scope, stream) in view.copies().streams() {
+        for (id, conflict) in view.copies().conflicts(scope).filter(|(id, _)| is_wanted(id)) {
+            let held = view.copied_row(id).map(|held| held.row);
+            let other = conflict.other.as_ref().map(|other| &other.row);
+            let (state, copy, source) = match conflict.kind {
+                ConflictKind::OnlyHere => ("only in the copy", held.as_ref(), None),
+                ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, other),
+                ConflictKind::OnlyThere => ("deleted in the copy", None, other),
+                ConflictKind::Differs => ("the copy keeps its version", held.as_ref(), other),
+                ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
+            };
+            let source_name = &stream.settings.source;
+            add(&mut all, view, rights, Sides { id, state, source_name, copy, source });
+        }
+    }
+    all
+}
+
+/// One row in two datacenters.
+pub(crate) struct Sides<'a> {
+    pub id: &'a RowId,
+    pub state: &'a str,
+    pub source_name: &'a str,
+    pub copy: Option<&'a CopiedRow>,
+    pub source: Option<&'a CopiedRow>,
+}
+
+pub(crate) fn add(all: &mut Differences, view: &View, rights: &Rights, sides: Sides<'_>) {
+    all.count += 1;
+    if all.rows.len() < ROWS_MAX && need(sides.id, Access::Read).is_none_or(|it| rights.allows(it))
+    {
+        let (kind, name) = name_of(sides.id, sides.copy.or(sides.source));
+        all.rows.push(Difference {
+            kind,
+            name,
+            source: sides.source_name.to_owned(),
+            state: sides.state.to_owned(),
+            copy_content: sides.copy.map(|row| content(view.acl(), row)),
+            source_content: sides.source.map(|row| content(view.acl(), row)),
+        });
+    }
+}
+
+/// The permission for a row; none if everybody has it.
+pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
+    match id {
+        RowId::Acl(..) => Some(Resource::Acl.need(access, "")),
+        RowId::Entry(key) => kind::need(&key.kind, &key.name, access),
+        RowId::Key(key) => Some(Resource::Key.need(access, key)),
+    }
+}
+
+pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
+    let held = view.copied_row(id);
+    name_of(id, held.as_ref().or(conflict.other.as_ref()).map(|it| &it.row))
+}
+
+fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {
+    match (id, row) {
+        (RowId::Acl(kind, _), Some(CopiedRow::Acl(row))) if !row.name.is_empty() => {
+            (kind.noun().to_owned(), row.name.clone())
+        }
+        (RowId::Acl(kind, id), _) => (kind.noun().to_owned(), id.clone()),
+        (RowId::Entry(key), _) => (key.kind.clone(), key.name.clone()),
+        (RowId::Key(key), _) => ("key".to_owned(), key.to_string()),
+    }
+}
+
+/// It never has the secret of a token.
+fn content(tables: &AclTables, row: &CopiedRow) -> String {
+    let text = match row {
+        CopiedRow::Acl(row) => access_content(tables, row),
+        CopiedRow::Entry(row) if row.kind == kind::INTENTIONS => merge::summary(row),
+        CopiedRow::Entry(row) => row.json.expose().clone(),
+        CopiedRow::Key(row) => String::from_utf8_lossy(row.value()).into_owned(),
+    };
+    let cut = text.chars().nth(CONTENT_CHARS_MAX).map(|_| "...");
+    text.chars().take(CONTENT_CHARS_MAX).chain(cut.unwrap_or_default().chars()).collect()
+}
+
+fn access_content(tables: &AclTables, row: &AclRow) -> String {
+    if let Details::Policy(policy) = &row.details {
+        return policy.text.trim().to_owned();
+    }
+    let grant = |grant: &Grant| match (grant, grant.template()) {
+        (Grant::Link { kind, id, .. }, _) => {
+            format!("{} {}", kind.noun(), tables.linked(grant).map_or(id, |linked| &linked.name))
+        }
+        (_, template) => {
+            template.map(|(kind, name, _)| format!("{kind} {name}")).unwrap_or_default()
+        }
+    };
+    let grants = Vec::from_iter(row.grants().iter().map(grant)).join(", ");
+    let grants = if grants.is_empty() { "no permissions" } else { grants.trim_end() };
+    match row.description.as_str() {
+        "" => grants.to_owned(),
+        description => format!("{description:?} with {grants}"),
+    }
+}

@@ -1,0 +1,31 @@
+//! The decisions about copies between datacenters: what a copy takes from its source and what it
+//! keeps, where a write goes, and which datacenter is the primary. See ADR 34.
+//!
+//! Tokens, policies, roles, configuration entries and keys all take the same way: a [`Follower`]
+//! asks the source, `plan` compares the answer row by row, and the state stores the result.
+//! Invariant: every result is a function of its arguments. There is no clock, randomness or IO.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod arranger;
+pub mod differences;
+mod earlier;
+mod follower;
+mod parts;
+mod plan;
+pub mod promotion;
+pub mod route;
+pub mod settle;
+mod site;
+mod standing;
+#[cfg(test)]
+mod tests;
+pub mod token_lookup;
+mod verdict;
+
+pub use self::arranger::{ArrangeStep, Arranger};
+pub use self::earlier::EarlierRows;
+pub use self::follower::{CopyError, CopyStatus, FollowInput, FollowStep, Follower};
+pub use self::site::{Settings, Site};
+pub use self::standing::{Peer, Silence, Standing};

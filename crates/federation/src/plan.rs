@@ -1,0 +1,323 @@
+//! Turns an answer of a source into the changes of a copy. Its work grows with the answer, not with
+//! the number of rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
+use tribune_state::copies::{
+    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, Lineage, RowChange, RowId,
+    SourceChanges, SourceHead, VersionedRow,
+};
+use tribune_state::secret::HIDDEN;
+
+use crate::verdict::{AtSource, Comparison, Kinship, RowPair, Verdict, conflict};
+use crate::{CopyError, Site, earlier};
+
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    pub rows: Vec<RowChange>,
+    /// The conflicts that begin, change or end.
+    pub conflicts: BTreeMap<RowId, Option<Conflict>>,
+    /// True if the copy keeps a row instead of a write that it has not seen.
+    pub skips_writes: bool,
+    /// What the copy has seen afterwards; none if the source is foreign.
+    pub learned: Option<Lineage>,
+}
+
+impl Plan {
+    /// # Errors
+    /// If the answer lacks the secrets of tokens.
+    pub fn new(
+        site: Site<'_>,
+        scope: &CopyScope,
+        source: &str,
+        answer: &SourceChanges,
+    ) -> Result<Plan, CopyError> {
+        let kinship = kinship(site, scope, source, answer);
+        let comparison = Comparison {
+            kinship,
+            seen_by_copy: site.view.copies().seen(scope),
+            seen_by_source: &answer.head.lineage,
+            is_continued: !answer.is_complete,
+        };
+        let was_owner = site.view.copies().written(scope).is_related_to(&answer.head.lineage);
+        let mut planner = Planner { site, comparison, was_owner, plan: Plan::default() };
+        for (id, at_source) in pairs(site, scope, answer) {
+            planner.compare(&id, at_source)?;
+        }
+        let mut plan = planner.plan;
+        plan.name_displaced_rows(site, &answer.head.lineage);
+        plan.rows.sort_by_key(rank);
+        let is_partial = *scope == CopyScope::Access && site.lacks_tokens();
+        let vouched = if is_partial { &CopyScope::Policies } else { scope };
+        plan.learned = (kinship != Kinship::Foreign).then(|| answer.head.lineage.within(vouched));
+        Ok(plan)
+    }
+
+    /// The conflicts come first, so that a plan that is cut short has named what it has replaced.
+    pub fn finish(self, head: &SourceHead) -> (Vec<RowChange>, CopyProgress) {
+        let (begun, ended): (Vec<_>, Vec<_>) =
+            self.conflicts.into_iter().partition(|(_, conflict)| conflict.is_some());
+        let change = |(id, conflict)| RowChange::Conflict(id, conflict);
+        let changes = begun.into_iter().map(change).chain(self.rows);
+        let progress = CopyProgress {
+            cursor: Some(head.position),
+            learned: self.learned,
+            upstream: head.upstream.clone(),
+        };
+        (changes.chain(ended.into_iter().map(change)).collect(), progress)
+    }
+
+    /// A row takes the name or the secret from any other. A secret then keeps working, so only a
+    /// policy or role needs to be named.
+    fn name_displaced_rows(&mut self, site: Site<'_>, seen_by_source: &Lineage) {
+        for change in &self.rows {
+            let RowChange::Put(CopiedRow::Acl(row), _) = change else { continue };
+            let Some(rival) = site.view.acl().rival(row) else { continue };
+            let id = RowId::acl(rival.kind(), &rival.id);
+            let is_kept = match self.conflicts.get(&id) {
+                Some(conflict) => conflict.is_some(),
+                None => site.view.copies().conflict(&id).is_some(),
+            };
+            let rival = site.view.copied_row(&id).filter(|_| is_kept);
+            if let Some(rival) = rival.filter(|it| !seen_by_source.knows(&id, it.version.changed)) {
+                let conflict = Conflict { kind: ConflictKind::Replaced, other: Some(rival) };
+                self.conflicts.insert(id, (row.kind() != AclKind::Token).then_some(conflict));
+            }
+        }
+    }
+}
+
+/// Revocations come first, and a row after those that it links to.
+fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
+    match change {
+        RowChange::Delete(RowId::Acl(AclKind::Token, _)) => (0, None),
+        RowChange::Put(CopiedRow::Acl(row), _) => (1, Some(row.kind())),
+        RowChange::Put(..) => (1, None),
+        _ => (2, None),
+    }
+}
+
+fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChanges) -> Kinship {
+    let (copies, head) = (site.view.copies(), &answer.head);
+    let was_primary = !matches!(scope, CopyScope::Keys(_))
+        && site.claim().is_some_and(|claim| claim.former.contains(site.name()));
+    let is_first = !copies.has_learned(scope) && !was_primary;
+    let was_copied = !earlier::origins(site.view, scope, source).is_empty();
+    if head.lineage.is_related_to(&copies.seen(scope)) {
+        Kinship::Related
+    } else if is_first && !was_copied {
+        Kinship::Related
+    } else if head.is_restored() {
+        Kinship::RestoredFromElsewhere(head.position.epoch)
+    } else if is_first && earlier::is_origin(site.view, scope, source, &head.origins) {
+        Kinship::Unrecorded
+    } else if answer.is_complete && has_all_rows(site, scope, answer) {
+        Kinship::Related
+    } else {
+        Kinship::Foreign
+    }
+}
+
+/// True if a new cluster has been given all that the copy has, so that nothing can be lost.
+fn has_all_rows(site: Site<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
+    let theirs = BTreeMap::from_iter(answer.rows.iter().map(|it| (it.row.id(), &it.row)));
+    let has_it = |own: &CopiedRow| {
+        let is_same = |theirs: &&CopiedRow| match with_secret(site, theirs) {
+            Some(theirs) => own.has_content_of(&theirs),
+            None => own.has_content_of(theirs),
+        };
+        theirs.get(&own.id()).is_some_and(is_same) || is_locked(own) || has_expired(site, own)
+    };
+    site.view.copied_rows(scope).all(|own| has_it(&own.row))
+}
+
+/// The rows that an answer is about. One with all rows is also about all rows here.
+fn pairs<'a>(
+    site: Site<'_>,
+    scope: &CopyScope,
+    answer: &'a SourceChanges,
+) -> BTreeMap<RowId, AtSource<'a>> {
+    let mut pairs = BTreeMap::new();
+    if answer.is_complete {
+        let own = site.view.copied_rows(scope).map(|own| own.row.id());
+        let named = site.view.copies().conflicts(scope).map(|(id, _)| id.clone());
+        pairs.extend(own.chain(named).map(|id| (id, AtSource::Absent)));
+    }
+    pairs.extend(answer.deleted.iter().map(|(id, write)| (id.clone(), AtSource::Deleted(*write))));
+    pairs.extend(answer.rows.iter().map(|row| (row.row.id(), AtSource::Present(row))));
+    pairs.retain(|id, _| scope.has(id));
+    pairs
+}
+
+struct Planner<'a> {
+    site: Site<'a>,
+    comparison: Comparison<'a>,
+    /// True if the source has copied from this datacenter.
+    was_owner: bool,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    fn compare(&mut self, id: &RowId, source: AtSource<'_>) -> Result<(), CopyError> {
+        let (site, copy) = (self.site, self.site.view.copied_row(id));
+        let AtSource::Present(theirs) = source else {
+            self.decide(id, copy.as_ref(), source);
+            return Ok(());
+        };
+        let is_unused =
+            matches!(id, RowId::Acl(AclKind::Token, _)) && site.lacks_tokens() && copy.is_none();
+        // A local token keeps its accessor.
+        let is_local = matches!(id, RowId::Acl(kind, id)
+            if copy.is_none() && site.view.acl().get(*kind, id).is_some());
+        if is_unused || is_local || is_locked(&theirs.row) {
+            self.set_conflict(id, None);
+        } else if has_expired(site, &theirs.row) {
+            self.decide(id, copy.as_ref(), AtSource::Absent);
+        } else if !has_hidden_secret(&theirs.row) {
+            self.decide(id, copy.as_ref(), source);
+        } else if !site.lacks_tokens() {
+            return Err(CopyError::HiddenSecrets);
+        } else if let Some(row) = with_secret(site, &theirs.row) {
+            self.decide(id, copy.as_ref(), AtSource::Present(&VersionedRow { row, ..*theirs }));
+        } else {
+            // Another token has taken the accessor. It is copied when somebody uses it.
+            self.decide(id, copy.as_ref(), AtSource::Deleted(theirs.version.created));
+        }
+        Ok(())
+    }
+
+    fn decide(&mut self, id: &RowId, copy: Option<&VersionedRow>, source: AtSource<'_>) {
+        let theirs = if let AtSource::Present(theirs) = source { Some(theirs) } else { None };
+        let named = self.site.view.copies().conflict(id);
+        let named = named.filter(|conflict| conflict.kind != ConflictKind::Replaced);
+        let verdict = match (copy, theirs) {
+            (None, None) => Verdict::Follow,
+            (Some(copy), Some(theirs)) if copy.row.has_content_of(&theirs.row) => {
+                if copy.version != theirs.version && self.comparison.kinship != Kinship::Foreign {
+                    self.plan.rows.push(RowChange::Confirm(id.clone(), theirs.version));
+                }
+                return self.set_conflict(id, None);
+            }
+            // A lock belongs to its datacenter. When it ends, the key is compared again.
+            (Some(copy), _) if is_locked(&copy.row) => return self.set_conflict(id, None),
+            _ if self.is_dispensable(id, copy, theirs) => Verdict::Follow,
+            _ => self.comparison.verdict(&RowPair { id, copy, source, named }),
+        };
+        match verdict {
+            Verdict::Follow | Verdict::Overrule => {
+                let other = copy.filter(|_| verdict == Verdict::Overrule).cloned();
+                self.follow(id, copy, theirs, other);
+            }
+            Verdict::Keep => self.keep(id, copy.is_some(), theirs),
+            Verdict::Merge(merged) => {
+                let merged = merged.map(|entry| CopiedRow::Entry(Arc::new(entry)));
+                let is = |side: Option<&VersionedRow>| match (&merged, side) {
+                    (Some(merged), Some(side)) => merged.has_content_of(&side.row),
+                    (merged, side) => merged.is_none() && side.is_none(),
+                };
+                if is(theirs) {
+                    return self.follow(
+                        id,
+                        copy,
+                        theirs,
+                        copy.filter(|_| named.is_none()).cloned(),
+                    );
+                }
+                self.keep(id, merged.is_some(), theirs);
+                if !is(copy) {
+                    let put = merged.map(|merged| RowChange::Put(merged, None));
+                    self.plan.rows.push(put.unwrap_or(RowChange::Delete(id.clone())));
+                }
+            }
+        }
+    }
+
+    /// True for the differences that nobody needs to hear of.
+    fn is_dispensable(
+        &self,
+        id: &RowId,
+        copy: Option<&VersionedRow>,
+        theirs: Option<&VersionedRow>,
+    ) -> bool {
+        let (site, is_foreign) = (self.site, self.comparison.kinship == Kinship::Foreign);
+        let has_secret = |row: &AclRow, secret: &str| {
+            row.token().is_some_and(|token| token.secret.expose() == secret)
+        };
+        let is_own = |copy: &VersionedRow| {
+            let written = site.view.copies().written(&CopyScope::Access);
+            !self.was_owner && written.knows(id, copy.version.changed)
+        };
+        match (copy.map(|it| (it, &it.row)), theirs.map(|it| &it.row)) {
+            (Some((_, row)), None) if has_expired(site, row) => true,
+            // Only the primary's `initial_management` is a token.
+            (Some((copy, CopiedRow::Acl(row))), None) => {
+                has_secret(row, site.settings.initial_management.expose()) && is_own(copy)
+            }
+            // The source has just accepted this token, whatever has happened to it before.
+            (None, Some(CopiedRow::Acl(row))) => {
+                !is_foreign && has_secret(row, site.token().expose())
+            }
+            // Each cluster starts with an anonymous token.
+            (Some((copy, CopiedRow::Acl(row))), Some(_)) => {
+                row.id == ANONYMOUS_ID && row.grants().is_empty() && is_own(copy) && !is_foreign
+            }
+            _ => false,
+        }
+    }
+
+    fn follow(
+        &mut self,
+        id: &RowId,
+        copy: Option<&VersionedRow>,
+        theirs: Option<&VersionedRow>,
+        replaced: Option<VersionedRow>,
+    ) {
+        self.plan.rows.extend(match theirs {
+            Some(theirs) => Some(RowChange::Put(theirs.row.clone(), Some(theirs.version))),
+            None => copy.map(|_| RowChange::Delete(id.clone())),
+        });
+        let conflict = |row| Conflict { kind: ConflictKind::Replaced, other: Some(row) };
+        self.set_conflict(id, replaced.map(conflict));
+    }
+
+    fn keep(&mut self, id: &RowId, has_copy: bool, theirs: Option<&VersionedRow>) {
+        self.plan.skips_writes |= theirs.is_some_and(|it| self.comparison.is_new(id, it));
+        self.set_conflict(id, Some(conflict(has_copy, theirs)));
+    }
+
+    /// A replaced row stays named until an operator has seen it.
+    fn set_conflict(&mut self, id: &RowId, new: Option<Conflict>) {
+        let old = self.site.view.copies().conflict(id);
+        let stays = new.is_none() && old.is_some_and(|old| old.kind == ConflictKind::Replaced);
+        if !stays && old != new.as_ref() {
+            self.plan.conflicts.insert(id.clone(), new);
+        }
+    }
+}
+
+pub(crate) fn is_locked(row: &CopiedRow) -> bool {
+    matches!(row, CopiedRow::Key(row) if row.session().is_some())
+}
+
+pub(crate) fn has_expired(site: Site<'_>, row: &CopiedRow) -> bool {
+    matches!(row, CopiedRow::Acl(row) if row.has_expired(site.wall_ms))
+}
+
+pub(crate) fn has_hidden_secret(row: &CopiedRow) -> bool {
+    let CopiedRow::Acl(row) = row else { return false };
+    row.token().is_some_and(|token| token.secret.expose() == HIDDEN)
+}
+
+/// A token whose secret is hidden, with the secret of its copy. None if the copy is another token.
+pub(crate) fn with_secret(site: Site<'_>, row: &CopiedRow) -> Option<CopiedRow> {
+    let CopiedRow::Acl(row) = Some(row).filter(|row| has_hidden_secret(row))? else { return None };
+    let (held, mut row) = (site.view.acl().get(AclKind::Token, &row.id)?, AclRow::clone(row));
+    let (Details::Token(token), Some(held)) = (&mut row.details, held.token()) else { return None };
+    if token.created_ms != held.created_ms && row.id != ANONYMOUS_ID {
+        return None;
+    }
+    token.secret = held.secret.clone();
+    Some(CopiedRow::Acl(Arc::new(row)))
+}

@@ -1,0 +1,170 @@
+//! `operator promote`: what stands in its way, and the writes that move the primary.
+//!
+//! If the primary answers, it gives its rows up first, and the new one takes over once it has the
+//! last change. So there is never more than one owner, and no write is lost. After a loss, the new
+//! one takes over at once, and the old one names what it alone has when it returns.
+
+use tribune_api::operator::copies::Promotion;
+use tribune_state::copies::{
+    Claim, CopyDetail, CopyProgress, CopyQuery, CopyScope, EpochIndex, Ownership, PartEnd,
+    RowChange, SourceChanges,
+};
+use tribune_state::{Command, Rights};
+
+use crate::differences::{self, Sides};
+use crate::parts::Parts;
+use crate::plan::Plan;
+use crate::standing::{answered, new_claim, supersedes};
+use crate::{CopyError, Peer, Silence, Site};
+
+/// What the peers' standings say about promoting a site. [`compare`] adds what their rows say.
+/// `copy_error` is why the site does not copy from the primary, if it does not.
+pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> Promotion {
+    let (name, previous) = (site.name(), site.primary());
+    let mut report = Promotion {
+        datacenter: name.to_owned(),
+        previous: previous.to_owned(),
+        ..Promotion::default()
+    };
+    report.missing.datacenter = name.to_owned();
+    for peer in peers {
+        match peer.standing {
+            Ok(_) => {}
+            Err(Silence::Unanswered) => report.unanswered.push(peer.name.clone()),
+            Err(Silence::EarlierVersion) => report.obstacles.push(format!(
+                "{} runs an earlier version, which does not follow by itself: upgrade it first",
+                peer.name
+            )),
+        }
+    }
+    if site.is_primary() {
+        return report;
+    }
+    let copies = site.view.copies();
+    if site.settings.has_acl && site.lacks_tokens() {
+        report.obstacles.push(lacks_tokens(site));
+    }
+    if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
+        report.obstacles.push(format!("{name} has not finished its first copy from {previous}"));
+    }
+    for scope in site.owned_scopes() {
+        report.obstacles.extend(differences::summary(site.view, &scope, true));
+    }
+    if let Some(error) = copy_error.filter(|_| is_planned(site, peers)) {
+        report.obstacles.push(format!("{name} cannot copy from {previous}: {error}"));
+    }
+    report
+}
+
+pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
+    format!(
+        "{} has only the tokens that were used there, because acl.enable_token_replication is off",
+        site.name()
+    )
+}
+
+/// True if the primary answers, and can hand over.
+pub fn is_planned(site: Site<'_>, peers: &[Peer]) -> bool {
+    answered(peers).any(|(name, it)| name == site.primary() && it.primary == name)
+}
+
+/// The peers whose rows may be newer than the site's. A primary that hands over has the newest.
+pub fn rivals(site: Site<'_>, peers: &[Peer]) -> Vec<String> {
+    let related = answered(peers).filter(|(_, standing)| standing.is_related_to(site));
+    let is_needed = !site.is_primary() && !is_planned(site, peers);
+    related.filter(|_| is_needed).map(|(name, _)| name.to_owned()).collect()
+}
+
+/// The read that fetches what a peer has and the site lacks.
+pub fn query(site: Site<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
+    let stream = site.view.copies().streams().get(scope);
+    let stream = stream.filter(|it| it.settings.source == peer && !it.is_foreign);
+    let after = stream.and_then(|stream| stream.cursor);
+    let detail = if after.is_some() { CopyDetail::Changes } else { CopyDetail::All };
+    CopyQuery { scope: scope.clone(), after, detail }
+}
+
+/// Adds the changes that a peer has copied and the site has not.
+///
+/// # Errors
+/// If the answer lacks the secrets of tokens.
+pub fn compare(
+    site: Site<'_>,
+    rights: &Rights,
+    report: &mut Promotion,
+    (peer, scope): (&str, &CopyScope),
+    answer: &SourceChanges,
+) -> Result<(), CopyError> {
+    let before = report.missing.count;
+    let changes = Plan::new(site, scope, peer, answer)?.rows;
+    for change in &changes {
+        let (id, state, source) = match change {
+            // The peer's own rows never belonged to the primary.
+            RowChange::Put(row, Some(version))
+                if !answer.head.is_own(version.changed) || peer == site.primary() =>
+            {
+                (row.id(), "written since", Some(row))
+            }
+            RowChange::Delete(id) => (id.clone(), "deleted since", None),
+            _ => continue,
+        };
+        let held = site.view.copied_row(&id).map(|held| held.row);
+        let sides = Sides { id: &id, state, source_name: peer, copy: held.as_ref(), source };
+        differences::add(&mut report.missing, site.view, rights, sides);
+    }
+    let obstacle = format!("{} lags behind {peer}: promote {peer} instead", site.name());
+    if report.missing.count > before && !report.obstacles.contains(&obstacle) {
+        report.obstacles.push(obstacle);
+    }
+    Ok(())
+}
+
+/// The writes that bring the site up to a peer's answer to [`query`].
+///
+/// # Errors
+/// If the answer lacks the secrets of tokens.
+pub fn catch_up(
+    site: Site<'_>,
+    (peer, query): (&str, &CopyQuery),
+    answer: &SourceChanges,
+) -> Result<Vec<Command>, CopyError> {
+    let (stream, wanted) = (site.view.copies().streams().get(&query.scope), answer.head.position);
+    let has_it = |cursor: EpochIndex| cursor.epoch == wanted.epoch && cursor.index >= wanted.index;
+    if !answer.has_news || stream.is_none_or(|stream| stream.cursor.is_some_and(has_it)) {
+        return Ok(Vec::new());
+    }
+    let plan = Plan::new(site, &query.scope, peer, answer)?;
+    if plan.learned.is_none() {
+        return Ok(Vec::new());
+    }
+    // The peer must keep a row that is not taken here, so the site does not claim to know it.
+    let learned = plan.learned.map(|it| if plan.skips_writes { Default::default() } else { it });
+    let progress = CopyProgress { cursor: None, learned, upstream: Vec::new() };
+    let mut parts = Parts::new(site, &query.scope);
+    parts.add(plan.rows, PartEnd::Finish(progress));
+    Ok(parts.commands)
+}
+
+/// The claim that promotes a site; none if it is the primary, and all who have answered follow.
+pub fn claim(site: Site<'_>, peers: &[Peer]) -> Option<Claim> {
+    let mut related = answered(peers).filter(|(_, standing)| standing.is_related_to(site));
+    let is_followed = site.is_primary() && related.all(|(_, it)| it.primary == site.name());
+    (!is_followed).then(|| new_claim(site, peers))
+}
+
+/// The write with which a datacenter follows a promotion; none if it knows a later one. The
+/// promoted one first collects the last changes, unless it owns the rows already.
+pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
+    let is_taking_over = claim.primary == site.name() && !site.is_primary();
+    let primary = if is_taking_over { site.primary().to_owned() } else { claim.primary.clone() };
+    let ownership =
+        Ownership { primary, claim: Some(claim.clone()), is_taking_over, ..site.ownership() };
+    supersedes(site, claim).then(|| site.arrange(ownership))
+}
+
+/// The write that makes a site the primary at once.
+pub fn take_over(site: Site<'_>, claim: Option<Claim>) -> Command {
+    let (primary, earlier) = (site.name().to_owned(), site.ownership());
+    let claim = claim.or(earlier.claim.clone());
+    site.arrange(Ownership { primary, claim, is_taking_over: false, ..earlier })
+}

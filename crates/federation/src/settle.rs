@@ -1,0 +1,106 @@
+//! Ends conflicts as an operator has decided: the copy takes the source's rows, or the source the
+//! copy's.
+
+use std::collections::BTreeSet;
+
+use tribune_api::operator::copies::{Settlement, Side};
+use tribune_state::acl::{Access, AclKind, Denial, Resource};
+use tribune_state::copies::{
+    Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, PartEnd, RowChange, RowId,
+};
+use tribune_state::{Command, Rights};
+
+use crate::Site;
+use crate::differences::{kind_and_name, need};
+use crate::parts::{Parts, batches};
+use crate::site::command;
+
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum SettleError {
+    #[error("no difference has the name {0:?}: see `tribune operator copies`")]
+    Unknown(String),
+    #[error(transparent)]
+    Denied(#[from] Denial),
+}
+
+/// The rows that a settlement names.
+///
+/// # Errors
+/// If a name matches no conflict, or the caller may not write one of the rows.
+pub fn choose(
+    site: Site<'_>,
+    rights: &Rights,
+    settlement: &Settlement,
+) -> Result<BTreeSet<RowId>, SettleError> {
+    rights.require(Resource::Operator.write(""))?;
+    let (copies, names) = (site.view.copies(), &settlement.names);
+    let (mut chosen, mut unknown) = (BTreeSet::new(), BTreeSet::from_iter(names));
+    for (id, conflict) in copies.streams().keys().flat_map(|scope| copies.conflicts(scope)) {
+        let (kind, name) = kind_and_name(site.view, id, conflict);
+        let own = [format!("{kind}/{name}"), name];
+        if names.is_empty() || own.iter().any(|own| names.contains(own)) {
+            need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
+            unknown.retain(|name| !own.contains(name));
+            chosen.insert(id.clone());
+        }
+    }
+    unknown.first().map_or(Ok(chosen), |name| Err(SettleError::Unknown((*name).clone())))
+}
+
+/// The writes for the source of a scope, with the operator's token, if the copy's rows are kept.
+pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
+    let mut rows = Vec::from_iter(conflicts(site, scope, chosen).map(|(id, conflict)| {
+        let kept = match conflict.kind {
+            ConflictKind::Replaced => conflict.other.clone(),
+            _ => site.view.copied_row(id),
+        };
+        (id.clone(), kept.map(|kept| kept.row))
+    }));
+    // A name must be free before it is taken, and the operator's own token must last to the end.
+    rows.sort_by_key(|(id, row)| match (id, row) {
+        (RowId::Acl(AclKind::Token, _), None) => 2,
+        (_, None) => 0,
+        (_, Some(_)) => 1,
+    });
+    let adopt = |batch: Vec<(RowId, Option<CopiedRow>)>| {
+        let delete = batch.iter().filter(|(_, row)| row.is_none()).map(|(id, _)| id.clone());
+        let (delete, put) = (delete.collect(), batch.into_iter().filter_map(|(_, row)| row));
+        command(CopyCommand::Adopt { put: put.collect(), delete })
+    };
+    batches(rows).into_iter().map(adopt).collect()
+}
+
+/// The writes for the copy. If its own rows are kept, they come after those for the source, and
+/// most conflicts end when the source's changes arrive.
+pub fn for_copy(
+    site: Site<'_>,
+    scope: &CopyScope,
+    chosen: &BTreeSet<RowId>,
+    keep: Side,
+) -> Vec<Command> {
+    let mut changes = Vec::new();
+    for (id, conflict) in conflicts(site, scope, chosen) {
+        match (conflict.kind, keep, &conflict.other) {
+            (ConflictKind::Replaced, ..) => {}
+            (_, Side::Copy, _) => continue,
+            (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),
+            (_, Side::Source, Some(other)) => {
+                changes.push(RowChange::Put(other.row.clone(), Some(other.version)))
+            }
+        }
+        changes.push(RowChange::Conflict(id.clone(), None));
+    }
+    let mut parts = Parts::new(site, scope);
+    if !changes.is_empty() {
+        parts.add(changes, PartEnd::Apply);
+    }
+    parts.commands
+}
+
+fn conflicts<'a>(
+    site: Site<'a>,
+    scope: &'a CopyScope,
+    chosen: &'a BTreeSet<RowId>,
+) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
+    site.view.copies().conflicts(scope).filter(|(id, _)| chosen.contains(id))
+}

@@ -1,0 +1,1 @@
+//! Datacenters whose logs are always committed, driven by hand.

@@ -1,0 +1,171 @@
+//! Decides for one row whether a copy follows its source.
+//!
+//! The copy follows if the source has seen the version that the copy holds. Otherwise following
+//! would undo a write, so the copy keeps its row and names it. Only what takes a permission away
+//! arrives all the same.
+
+use std::sync::Arc;
+
+use tribune_mesh::intention::merge::{self, Versions};
+use tribune_mesh::{EntryRow, kind};
+use tribune_state::copies::{
+    Conflict, ConflictKind, CopiedRow, EpochIndex, Lineage, RowId, VersionedRow,
+};
+
+/// How a source relates to the rows of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kinship {
+    /// They share a history, or this is the first copy.
+    Related,
+    /// An earlier version has copied the rows from this source, without their lineage.
+    Unrecorded,
+    /// It was restored from a backup without a shared history. Its writes in this epoch are new.
+    RestoredFromElsewhere(u64),
+    /// It has lost its data, or is another cluster.
+    Foreign,
+}
+
+/// What the source says of a row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AtSource<'a> {
+    Present(&'a VersionedRow),
+    Deleted(EpochIndex),
+    Absent,
+}
+
+pub(crate) struct RowPair<'a> {
+    pub id: &'a RowId,
+    pub copy: Option<&'a VersionedRow>,
+    pub source: AtSource<'a>,
+    /// The conflict that the copy has named before.
+    pub named: Option<&'a Conflict>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The copy gets the source's row, or its deletion.
+    Follow,
+    /// The same, although the source never had the copy's row. The copy names that one.
+    Overrule,
+    Keep,
+    /// The copy keeps its intentions, with some changes of the source. None if none is left.
+    Merge(Option<EntryRow>),
+}
+
+/// What is known about all rows of one answer.
+pub(crate) struct Comparison<'a> {
+    pub kinship: Kinship,
+    pub seen_by_copy: Lineage,
+    pub seen_by_source: &'a Lineage,
+    /// True if the answer continues the last one, so that rows without a conflict were equal.
+    pub is_continued: bool,
+}
+
+impl Comparison<'_> {
+    /// For a row that is not the same on both sides.
+    pub fn verdict(&self, pair: &RowPair<'_>) -> Verdict {
+        let RowPair { id, copy, source, named } = *pair;
+        if named.is_none() && (self.is_continued || self.kinship == Kinship::Unrecorded) {
+            return Verdict::Follow;
+        }
+        let is_known = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.changed));
+        match source {
+            _ if is_known => Verdict::Follow,
+            AtSource::Present(theirs) => self.for_write(pair, theirs),
+            AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {
+                // An id names one row, so whoever deletes it means this one.
+                RowId::Acl(..) => Verdict::Follow,
+                _ => self.for_deletion(pair),
+            },
+            // The source had the row and has deleted it, after a change that it never saw.
+            _ if copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.created))
+                && matches!(id, RowId::Acl(..)) =>
+            {
+                Verdict::Overrule
+            }
+            AtSource::Absent if named.is_some_and(|named| named.other.is_some()) => {
+                self.for_deletion(pair)
+            }
+            AtSource::Deleted(_) | AtSource::Absent => Verdict::Keep,
+        }
+    }
+
+    /// True if the source's row is a write that the copy has not seen.
+    pub fn is_new(&self, id: &RowId, theirs: &VersionedRow) -> bool {
+        !self.seen_by_copy.knows(id, theirs.version.changed)
+    }
+
+    /// False for a write that may be older than the copy, although the copy has not seen it.
+    fn trusts(&self, write: EpochIndex) -> bool {
+        match self.kinship {
+            Kinship::Related | Kinship::Unrecorded => true,
+            Kinship::RestoredFromElsewhere(epoch) => write.epoch == epoch,
+            Kinship::Foreign => false,
+        }
+    }
+
+    fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow) -> Verdict {
+        let RowPair { id, copy, named, .. } = *pair;
+        if !self.is_new(id, theirs) {
+            return Verdict::Keep;
+        }
+        let is_trusted = self.trusts(theirs.version.changed);
+        let created = theirs.version.created;
+        // A change of a row that was deleted here must not bring it back.
+        let was_deleted = copy.is_none()
+            && !matches!(id, RowId::Key(_))
+            && (self.seen_by_copy.knows(id, created) || !self.trusts(created));
+        if is_trusted && copy.is_none() && !was_deleted {
+            return Verdict::Follow;
+        }
+        if let Some(source) = intentions(Some(theirs)) {
+            let versions = Versions { copy: intentions(copy), source: Some(source) };
+            return Verdict::Merge(match named.filter(|_| is_trusted) {
+                Some(named) => merge::with_changes(versions, intentions(named.other.as_ref())),
+                None => merge::with_denies(versions),
+            });
+        }
+        match (id, named) {
+            _ if !is_trusted => Verdict::Keep,
+            (RowId::Acl(..), _) if was_deleted => Verdict::Keep,
+            // The operator was told of the difference, and has written the row since.
+            (_, Some(_)) => Verdict::Follow,
+            (RowId::Acl(..), None) => Verdict::Overrule,
+            (_, None) => Verdict::Keep,
+        }
+    }
+
+    fn for_deletion(&self, pair: &RowPair<'_>) -> Verdict {
+        let earlier = pair.named.and_then(|named| named.other.as_ref());
+        // After another restore, a row may be gone without anybody having deleted it.
+        let was_deleted = matches!(pair.source, AtSource::Deleted(_))
+            || earlier.is_some_and(|it| self.seen_by_source.knows(pair.id, it.version.changed));
+        match intentions(pair.copy) {
+            _ if !was_deleted => Verdict::Keep,
+            Some(copy) if earlier.is_some() && self.kinship != Kinship::Foreign => {
+                let versions = Versions { copy: Some(copy), source: None };
+                Verdict::Merge(merge::with_changes(versions, intentions(earlier)))
+            }
+            Some(copy) => Verdict::Merge(merge::only_denies(copy)),
+            None if pair.named.is_some() && self.kinship != Kinship::Foreign => Verdict::Follow,
+            None => Verdict::Keep,
+        }
+    }
+}
+
+/// The conflict of a copy that keeps its row.
+pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflict {
+    let kind = match (has_copy, source) {
+        (true, None) => ConflictKind::OnlyHere,
+        (true, Some(_)) => ConflictKind::Differs,
+        (false, _) => ConflictKind::OnlyThere,
+    };
+    Conflict { kind, other: source.cloned() }
+}
+
+fn intentions(row: Option<&VersionedRow>) -> Option<&EntryRow> {
+    match &row?.row {
+        CopiedRow::Entry(entry) if entry.kind == kind::INTENTIONS => Some(Arc::as_ref(entry)),
+        _ => None,
+    }
+}

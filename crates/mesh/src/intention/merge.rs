@@ -1,0 +1,94 @@
+//! One entry holds all intentions of a destination. While a copy keeps its own version of an entry,
+//! the source's denies and deletions of single intentions must still arrive.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::{EntryRow, Fields, entry};
+
+/// The versions of one entry; none where there is no such entry.
+#[derive(Clone, Copy, Debug)]
+pub struct Versions<'a> {
+    pub copy: Option<&'a EntryRow>,
+    pub source: Option<&'a EntryRow>,
+}
+
+/// The copy, with each intention of the source that allows less.
+pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
+    let mut merged = callers(versions.copy);
+    for (name, theirs) in callers(versions.source) {
+        // What an absent intention allows depends on others, so only a deny is certainly less.
+        let own = merged.get(&name).map_or(Reach::Some, Reach::of);
+        if Reach::of(&theirs) < own {
+            merged.insert(name, theirs);
+        }
+    }
+    entry_of(versions, merged)
+}
+
+/// The copy, with each change that the source has made since `earlier`.
+pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Option<EntryRow> {
+    let (mut merged, before) = (callers(versions.copy), callers(earlier));
+    let now = callers(versions.source);
+    merged.retain(|name, _| now.contains_key(name) || !before.contains_key(name));
+    merged.extend(now.into_iter().filter(|(name, theirs)| before.get(name) != Some(theirs)));
+    entry_of(versions, merged)
+}
+
+/// The copy without the intentions that allow something: the source has deleted the entry.
+pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
+    let mut kept = callers(Some(copy));
+    kept.retain(|_, own| Reach::of(own) == Reach::Nothing);
+    entry_of(Versions { copy: Some(copy), source: None }, kept)
+}
+
+/// The intentions in words.
+pub fn summary(row: &EntryRow) -> String {
+    let action = |intention: &Value| match Reach::of(intention) {
+        Reach::Nothing => "deny",
+        Reach::Some => "by request",
+        Reach::All => "allow",
+    };
+    let all = callers(Some(row)).into_iter();
+    let lines = all.map(|((name, _), it)| format!("{name} => {} ({})", row.name, action(&it)));
+    Vec::from_iter(lines).join(", ")
+}
+
+/// The requests that an intention allows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Nothing,
+    Some,
+    All,
+}
+
+impl Reach {
+    fn of(intention: &Value) -> Reach {
+        match intention.text("Action") {
+            "deny" => Reach::Nothing,
+            "allow" => Reach::All,
+            _ => Reach::Some,
+        }
+    }
+}
+
+/// By the name and the peer of the caller.
+type Callers = BTreeMap<(String, String), Value>;
+
+fn callers(row: Option<&EntryRow>) -> Callers {
+    let fields = row.map(EntryRow::fields).unwrap_or_default();
+    let name = |it: &Value| (it.text("Name").to_owned(), it.text("Peer").to_owned());
+    fields.list("Sources").iter().map(|it| (name(it), it.clone())).collect()
+}
+
+/// An entry that one side already has stays as it is, byte for byte.
+fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<EntryRow> {
+    let mut sides = source.into_iter().chain(copy);
+    if let Some(same) = sides.find(|side| callers(Some(side)) == merged) {
+        return Some(same.clone());
+    }
+    let mut fields = copy.or(source).filter(|_| !merged.is_empty())?.fields();
+    fields.set("Sources", merged.into_values().collect());
+    entry::decode(&fields).ok().or(copy.cloned())
+}

@@ -1,0 +1,90 @@
+//! `operator promote`, as the agent that was asked sees it: it lets the datacenter begin, and waits
+//! until that is the primary and the others follow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tribune_api::operator::copies::Promotion;
+use tribune_state::Caller;
+
+use crate::cluster::ClusterError;
+use crate::federation::Federation;
+use crate::server_call::{CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall};
+
+/// The new primary tries for ten seconds to get the last changes.
+const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
+/// The others hear of it by gossip.
+const FOLLOW_TIME_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The inner error says why the promotion has failed.
+///
+/// # Errors
+/// If the datacenter cannot be asked, or refuses the token.
+pub async fn promote(
+    federation: &Arc<Federation>,
+    name: &str,
+    options: PromoteOptions,
+    caller: Caller,
+) -> Result<Result<Promotion, String>, ClusterError> {
+    let call = ServerCall::Copies(Box::new(CopyCall::Promote(options)));
+    let mut report = match federation.cluster(name).await?.call(call, caller).await? {
+        CallOutcome::Copies(CopyOutcome::Promotion(report)) => *report,
+        CallOutcome::Failed(why) => return Ok(Err(why)),
+        _ => return Err(ClusterError::UnknownRequest),
+    };
+    if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
+        return Ok(Ok(report));
+    }
+    let mut until = Instant::now() + MOVE_TIME_MAX;
+    loop {
+        let was_done = report.is_done;
+        look(federation, &mut report).await;
+        if report.is_done && !was_done {
+            until = Instant::now() + FOLLOW_TIME_MAX;
+        }
+        let is_awaited = |name: &String| !report.unanswered.contains(name);
+        if report.is_done && !report.pending.iter().any(is_awaited) || Instant::now() >= until {
+            return Ok(Ok(report));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Notes which datacenters follow.
+async fn look(federation: &Arc<Federation>, report: &mut Promotion) {
+    let silent = &report.unanswered;
+    let all = federation.ask_all(|cluster, name| {
+        let is_silent = silent.iter().any(|silent| silent == name);
+        async move {
+            match is_silent {
+                true => Err(ClusterError::NoLeader),
+                false => {
+                    let call = ServerCall::Copies(Box::new(CopyCall::Standing));
+                    cluster.call(call, Caller::Anonymous).await
+                }
+            }
+        }
+    });
+    let all = all.await;
+    (report.following, report.pending) = Default::default();
+    for (name, outcome) in all {
+        let primary = match outcome {
+            Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing)))) => {
+                Some(standing.primary)
+            }
+            _ => None,
+        };
+        let follows = primary.as_ref() == Some(&report.datacenter);
+        // A datacenter with its own tokens has no part in this.
+        let is_apart = primary.as_ref() == Some(&name) && name != report.previous;
+        if name == report.datacenter {
+            report.is_done |= follows;
+        } else if follows {
+            report.following.push(name);
+        } else if !is_apart {
+            report.pending.push(name);
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The rows that an owner has changed or deleted lately, so that a copy gets only those. Keys have
+//! the feed's journal instead.
+
+use crate::Index;
+use crate::copies::RowId;
+use crate::table::{Set, Table};
+
+/// A copy that has missed more changes gets all rows again.
+const ROWS_MAX: usize = 10_000;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ChangeLog {
+    by_id: Table<RowId, Index>,
+    by_index: Set<(Index, RowId)>,
+    /// It has all changes after this index.
+    pub floor: Index,
+    /// The last change that this datacenter has made as the owner.
+    pub last: Index,
+}
+
+impl ChangeLog {
+    pub fn add(&mut self, id: RowId, index: Index) {
+        self.remove(&id);
+        self.by_id.insert(id.clone(), index);
+        self.by_index.insert((index, id));
+        self.last = self.last.max(index);
+        if self.by_id.len() > ROWS_MAX
+            && let Some((oldest, id)) = self.by_index.get_min().cloned()
+        {
+            self.floor = self.floor.max(oldest);
+            self.remove(&id);
+        }
+    }
+
+    pub fn remove(&mut self, id: &RowId) {
+        if let Some(index) = self.by_id.remove(id) {
+            self.by_index.remove(&(index, id.clone()));
+        }
+    }
+
+    /// The newest first.
+    pub fn after(&self, index: Index) -> impl Iterator<Item = &(Index, RowId)> {
+        self.by_index.iter().rev().take_while(move |(changed, _)| *changed > index)
+    }
+}

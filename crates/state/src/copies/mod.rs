@@ -1,0 +1,34 @@
+//! What a datacenter stores so that it can copy rows from another one, and be copied. The crate
+//! `federation` makes the decisions. See ADR 34.
+//!
+//! Every row has a version: the epoch and the index at which it was written, in whichever
+//! datacenter that was. Every datacenter knows which versions it has seen. So when two differ, each
+//! can tell a row that the other has deleted from one that the other never had.
+//! Invariant: while a stream is guarded, only that stream changes its rows.
+
+mod backup;
+mod change_log;
+mod guard;
+mod lineage;
+mod ownership;
+mod read;
+mod records;
+mod rows;
+mod tables;
+mod track;
+mod write;
+
+pub use self::backup::LineageRow;
+pub(crate) use self::backup::{load_row, recover, restore, rows as backup_rows};
+pub(crate) use self::guard::refusal;
+pub use self::guard::refuse_copied_keys;
+pub use self::lineage::{EpochIndex, Knowledge, Lineage, RowVersion};
+pub use self::ownership::{Claim, Ownership, Voucher};
+pub use self::read::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};
+pub(crate) use self::read::{answer, may_ask};
+pub(crate) use self::records::{CopyRecord, load_record, records};
+pub use self::rows::{CopiedRow, CopyScope, RowFamily, RowId, VersionedRow};
+pub use self::tables::{Conflict, ConflictKind, CopyTables, Stream, StreamSettings};
+pub(crate) use self::track::track;
+pub use self::write::{Arrangement, CopyCommand, CopyProgress, PartEnd, PlanPart, RowChange};
+pub(crate) use self::write::{admit, apply};

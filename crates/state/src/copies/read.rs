@@ -1,0 +1,238 @@
+//! What a source tells a copy: the rows that have changed since its last answer, or else all rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CopiedRow, CopyScope, EpochIndex, Lineage, RowFamily, RowId, VersionedRow};
+use crate::acl::{AclKind, AclRow, Denial, Details, Resource};
+use crate::config_entry::{self, EntryQuery};
+use crate::feed::{FeedTopic, Position, Row};
+use crate::history::Target;
+use crate::secret::HIDDEN;
+use crate::{Index, Key, Rights, Topic, View};
+
+/// Without lineage, the keys below this prefix hold the id of the cluster that each copy is from.
+pub const KEY_ORIGINS: &str = "tribune/kv-replication/";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CopyQuery {
+    pub scope: CopyScope,
+    /// The position of the last answer that the copy has stored.
+    pub after: Option<EpochIndex>,
+    pub detail: CopyDetail,
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum CopyDetail {
+    /// No rows: only whether there are news.
+    Position,
+    Changes,
+    /// All rows, if there are any news.
+    All,
+    /// The token of the caller.
+    OwnToken,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceHead {
+    pub position: EpochIndex,
+    pub lineage: Lineage,
+    /// The epochs in which it has written. Each but the first began with a restore or a recovery.
+    pub epochs: Vec<u64>,
+    /// What identified this source to earlier versions.
+    pub origins: Vec<String>,
+    /// The datacenters from which it copies some of these rows, directly or not.
+    pub upstream: Vec<String>,
+}
+
+impl SourceHead {
+    pub fn is_restored(&self) -> bool {
+        self.epochs.len() > 1
+    }
+
+    /// True if the source has made this write itself.
+    pub fn is_own(&self, write: EpochIndex) -> bool {
+        self.epochs.contains(&write.epoch)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceChanges {
+    pub head: SourceHead,
+    /// False if the copy is current.
+    pub has_news: bool,
+    /// True if the rows were not asked for.
+    pub is_only_position: bool,
+    /// True if the source has no other rows than these.
+    pub is_complete: bool,
+    pub rows: Vec<VersionedRow>,
+    /// Recent deletions, also of rows that only a copy had.
+    pub deleted: Vec<(RowId, EpochIndex)>,
+    pub purges: Vec<(Target, EpochIndex)>,
+    /// The prefixes without a history.
+    pub history_off: Vec<Key>,
+}
+
+impl CopyQuery {
+    pub(crate) fn topics(&self) -> Vec<Topic> {
+        match &self.scope {
+            CopyScope::Keys(prefix) => {
+                vec![Topic::KvPrefix(prefix.clone()), Topic::FeedJournal, Topic::Copies]
+            }
+            _ => vec![Topic::Copies],
+        }
+    }
+}
+
+pub(crate) fn may_ask(rights: &Rights, query: &CopyQuery) -> Result<(), Denial> {
+    match &query.scope {
+        _ if query.detail == CopyDetail::OwnToken => Ok(()),
+        CopyScope::Access | CopyScope::Policies => rights.require(Resource::Acl.read("")),
+        CopyScope::Entries => config_entry::may_ask(rights, &EntryQuery::Copies),
+        CopyScope::Keys(prefix) => rights.require(Resource::Key.read(prefix).and_below()),
+    }
+}
+
+/// No changes if this cluster does not record lineage yet. The index is above that of the copy's
+/// position if there are news, even in another epoch.
+pub(crate) fn answer(
+    view: &View,
+    query: &CopyQuery,
+    rights: &Rights,
+) -> (Index, Option<Box<SourceChanges>>) {
+    let waits_on = query.after.map_or(Index(0), |after| after.index);
+    if !view.copies().has_begun() {
+        return (Index(waits_on.0.saturating_add(1)), None);
+    }
+    let head = head(view, &query.scope);
+    let after = query.after.filter(|after| after.epoch == head.position.epoch);
+    // A server that is behind the one that answered last must not wake the copy.
+    let is_behind = after.is_some_and(|after| after.index > head.position.index);
+    let changed = after.filter(|_| !is_behind).and_then(|it| changed(view, &query.scope, it.index));
+    let has_news = match (&changed, after) {
+        (Some(ids), Some(after)) => !ids.is_empty() || has_moved(view, query, &head, after.index),
+        _ => true,
+    };
+    let index = match has_news && !is_behind {
+        true => head.position.index.max(Index(waits_on.0.saturating_add(1))),
+        false => waits_on,
+    };
+    let mut changes = SourceChanges {
+        head,
+        has_news,
+        is_only_position: query.detail == CopyDetail::Position,
+        is_complete: false,
+        rows: Vec::new(),
+        deleted: Vec::new(),
+        purges: Vec::new(),
+        history_off: Vec::new(),
+    };
+    match (query.detail, changed) {
+        (CopyDetail::OwnToken, _) => {
+            changes.rows.extend(view.copied_row(&RowId::acl(AclKind::Token, rights.accessor())))
+        }
+        (CopyDetail::Position, _) => {}
+        _ if !has_news => {}
+        (CopyDetail::Changes, Some(ids)) => add_rows(view, ids, &mut changes),
+        _ => add_all(view, &query.scope, &mut changes),
+    }
+    if query.detail != CopyDetail::OwnToken && !rights.allows(Resource::Acl.write("")) {
+        changes.rows.iter_mut().for_each(|it| hide_secret(&mut it.row));
+    }
+    (index, Some(changes.into()))
+}
+
+fn head(view: &View, scope: &CopyScope) -> SourceHead {
+    let (tables, family) = (view.copies(), scope.family());
+    let line = tables.lines.of(family);
+    let (last, index) = match family {
+        RowFamily::Keys => (view.index(), view.index()),
+        _ => (line.log.last, line.log.last.max(line.log.floor).max(view.tables().index_min())),
+    };
+    let streams = tables.streams.iter().filter(|(copied, _)| copied.shared_with(scope).is_some());
+    let upstream =
+        streams.flat_map(|(_, it)| [&it.settings.source].into_iter().chain(&it.upstream));
+    SourceHead {
+        position: line.epochs.write_at(index),
+        lineage: tables.lineage(scope, last),
+        epochs: line.epochs.0.iter().map(|start| start.epoch).collect(),
+        origins: match family {
+            RowFamily::Access => Vec::from_iter(view.acl().origin().map(|it| it.to_string())),
+            RowFamily::Entries => view.trust().roots.iter().map(|root| root.id.clone()).collect(),
+            RowFamily::Keys => vec![view.system().cluster_id.to_string()],
+        },
+        upstream: upstream.cloned().collect(),
+    }
+}
+
+/// True if a copy must store a new position although no row has changed.
+fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: Index) -> bool {
+    match query.scope.family() {
+        RowFamily::Keys => view.journal().turned.max(view.copies().arranged_at) > since,
+        _ => head.position.index > since,
+    }
+}
+
+/// The rows that have changed after an index, with their last change; none if that is unknown.
+fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<BTreeMap<RowId, Index>> {
+    let CopyScope::Keys(prefix) = scope else {
+        let log = &view.copies().lines.of(scope.family()).log;
+        let ids = log.after(since).map(|(index, id)| (id.clone(), *index));
+        return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
+    };
+    let (journal, position) = (view.journal(), Position { index: since, ..Position::default() });
+    if !journal.reaches(position, view.index()) {
+        return None;
+    }
+    let mut ids = BTreeMap::new();
+    for change in journal.after(position, &[FeedTopic::Prefix(prefix.clone())]) {
+        if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
+            && row.key().starts_with(&prefix.0)
+        {
+            ids.entry(RowId::Key(row.key_owned())).or_insert(change.index);
+        }
+    }
+    Some(ids)
+}
+
+fn add_rows(view: &View, ids: BTreeMap<RowId, Index>, changes: &mut SourceChanges) {
+    for (id, index) in ids {
+        let deletion = view.copies().lines.of(id.family()).epochs.write_at(index);
+        match view.copied_row(&id) {
+            Some(row) => changes.rows.push(row),
+            None => changes.deleted.push((id, deletion)),
+        }
+    }
+}
+
+/// A purge or a new limit of the history empties the journal, so it always leads here.
+fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
+    let line = view.copies().lines.of(scope.family());
+    changes.is_complete = true;
+    changes.rows.extend(view.copied_rows(scope));
+    for (index, id) in line.log.after(Index(0)) {
+        if scope.has(id) && id.row(view.tables()).is_none() {
+            changes.deleted.push((id.clone(), line.epochs.write_at(*index)));
+        }
+    }
+    let CopyScope::Keys(prefix) = scope else { return };
+    for (target, index) in view.copies().purges.iter().filter(|(it, _)| it.overlaps(prefix)) {
+        let key = prefix.max(&target.key).clone();
+        changes.purges.push((Target { key, ..*target }, line.epochs.write_at(*index)));
+    }
+    let inner = view.history().prefixes_off().filter(|off| off.0.starts_with(&prefix.0));
+    let whole = view.history().is_off(&prefix.0).then_some(prefix);
+    changes.history_off.extend(whole.into_iter().chain(inner).cloned());
+}
+
+fn hide_secret(row: &mut CopiedRow) {
+    if let CopiedRow::Acl(row) = row
+        && row.token().is_some()
+        && let AclRow { details: Details::Token(token), .. } = Arc::make_mut(row)
+    {
+        token.secret = HIDDEN.into();
+    }
+}

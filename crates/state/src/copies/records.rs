@@ -1,0 +1,70 @@
+//! The tables of copying in a snapshot.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::backup::{self, LineageRow};
+use super::{Conflict, CopyScope, CopyTables, Ownership, RowChange, RowFamily, RowId, Stream};
+use crate::Index;
+use crate::history::Target;
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum CopyRecord {
+    Lineage(LineageRow),
+    Log { family: RowFamily, floor: Index, last: Index },
+    Changed(RowId, Index),
+    Conflict(RowId, Conflict),
+    Stream(CopyScope, Stream),
+    Staged(CopyScope, RowChange),
+    Purge(Target, Index),
+    Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
+}
+
+/// None until the level has risen: earlier versions do not know these records.
+pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
+    let logs = RowFamily::ALL.into_iter().flat_map(|family| {
+        let log = &tables.lines.of(family).log;
+        let changed =
+            log.after(Index(0)).map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
+        changed.chain([CopyRecord::Log { family, floor: log.floor, last: log.last }])
+    });
+    let conflicts = tables.conflicts.iter();
+    let conflicts = conflicts.map(|(id, it)| CopyRecord::Conflict(id.clone(), it.clone()));
+    let streams = tables.streams.iter();
+    let streams = streams.map(|(scope, it)| CopyRecord::Stream(scope.clone(), it.clone()));
+    let staged = tables.staged.iter().flat_map(|(scope, changes)| {
+        changes.iter().map(|change| CopyRecord::Staged(scope.clone(), change.clone()))
+    });
+    let purges = tables.purges.iter().map(|(it, index)| CopyRecord::Purge(it.clone(), *index));
+    let ownership = CopyRecord::Ownership {
+        ownership: tables.ownership.clone(),
+        configured: tables.configured.clone(),
+        index: tables.arranged_at,
+    };
+    let lineage = backup::rows(tables).map(CopyRecord::Lineage);
+    let all = lineage.chain(logs).chain(conflicts).chain(streams).chain(staged).chain(purges);
+    all.chain([ownership]).filter(|_| tables.has_begun())
+}
+
+pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
+    match record {
+        CopyRecord::Lineage(row) => backup::load_row(tables, row),
+        CopyRecord::Log { family, floor, last } => {
+            let log = &mut tables.lines.of_mut(family).log;
+            (log.floor, log.last) = (floor, last);
+        }
+        CopyRecord::Changed(id, index) => tables.lines.of_mut(id.family()).log.add(id, index),
+        CopyRecord::Conflict(id, conflict) => drop(tables.conflicts.insert(id, conflict)),
+        CopyRecord::Stream(scope, stream) => drop(tables.streams.insert(scope, stream)),
+        CopyRecord::Staged(scope, change) => {
+            tables.staged.entry(scope).or_default().push_back(change)
+        }
+        CopyRecord::Purge(target, index) => drop(tables.purges.insert(target, index)),
+        CopyRecord::Ownership { ownership, configured, index } => {
+            (tables.ownership, tables.configured) = (ownership, configured);
+            tables.arranged_at = index;
+        }
+    }
+}

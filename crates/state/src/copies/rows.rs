@@ -1,0 +1,196 @@
+//! The rows that datacenters copy, in one type, and the groups in which they are copied.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::RowVersion;
+use crate::acl::{AclKind, AclRow};
+use crate::config_entry::{EntryKey, EntryRow};
+use crate::kv::KvRow;
+use crate::store::Tables;
+use crate::{Index, Key};
+
+/// Rows that a restore replaces together, so that they share their epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum RowFamily {
+    Access,
+    Entries,
+    Keys,
+}
+
+impl RowFamily {
+    pub const ALL: [RowFamily; 3] = [RowFamily::Access, RowFamily::Entries, RowFamily::Keys];
+
+    /// All its rows.
+    pub fn scope(self) -> CopyScope {
+        match self {
+            RowFamily::Access => CopyScope::Access,
+            RowFamily::Entries => CopyScope::Entries,
+            RowFamily::Keys => CopyScope::Keys(Key::default()),
+        }
+    }
+}
+
+/// A set of rows. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum CopyScope {
+    /// Policies, roles and global tokens.
+    Access,
+    /// The same without tokens: all that a datacenter without token replication can vouch for.
+    Policies,
+    /// The configuration entries of the mesh.
+    Entries,
+    /// The keys with this prefix.
+    Keys(Key),
+}
+
+impl CopyScope {
+    pub fn family(&self) -> RowFamily {
+        match self {
+            CopyScope::Access | CopyScope::Policies => RowFamily::Access,
+            CopyScope::Entries => RowFamily::Entries,
+            CopyScope::Keys(_) => RowFamily::Keys,
+        }
+    }
+
+    pub fn has(&self, id: &RowId) -> bool {
+        match (self, id) {
+            (CopyScope::Policies, RowId::Acl(kind, _)) => *kind != AclKind::Token,
+            (CopyScope::Keys(prefix), RowId::Key(key)) => key.0.starts_with(&prefix.0),
+            _ => self.family() == id.family(),
+        }
+    }
+
+    /// The rows that both have; none if there are no such rows.
+    pub fn shared_with(&self, other: &CopyScope) -> Option<CopyScope> {
+        let overlaps = match (self, other) {
+            (CopyScope::Keys(one), CopyScope::Keys(other)) => {
+                one.0.starts_with(&other.0) || other.0.starts_with(&one.0)
+            }
+            _ => self.family() == other.family(),
+        };
+        // Of two scopes that overlap, the narrower one sorts last.
+        overlaps.then(|| self.max(other).clone())
+    }
+
+    pub(crate) fn rows<'a>(
+        &'a self,
+        tables: &'a Tables,
+    ) -> Box<dyn Iterator<Item = CopiedRow> + 'a> {
+        match self {
+            CopyScope::Access | CopyScope::Policies => {
+                let global = tables.acl.all().filter(|row| row.is_global());
+                let has_tokens = *self == CopyScope::Access;
+                let wanted = global.filter(move |row| has_tokens || row.token().is_none());
+                Box::new(wanted.cloned().map(CopiedRow::Acl))
+            }
+            CopyScope::Entries => {
+                let entries = tables.connect.mesh.entries.list("");
+                Box::new(entries.into_iter().cloned().map(CopiedRow::Entry))
+            }
+            CopyScope::Keys(prefix) => {
+                Box::new(tables.kv.under(prefix).cloned().map(CopiedRow::Key))
+            }
+        }
+    }
+}
+
+/// Names one row. Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum RowId {
+    /// With the id in lower case.
+    Acl(AclKind, String),
+    Entry(EntryKey),
+    Key(Key),
+}
+
+impl RowId {
+    pub fn acl(kind: AclKind, id: &str) -> RowId {
+        RowId::Acl(kind, id.to_lowercase())
+    }
+
+    pub fn family(&self) -> RowFamily {
+        match self {
+            RowId::Acl(..) => RowFamily::Access,
+            RowId::Entry(_) => RowFamily::Entries,
+            RowId::Key(_) => RowFamily::Keys,
+        }
+    }
+
+    /// A local token counts as absent.
+    pub(crate) fn row(&self, tables: &Tables) -> Option<CopiedRow> {
+        match self {
+            RowId::Acl(kind, id) => {
+                tables.acl.get(*kind, id).filter(|row| row.is_global()).cloned().map(CopiedRow::Acl)
+            }
+            RowId::Entry(key) => {
+                tables.connect.mesh.entries.get(&key.kind, &key.name).cloned().map(CopiedRow::Entry)
+            }
+            RowId::Key(key) => tables.kv.get(key).cloned().map(CopiedRow::Key),
+        }
+    }
+}
+
+impl fmt::Display for RowId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RowId::Acl(kind, id) => write!(out, "{} {id}", kind.noun()),
+            RowId::Entry(EntryKey { kind, name }) => write!(out, "{kind} {name}"),
+            RowId::Key(key) => write!(out, "key {key}"),
+        }
+    }
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopiedRow {
+    Acl(Arc<AclRow>),
+    Entry(Arc<EntryRow>),
+    Key(Arc<KvRow>),
+}
+
+impl CopiedRow {
+    pub fn id(&self) -> RowId {
+        match self {
+            CopiedRow::Acl(row) => RowId::acl(row.kind(), &row.id),
+            CopiedRow::Entry(row) => RowId::Entry(row.key()),
+            CopiedRow::Key(row) => RowId::Key(row.key_owned()),
+        }
+    }
+
+    /// True if only their indexes differ, which each datacenter sets for itself.
+    pub fn has_content_of(&self, other: &CopiedRow) -> bool {
+        match (self, other) {
+            (CopiedRow::Acl(one), CopiedRow::Acl(other)) => one.has_content_of(other),
+            (CopiedRow::Entry(one), CopiedRow::Entry(other)) => one.json == other.json,
+            (CopiedRow::Key(one), CopiedRow::Key(other)) => {
+                (one.value(), one.flags()) == (other.value(), other.flags())
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn create_index(&self) -> Index {
+        match self {
+            CopiedRow::Acl(row) => row.create_index,
+            CopiedRow::Entry(row) => row.create_index,
+            CopiedRow::Key(row) => row.create_index,
+        }
+    }
+
+    pub(super) fn modify_index(&self) -> Index {
+        match self {
+            CopiedRow::Acl(row) => row.modify_index,
+            CopiedRow::Entry(row) => row.modify_index,
+            CopiedRow::Key(row) => row.modify_index,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionedRow {
+    pub row: CopiedRow,
+    pub version: RowVersion,
+}
