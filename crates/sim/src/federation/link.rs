@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, SentRequest, ServerRequests};
 
-use super::site::Answer;
+use super::serving::{Call, Reply};
 use crate::rng::Rng;
 
 /// The default of `performance.rpc_hold_timeout`.
 pub const SERVER_WAIT: Duration = Duration::from_secs(7);
 
-#[derive(Debug)]
 pub enum Packet {
     Dial,
     Accept,
-    Request(SentRequest),
-    Answer(u64, Answer),
+    Request(SentRequest, Rc<Call>),
+    Answer(u64, Reply),
     AskStatus(u64),
     Status(u64),
 }
@@ -39,7 +39,7 @@ pub struct Path {
 pub struct Link {
     pub from: usize,
     pub to: usize,
-    /// A caller is the number of its work.
+    /// A caller is the number of its call.
     pub requests: ServerRequests<usize>,
     pub open: BTreeSet<ConnectionId>,
     pub wakes_at: Option<Duration>,
@@ -60,6 +60,10 @@ impl Link {
     /// The end of its last fault.
     pub fn good_since(&self) -> Duration {
         self.paths.iter().map(|path| path.cut_until.max(path.slow_until)).max().unwrap_or_default()
+    }
+
+    pub fn is_cut(&self, now: Duration) -> bool {
+        self.paths.iter().any(|path| now < path.cut_until)
     }
 
     /// As with TCP, a connection keeps its order, and what waits at a cut arrives afterwards, even

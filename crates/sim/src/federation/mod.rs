@@ -1,8 +1,20 @@
-//! Simulates three datacenters with lost, slow and one-way links between them. Each passes writes
-//! on to the others, and two copy the tokens and some keys of the first, which may lose its data.
+//! Simulates three datacenters with lost, slow and one-way links between them. Their servers run
+//! the followers and the arranger of the crate `federation`, while clients write everywhere, and an
+//! operator promotes, restores, wipes, settles and makes mistakes.
 //!
 //! The log of each is always committed: the other worlds test consensus.
 
+mod arranging;
+mod clients;
+mod datacenter;
+mod following;
+mod ledger;
 mod link;
-mod site;
+mod nemesis;
+mod network;
+mod operator;
+mod promoting;
+mod rows;
+mod rules;
+mod serving;
 pub mod world;

@@ -103,6 +103,7 @@ impl Model {
             | Command::Push(_)
             | Command::Prepared(_)
             | Command::Entries(_)
+            | Command::Copies(_)
             | Command::Coordinate(_) => Expected::Any,
         }
     }

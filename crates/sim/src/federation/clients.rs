@@ -1,0 +1,295 @@
+//! The clients of all datacenters. They write tokens, policies, roles, entries and keys wherever
+//! they are, also into copies, and the servers pass their writes on.
+
+use std::time::Duration;
+
+use tribune_federation::route::{HOPS_MAX, Route, route};
+use tribune_federation::token_lookup::{self, Lookup};
+use tribune_mesh::kind;
+use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};
+use tribune_state::acl::{AclCommand, AclKind, AclRow};
+use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId};
+use tribune_state::kv::{KvCommand, KvSet};
+use tribune_state::stamp::Origin;
+use tribune_state::{Caller, Command, Key, Outcome, Refusal, Rights};
+
+use super::datacenter::{NAMES, Process, place_of};
+use super::ledger::Cause;
+use super::link::SERVER_WAIT;
+use super::network::{self, LINKS};
+use super::rows::{self, COPIED};
+use super::serving::{Call, Reply, Sender};
+use super::world::World;
+use crate::simulated::Simulated as _;
+use crate::violation::{RuleResult, Violation, hold};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const ROWS_OF_KIND_MAX: usize = 5;
+const LOOKUPS_MAX: usize = 3;
+
+#[derive(Clone, Debug)]
+pub enum Write {
+    Command(Command),
+    Entry(RowId, EntryWrite),
+}
+
+pub fn operate(world: &mut World) -> RuleResult {
+    if world.now() > world.scale.duration {
+        return Ok(());
+    }
+    let operations = u32::try_from(world.scale.operations.max(1)).unwrap_or(u32::MAX);
+    let pause = world.rng.around(world.scale.duration / operations);
+    world.after(pause, operate);
+    let place = world.rng.place(NAMES.len());
+    let process = world.any_server(place);
+    match world.rng.below(20) {
+        0..8 => plain_write(world),
+        8..15 => {
+            use_token(world, process)?;
+            world.stats.done("token shown");
+            Ok(())
+        }
+        _ => {
+            let (write, began) = (choose(world, place), world.now());
+            submit(world, process, write, began)
+        }
+    }
+}
+
+fn plain_write(world: &mut World) -> RuleResult {
+    let (ends, number) = (LINKS[world.rng.place(LINKS.len())], world.network.next_number());
+    network::call(world, ends, Call::PlainWrite, move |world, reply| {
+        if reply.is_err() {
+            world.stats.count("requests with an unknown outcome", 1);
+            return Ok(());
+        }
+        world.stats.done("write forwarded");
+        hold("no write is lost", world.promises.has_plain_write(number), || format!("{number}"))
+    })
+}
+
+/// Shows a token of any datacenter.
+fn use_token(world: &mut World, process: Process) -> RuleResult {
+    let view = &world.datacenters[world.rng.place(NAMES.len())].view;
+    let tokens = Vec::from_iter(view.acl().list(AclKind::Token).filter_map(|row| row.token()));
+    let caller = world.rng.pick(&tokens).map(|token| Caller::Token(token.secret.clone()));
+    look_up(world, process, caller.unwrap_or_default(), 0)
+}
+
+pub fn look_up(world: &mut World, process: Process, caller: Caller, round: usize) -> RuleResult {
+    let (is_needed, primary) = world
+        .ask(process, |site| (token_lookup::is_needed(site, &caller), place_of(site.primary())));
+    if !is_needed || round == LOOKUPS_MAX {
+        return Ok(());
+    }
+    let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::OwnToken };
+    let call = Call::Copies(query, caller.clone(), None);
+    network::call(world, (process.datacenter, primary), call, move |world, reply| {
+        let (Ok(Reply::Changes(Some(answer), _)), true) = (reply, world.runs(process)) else {
+            return Ok(());
+        };
+        match world.ask(process, |site| token_lookup::step(site, &answer)) {
+            Lookup::Done => {}
+            Lookup::Wait | Lookup::AskAgain => world.resume(process, RETRY_PAUSE, move |world| {
+                look_up(world, process, caller, round + 1)
+            }),
+            Lookup::Store(command) => {
+                world.stats.done("token looked up");
+                world.store(process, (vec![command], Cause::Server), Box::new(|_, _| Ok(())));
+            }
+        }
+        Ok(())
+    })
+}
+
+/// A write of a client that knows the rows of this datacenter.
+pub fn choose(world: &mut World, place: usize) -> Write {
+    let (serial, rng) = (world.ledger.next_serial(), &mut world.rng);
+    let (service, caller) = (["web", "db"][rng.place(2)], ["a", "b", "c"][rng.place(3)]);
+    let intention = |write| {
+        let write = rows::intention(write, (caller, service), serial);
+        Write::Entry(rows::entry_id(kind::INTENTIONS, service), write)
+    };
+    let delete = |kind: &str| {
+        let write = EntryWrite::Delete { kind: kind.into(), name: service.into(), cas: None };
+        Write::Entry(rows::entry_id(kind, service), write)
+    };
+    let key = Key::from(format!("{COPIED}{}", rng.below(5)).as_str());
+    match rng.below(40) {
+        0..6 => intention(IntentionWrite::Put),
+        6..9 => intention(IntentionWrite::Delete),
+        9 => delete(kind::INTENTIONS),
+        10..12 => {
+            Write::Entry(rows::entry_id(kind::DEFAULTS, service), rows::defaults(service, serial))
+        }
+        12 => delete(kind::DEFAULTS),
+        13..22 => {
+            let set = KvSet { key, value: serial.to_string().into(), flags: 0 };
+            Write::Command(Command::Kv(KvCommand::Set(set)))
+        }
+        22..26 => Write::Command(Command::Kv(KvCommand::Delete(key))),
+        26..28 => choose_access(world, place, AclKind::Policy, serial),
+        28..30 => choose_access(world, place, AclKind::Role, serial),
+        _ => choose_access(world, place, AclKind::Token, serial),
+    }
+}
+
+/// Policies and roles have few names, so that rows of different datacenters compete for them.
+fn choose_access(world: &mut World, place: usize, kind: AclKind, serial: u64) -> Write {
+    let all = world.datacenters[place].view.acl().list(kind);
+    let all = Vec::from_iter(all.filter(|row| row.description.parse::<u64>().is_ok()));
+    let name = format!("name-{}", world.rng.below(4));
+    let command = match (world.rng.pick(&all), world.rng.below(3)) {
+        (Some(row), 0) => {
+            let row = AclRow { description: serial.to_string(), ..AclRow::clone(row) };
+            AclCommand::Update(row.into())
+        }
+        (Some(row), _) if world.rng.place(ROWS_OF_KIND_MAX) + 1 < all.len() => {
+            AclCommand::Delete(kind, row.id.clone())
+        }
+        _ => AclCommand::Create(rows::access_row(kind, serial, name).into()),
+    };
+    Write::Command(Command::Acl(command))
+}
+
+/// A server gets a write from a client.
+pub fn submit(
+    world: &mut World,
+    process: Process,
+    mut write: Write,
+    began: Duration,
+) -> RuleResult {
+    if must_wait(world, process, &write, began) {
+        world.resume(process, RETRY_PAUSE, move |world| submit(world, process, write, began));
+        return Ok(());
+    }
+    let (way, primary) = world.ask(process, |site| {
+        let copies = site.view.copies();
+        let way = match &mut write {
+            Write::Command(command) => {
+                route(site, command, &rows::management_token(0), &|id| copies.is_only_here(id))
+            }
+            Write::Entry(..) if site.is_primary() => Route::Here,
+            Write::Entry(id, write) if write.only_deletes() && copies.conflict(id).is_some() => {
+                Route::PrimaryAndHere
+            }
+            Write::Entry(..) => Route::Primary,
+        };
+        (way, place_of(site.primary()))
+    });
+    let forwarding = Forwarding { process, write, began, hops: 1, is_also_here: false };
+    match way {
+        Route::Refuse(_) => world.stats.count("writes into a copy refused", 1),
+        Route::Here => write_here(world, forwarding),
+        Route::Primary => return forward(world, primary, forwarding),
+        Route::PrimaryAndHere => {
+            return forward(world, primary, Forwarding { is_also_here: true, ..forwarding });
+        }
+    }
+    Ok(())
+}
+
+/// A write in the hands of the server that got it from the client.
+struct Forwarding {
+    process: Process,
+    write: Write,
+    began: Duration,
+    hops: usize,
+    is_also_here: bool,
+}
+
+fn write_here(world: &mut World, forwarding: Forwarding) {
+    let delay = world.commit_time();
+    world.resume(forwarding.process, delay, move |world| {
+        let outcome = apply(world, forwarding.process.datacenter, &forwarding.write, None)?;
+        end(world, forwarding, &outcome);
+        Ok(())
+    });
+}
+
+fn forward(world: &mut World, owner: usize, forwarding: Forwarding) -> RuleResult {
+    let (place, call) = (forwarding.process.datacenter, Call::Forward(forwarding.write.clone()));
+    network::call(world, (place, owner), call, move |world, reply| {
+        match reply {
+            _ if forwarding.is_also_here => write_here(world, forwarding),
+            Ok(Reply::Written(Outcome::Refused(Refusal::NotOwner(next))))
+                if forwarding.hops < HOPS_MAX && place_of(&next) != place =>
+            {
+                let hops = forwarding.hops + 1;
+                return forward(world, place_of(&next), Forwarding { hops, ..forwarding });
+            }
+            Ok(Reply::Written(outcome)) => end(world, forwarding, &outcome),
+            _ => world.stats.count("requests with an unknown outcome", 1),
+        }
+        Ok(())
+    })
+}
+
+fn end(world: &mut World, Forwarding { process, write, began, .. }: Forwarding, outcome: &Outcome) {
+    match outcome {
+        Outcome::Refused(Refusal::NotOwner(_)) if world.now() < began + 4 * RETRY_PAUSE => {
+            world.resume(process, RETRY_PAUSE, move |world| submit(world, process, write, began));
+        }
+        Outcome::Refused(_) => world.stats.count("writes refused", 1),
+        _ => world.stats.done("copied row written"),
+    }
+}
+
+/// A server gets a write from another datacenter.
+pub fn receive(world: &mut World, process: Process, write: Write, sender: Sender) -> RuleResult {
+    let began = world.now();
+    receive_since(world, process, (write, sender), began)
+}
+
+fn receive_since(
+    world: &mut World,
+    process: Process,
+    (write, sender): (Write, Sender),
+    began: Duration,
+) -> RuleResult {
+    if must_wait(world, process, &write, began) {
+        let again = move |world: &mut World| receive_since(world, process, (write, sender), began);
+        world.resume(process, RETRY_PAUSE, again);
+        return Ok(());
+    }
+    let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
+    if !site.is_primary() {
+        let refusal = Outcome::Refused(Refusal::NotOwner(site.primary().to_owned()));
+        network::answer(world, &sender, Reply::Written(refusal));
+        return Ok(());
+    }
+    let delay = world.commit_time();
+    world.resume(process, delay, move |world| {
+        let outcome = apply(world, process.datacenter, &write, Some(sender.origin))?;
+        network::answer(world, &sender, Reply::Written(outcome));
+        Ok(())
+    });
+    Ok(())
+}
+
+fn must_wait(world: &World, process: Process, write: &Write, began: Duration) -> bool {
+    let (now, own) = (world.now(), &world.datacenters[process.datacenter]);
+    !matches!(write, Write::Command(Command::Kv(_)))
+        && now < began + SERVER_WAIT
+        && own.servers[process.server].arranger.is_moving(own.site(process.server, now, 0))
+}
+
+pub fn apply(
+    world: &mut World,
+    place: usize,
+    write: &Write,
+    origin: Option<Origin>,
+) -> Result<Outcome, Violation> {
+    let command = match write {
+        Write::Command(command) => command.clone(),
+        Write::Entry(_, write) => {
+            let entries = world.datacenters[place].view.entries();
+            let planned = plan(entries, &Rights::All, NAMES[place], write);
+            let Ok(Some(command)) = planned else {
+                return Err(Violation { rule: "an entry is valid", what: format!("{planned:?}") });
+            };
+            Command::Entries(command.into())
+        }
+    };
+    world.commit(place, command, Cause::Client, origin)
+}

@@ -1,0 +1,131 @@
+//! Carries out the steps of a server's followers.
+
+use std::time::Duration;
+
+use tribune_federation::{CopyError, FollowInput, FollowStep, Follower};
+use tribune_state::copies::CopyScope;
+
+use super::datacenter::{Process, place_of};
+use super::ledger::Cause;
+use super::network;
+use super::serving::{Call, Reply};
+use super::world::World;
+use crate::simulated::Simulated as _;
+use crate::violation::{RuleResult, hold};
+
+pub struct RunningFollower {
+    pub follower: Follower,
+    /// If its status is good, the copy has what its source had at this time.
+    pub current_as_of: Duration,
+    /// Identifies the step under way, so that the end of an earlier one is ignored.
+    step: u64,
+    wait: Wait,
+}
+
+/// Whether a change of the server ends a step.
+#[derive(Clone, Copy, PartialEq)]
+enum Wait {
+    Busy,
+    Pause,
+    /// With the number of its call.
+    Read(usize),
+}
+
+/// One step of one follower.
+#[derive(Clone)]
+struct StepId {
+    process: Process,
+    scope: CopyScope,
+    step: u64,
+}
+
+/// Starts and stops followers, and wakes those that wait on an outdated state.
+pub fn review(world: &mut World, process: Process) -> RuleResult {
+    let now = world.now();
+    let (site, machines) = world.datacenters[process.datacenter].split(process.server, now, 0);
+    let (sources, mut ended, mut woken) = (site.sources(), Vec::new(), Vec::new());
+    machines.followers.retain(|scope, running| {
+        let stays = sources.get(scope) == Some(&running.follower.status().source);
+        let is_woken = stays && running.wait != Wait::Busy && running.follower.is_outdated(site);
+        if let (Wait::Read(number), true) = (running.wait, is_woken || !stays) {
+            ended.push(number);
+        }
+        woken.extend(is_woken.then(|| StepId {
+            process,
+            scope: scope.clone(),
+            step: running.step,
+        }));
+        stays
+    });
+    for (scope, source) in sources {
+        machines.followers.entry(scope.clone()).or_insert_with(|| {
+            let follower = Follower::new(scope.clone(), &source, site.now);
+            woken.push(StepId { process, scope, step: 0 });
+            RunningFollower { follower, current_as_of: Duration::ZERO, step: 0, wait: Wait::Busy }
+        });
+    }
+    ended.into_iter().try_for_each(|number| network::cancel(world, number))?;
+    woken.into_iter().try_for_each(|id| advance(world, id, FollowInput::Woken, None))
+}
+
+/// `read_at` is the time of the source's state in an answer.
+fn advance(
+    world: &mut World,
+    mut id: StepId,
+    input: FollowInput,
+    read_at: Option<Duration>,
+) -> RuleResult {
+    if !world.runs(id.process) {
+        return Ok(());
+    }
+    let (now, random, number) = (world.now(), world.rng.any(), world.network.next_number());
+    let Process { datacenter, server, .. } = id.process;
+    let (site, machines) = world.datacenters[datacenter].split(server, now, random);
+    let Some(running) = machines.followers.get_mut(&id.scope).filter(|it| it.step == id.step)
+    else {
+        return Ok(());
+    };
+    let has_no_news = matches!(&input, FollowInput::Changes(Some(answer)) if !answer.has_news);
+    let step = running.follower.step(site, input);
+    let status = running.follower.status();
+    if let Some(read_at) = read_at.filter(|_| has_no_news && status.behind_since.is_none()) {
+        running.current_as_of = read_at;
+    }
+    (running.step, id.step) = (random, random);
+    running.wait = match step {
+        FollowStep::Ask(_, Some(_)) => Wait::Read(number),
+        FollowStep::Pause(_) => Wait::Pause,
+        _ => Wait::Busy,
+    };
+    let (ends, token) = ((datacenter, place_of(&status.source)), site.token());
+    let call = match step {
+        FollowStep::Ask(query, index) => Call::Copies(query, token, index),
+        FollowStep::AskStanding => Call::Standing,
+        FollowStep::AskEarlier(_) => {
+            return hold("all record lineage", false, || format!("{:?}", id.scope));
+        }
+        FollowStep::Store(commands) => {
+            world.stats.done("round of copying");
+            let process = id.process;
+            let done =
+                |world: &mut World, held| advance(world, id, FollowInput::Stored(held), None);
+            world.store(process, (commands, Cause::Server), Box::new(done));
+            return Ok(());
+        }
+        FollowStep::Pause(pause) => {
+            world.after(pause, |world| advance(world, id, FollowInput::Woken, None));
+            return Ok(());
+        }
+    };
+    network::call(world, ends, call, |world, reply| {
+        let (input, read_at) = match reply {
+            Ok(Reply::Changes(changes, read_at)) => (FollowInput::Changes(changes), Some(read_at)),
+            Ok(Reply::Standing(Some(standing))) => (FollowInput::Standing(standing), None),
+            Ok(Reply::Denied(why)) => {
+                (FollowInput::Failed(CopyError::Denied(why.to_string())), None)
+            }
+            _ => (FollowInput::Failed(CopyError::Request("no answer".to_owned())), None),
+        };
+        advance(world, id, input, read_at)
+    })
+}

@@ -1,0 +1,239 @@
+//! Which write each datacenter holds in each cell, and which write has replaced which. It knows
+//! nothing of versions or epochs: it only watches what every entry changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tribune_state::acl::AclCommand;
+use tribune_state::copies::{CopyCommand, RowChange, RowFamily, RowId};
+use tribune_state::{Command, Event, View};
+
+use super::datacenter::NAMES;
+use super::rows::{COPIED, Cell, cells, denies};
+use crate::violation::{RuleResult, hold};
+
+/// Who wants an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Client,
+    Settlement,
+    Restore,
+    /// Nobody has asked for it, so it must lose nothing.
+    Server,
+}
+
+#[derive(Clone, Copy)]
+pub struct Applied<'a> {
+    pub command: &'a Command,
+    pub events: &'a [Event],
+    pub cause: Cause,
+}
+
+/// One cell in one datacenter.
+#[derive(Clone, Copy, Debug)]
+pub struct Holding {
+    /// The write that it holds, or has held last.
+    pub serial: u64,
+    pub is_present: bool,
+    pub changed_at: Duration,
+    pub cause: Cause,
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    serials: u64,
+    pub held: [BTreeMap<Cell, Holding>; 3],
+    /// The writes that were put in the place of each, by a client or with a report.
+    successors: BTreeMap<u64, BTreeSet<u64>>,
+    /// The writes that were deleted in the same ways.
+    deleted: BTreeSet<u64>,
+    /// The rows that a client has deleted by their id, whichever write they held.
+    revoked: BTreeSet<RowId>,
+    /// The writes that an operator has chosen to have again.
+    revived: BTreeSet<u64>,
+    /// The writes that each datacenter has from a backup which did not say whose they are.
+    unrecorded: [BTreeSet<u64>; 3],
+}
+
+impl Ledger {
+    pub fn next_serial(&mut self) -> u64 {
+        self.serials += 1;
+        self.serials
+    }
+
+    pub fn serial(&self, place: usize, cell: &Cell) -> Option<u64> {
+        self.held[place].get(cell).filter(|held| held.is_present).map(|held| held.serial)
+    }
+
+    /// The writes that a datacenter holds.
+    pub fn present(&self, place: usize) -> impl Iterator<Item = (&Cell, u64)> {
+        let present = self.held[place].iter().filter(|(_, held)| held.is_present);
+        present.map(|(cell, held)| (cell, held.serial))
+    }
+
+    /// An operator has replaced all data of a datacenter.
+    pub fn reset(&mut self, now: Duration, place: usize, view: &View) {
+        let scopes = RowFamily::ALL.map(RowFamily::scope);
+        let rows = scopes.iter().flat_map(|scope| view.copied_rows(scope));
+        let holding =
+            |serial| Holding { serial, is_present: true, changed_at: now, cause: Cause::Restore };
+        let cells = rows.flat_map(|it| cells(&it.row));
+        self.held[place] = cells.map(|(cell, serial)| (cell, holding(serial))).collect();
+    }
+
+    /// The data of a datacenter has come from a backup without lineage.
+    pub fn mark_unrecorded(&mut self, place: usize) {
+        self.unrecorded[place] = self.present(place).map(|(_, serial)| serial).collect();
+    }
+
+    pub fn observe(
+        &mut self,
+        now: Duration,
+        place: usize,
+        [before, after]: [&View; 2],
+        entry: Applied<'_>,
+    ) -> RuleResult {
+        if entry.events.contains(&Event::Restored) {
+            self.reset(now, place, after);
+            return Ok(());
+        }
+        if let Command::Acl(AclCommand::Delete(kind, id)) = entry.command {
+            self.revoked.insert(RowId::acl(*kind, id));
+        }
+        for id in touched_rows([before, after], entry) {
+            let content = |view: &View| view.copied_row(&id).map(|it| cells(&it.row));
+            let [old, new] = [before, after].map(|view| content(view).unwrap_or_default());
+            let is_named = [before, after].iter().any(|it| it.copies().conflict(&id).is_some());
+            for cell in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+                let serial = new.get(cell).copied();
+                if old.get(cell).copied() != serial {
+                    let is_cached = cell.is_token() && lacks_tokens(after);
+                    let change =
+                        Change { place, cell, serial, cause: entry.cause, is_named, is_cached };
+                    self.change(now, &change)?;
+                }
+            }
+            let other = after.copies().conflict(&id).map(|conflict| conflict.other.as_ref());
+            if let Some(other) = other {
+                self.name_difference(&new, &other.map(|it| cells(&it.row)).unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    /// A conflict reports that these writes are in effect instead of the others.
+    fn name_difference(&mut self, held: &BTreeMap<Cell, u64>, others: &BTreeMap<Cell, u64>) {
+        for (cell, other) in others {
+            self.replace(*other, held.get(cell).copied());
+        }
+    }
+
+    fn replace(&mut self, old: u64, new: Option<u64>) {
+        match new {
+            Some(new) => self.successors.entry(old).or_default().insert(new),
+            None => self.deleted.insert(old),
+        };
+    }
+
+    fn change(&mut self, now: Duration, change: &Change<'_>) -> RuleResult {
+        let Change { place, cell, serial, cause, .. } = *change;
+        let last = self.held[place].get(cell).copied();
+        if let Some(last) = last {
+            if cause == Cause::Server {
+                self.check(last, change)?;
+            }
+            self.replace(last.serial, serial);
+        }
+        if cause == Cause::Settlement {
+            self.revived.extend(serial);
+        }
+        if let Some(held) = serial.or(last.map(|last| last.serial)) {
+            let holding =
+                Holding { serial: held, is_present: serial.is_some(), changed_at: now, cause };
+            self.held[place].insert(cell.clone(), holding);
+        }
+        Ok(())
+    }
+
+    fn check(&self, last: Holding, change: &Change<'_>) -> RuleResult {
+        let Change { place, cell, serial, is_named, is_cached, .. } = *change;
+        let what = || format!("{cell} in {}: {last:?} has become {serial:?}", NAMES[place]);
+        if last.is_present {
+            let is_replaced = serial.is_some_and(|new| self.leads(last.serial, &|it| it == new));
+            let is_deleted = || {
+                let is_older = serial.is_some_and(|new| self.leads(new, &|it| it == last.serial));
+                !is_older && self.leads(last.serial, &|it| self.deleted.contains(&it))
+            };
+            let is_known = is_named
+                || is_replaced
+                || is_deleted()
+                || serial.is_none() && self.revoked.contains(&cell.row)
+                || self.unrecorded[place].contains(&last.serial);
+            return hold("no write vanishes without a report", is_known, what);
+        }
+        // A datacenter without token replication cannot know which tokens it never had.
+        let Some(new) = serial.filter(|_| cell.gives_access() && !is_cached) else { return Ok(()) };
+        let is_old = cell.is_token() || !denies(new) && self.leads(new, &|it| it == last.serial);
+        let is_chosen = self.revived.iter().any(|it| self.leads(*it, &|later| later == new));
+        hold("what was revoked does not return", !is_old || is_chosen, what)
+    }
+
+    /// True if a write, or one that has replaced it, is wanted.
+    fn leads(&self, from: u64, is_wanted: &dyn Fn(u64) -> bool) -> bool {
+        let (mut seen, mut next) = (BTreeSet::from([from]), vec![from]);
+        while let Some(serial) = next.pop() {
+            if is_wanted(serial) {
+                return true;
+            }
+            let later = self.successors.get(&serial).into_iter().flatten();
+            next.extend(later.filter(|later| seen.insert(**later)));
+        }
+        false
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Change<'a> {
+    place: usize,
+    cell: &'a Cell,
+    serial: Option<u64>,
+    cause: Cause,
+    /// True if a conflict names the row, or has named it until now.
+    is_named: bool,
+    is_cached: bool,
+}
+
+fn lacks_tokens(view: &View) -> bool {
+    view.copies().streams().values().any(|stream| stream.settings.lacks_tokens)
+}
+
+fn touched_rows(views: [&View; 2], entry: Applied<'_>) -> BTreeSet<RowId> {
+    let mut ids = BTreeSet::new();
+    for event in entry.events {
+        match event {
+            Event::Kv { key, .. } if key.0.starts_with(COPIED.as_bytes()) => {
+                ids.insert(RowId::Key(key.clone()));
+            }
+            Event::ConfigEntry(key) => _ = ids.insert(RowId::Entry((**key).clone())),
+            Event::Acl { .. } => {
+                for (view, other) in [(views[0], views[1]), (views[1], views[0])] {
+                    let changed = view.acl().all().filter(|row| {
+                        let same = other.acl().get(row.kind(), &row.id);
+                        same.is_none_or(|same| same.modify_index != row.modify_index)
+                    });
+                    ids.extend(changed.map(|row| RowId::acl(row.kind(), &row.id)));
+                }
+            }
+            _ => {}
+        }
+    }
+    if let Command::Copies(command) = entry.command
+        && let CopyCommand::Store(part) = &**command
+    {
+        ids.extend(part.changes.iter().filter_map(|change| match change {
+            RowChange::Conflict(id, Some(_)) => Some(id.clone()),
+            _ => None,
+        }));
+    }
+    ids
+}

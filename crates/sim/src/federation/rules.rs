@@ -1,0 +1,253 @@
+//! The rules that compare datacenters. Those about a single entry are in the ledger.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tribune_state::acl::AclKind;
+use tribune_state::copies::{Claim, CopyScope, RowFamily, RowId};
+
+use super::datacenter::{NAMES, place_of};
+use super::ledger::Cause;
+use super::network::RECOVERY_TIME;
+use super::rows::{self, COPIED, Cell};
+use super::serving;
+use super::world::World;
+use crate::simulated::Simulated as _;
+use crate::violation::{RuleResult, hold};
+
+const AUDIT_INTERVAL: Duration = Duration::from_millis(700);
+/// Over a good link, a change arrives within this time, even if the copy has just paused.
+const COPY_TIME_MAX: Duration = Duration::from_secs(3);
+
+const ONE_OWNER: &str = "a planned promotion never has two owners";
+const REVOCATION: &str = "a revocation holds wherever the link is up";
+
+/// What the rules must remember.
+#[derive(Default)]
+pub struct Promises {
+    /// The datacenter that has applied each plain write, while it still knows that.
+    plain_writes: BTreeMap<usize, Option<usize>>,
+    /// The last promotion, if it was planned and not forced.
+    pub planned: Option<Claim>,
+    handover: Option<Handover>,
+    /// The last time at which the source of each copy did not accept its token.
+    denied_at: BTreeMap<(usize, CopyScope), Duration>,
+    /// The replication token that an operator has deleted in each datacenter's primary.
+    pub revoked_tokens: [Option<(usize, String, Duration)>; 3],
+}
+
+/// The primary has given its rows up.
+struct Handover {
+    from: usize,
+    claim: Claim,
+    at: Duration,
+    writes: BTreeMap<Cell, u64>,
+}
+
+impl Promises {
+    /// False if the datacenter has applied it before.
+    pub fn note_plain_write(&mut self, place: usize, number: usize) -> bool {
+        self.plain_writes.insert(number, Some(place)).flatten().is_none()
+    }
+
+    pub fn has_plain_write(&self, number: usize) -> bool {
+        self.plain_writes.contains_key(&number)
+    }
+
+    /// A datacenter has lost some or all of its log.
+    pub fn forget(&mut self, place: usize) {
+        self.plain_writes.values_mut().for_each(|known| _ = known.take_if(|it| *it == place));
+    }
+
+    /// An operator has changed the data or the settings of a datacenter.
+    pub fn interrupt(&mut self) {
+        (self.planned, self.handover, self.revoked_tokens) = (None, None, Default::default());
+    }
+}
+
+pub fn note_handover(world: &mut World, from: usize, claim: &Claim) {
+    if world.datacenters[from].lead().claim() == Some(claim)
+        && let Some(claim) = world.promises.planned.take_if(|planned| planned == claim)
+    {
+        let (at, writes) = (world.now(), owned_writes(world, from));
+        world.promises.handover = Some(Handover { from, claim, at, writes });
+    }
+}
+
+/// A datacenter's arrangement has changed.
+pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
+    let site = world.datacenters[place].lead();
+    let has_taken_over = |claim: &Claim| site.is_primary() && site.claim() == Some(claim);
+    let is_early = world.promises.planned.as_ref().is_some_and(has_taken_over);
+    let handover = world.promises.handover.take_if(|it| has_taken_over(&it.claim));
+    hold(ONE_OWNER, !is_early, || format!("{} is the primary before the handover", NAMES[place]))?;
+    let Some(Handover { from, claim, at, writes }) = handover else { return Ok(()) };
+    let old = world.datacenters[from].lead();
+    if old.claim() != Some(&claim) {
+        return Ok(());
+    }
+    hold(ONE_OWNER, !old.is_primary(), || format!("{} and {}", NAMES[from], NAMES[place]))?;
+    let scopes = [CopyScope::Access, CopyScope::Entries];
+    let is_connected = |scope: &CopyScope| connected_since(world, place, from, scope) < at;
+    if !scopes.iter().all(is_connected) {
+        return Ok(());
+    }
+    world.stats.count("planned promotions checked", 1);
+    let taken = owned_writes(world, place);
+    hold("a planned promotion loses no write", taken == writes, || {
+        format!("{} has {taken:?} for {writes:?}", NAMES[place])
+    })
+}
+
+fn owned_writes(world: &World, place: usize) -> BTreeMap<Cell, u64> {
+    let owned = world.ledger.present(place).filter(|(it, _)| it.row.family() != RowFamily::Keys);
+    owned.map(|(cell, serial)| (cell.clone(), serial)).collect()
+}
+
+/// Since when the link is good, and the source accepts the copy's token.
+fn connected_since(world: &World, copy: usize, source: usize, scope: &CopyScope) -> Duration {
+    let denied_at = world.promises.denied_at.get(&(copy, scope.clone()));
+    let denied_at = denied_at.map_or(Duration::ZERO, |at| *at + AUDIT_INTERVAL);
+    denied_at.max(world.network.link(copy, source).good_since() + RECOVERY_TIME)
+}
+
+pub fn audit(world: &mut World) -> RuleResult {
+    world.after(AUDIT_INTERVAL, audit);
+    let now = world.now();
+    for copy in 0..NAMES.len() {
+        serving::wake(world, copy, &[])?;
+        check_replication_token(world, copy)?;
+        for (scope, source) in world.datacenters[copy].lead().sources() {
+            let (source, own) = (place_of(&source), &world.datacenters[copy]);
+            let accepts = |server| {
+                let token = own.site(server, now, 0).token();
+                !token.is_anonymous() && world.datacenters[source].rights(&token).is_ok()
+            };
+            if !(0..own.servers.len()).all(accepts) {
+                world.promises.denied_at.insert((copy, scope.clone()), now);
+            }
+            let disturbed_at = own.disturbed_at.max(world.datacenters[source].disturbed_at);
+            let calm_since = connected_since(world, copy, source, &scope).max(disturbed_at);
+            let pair =
+                Pair { copy, source, scope: &scope, is_calm: now > calm_since + COPY_TIME_MAX };
+            check_revocations(world, pair)?;
+            check_status(world, pair)?;
+        }
+        world.look(copy);
+    }
+    Ok(())
+}
+
+/// A copy and its source.
+#[derive(Clone, Copy)]
+struct Pair<'a> {
+    copy: usize,
+    source: usize,
+    scope: &'a CopyScope,
+    /// True if nothing has hindered the copying lately.
+    is_calm: bool,
+}
+
+fn check_revocations(
+    world: &mut World,
+    Pair { copy, source, scope, is_calm }: Pair<'_>,
+) -> RuleResult {
+    if !is_calm || !world.datacenters[source].lead().is_primary() {
+        return Ok(());
+    }
+    let (now, mut checked) = (world.now(), 0);
+    for (cell, serial) in world.ledger.present(copy).filter(|(cell, _)| scope.has(&cell.row)) {
+        let Some(theirs) = world.ledger.held[source].get(cell) else { continue };
+        if theirs.cause != Cause::Client || now < theirs.changed_at + COPY_TIME_MAX {
+            continue;
+        }
+        let holds = match (theirs.is_present, cell.caller.is_some()) {
+            (true, true) => !rows::denies(theirs.serial) || rows::denies(serial),
+            (false, true) => serial != theirs.serial || rows::denies(serial),
+            (is_present, false) => is_present || !cell.is_token(),
+        };
+        checked += u64::from(cell.gives_access());
+        hold(REVOCATION, holds, || {
+            format!("{cell} is {serial} in {}, and {theirs:?} in {}", NAMES[copy], NAMES[source])
+        })?;
+    }
+    world.stats.count("permissions compared", checked);
+    Ok(())
+}
+
+/// The source cannot send this revocation, since it refuses the token that would read it.
+fn check_replication_token(world: &World, copy: usize) -> RuleResult {
+    let Some((source, id, at)) = &world.promises.revoked_tokens[copy] else { return Ok(()) };
+    let (own, theirs) = (&world.datacenters[copy], &world.datacenters[*source]);
+    if place_of(own.lead().primary()) != *source || !theirs.lead().is_primary() {
+        return Ok(());
+    }
+    let calm_since = (world.network.link(copy, *source).good_since() + RECOVERY_TIME).max(*at);
+    let calm_since = calm_since.max(own.disturbed_at).max(theirs.disturbed_at);
+    let is_gone = own.view.copied_row(&RowId::acl(AclKind::Token, id)).is_none();
+    hold(REVOCATION, is_gone || world.now() < calm_since + COPY_TIME_MAX, || {
+        format!("{} keeps its replication token {id}, which was deleted at {at:?}", NAMES[copy])
+    })
+}
+
+fn check_status(world: &mut World, Pair { copy, source, scope, is_calm }: Pair<'_>) -> RuleResult {
+    let (now, own) = (world.now(), &world.datacenters[copy]);
+    let followers = own.servers.iter().filter_map(|server| server.followers.get(scope));
+    let good = followers.filter(|running| {
+        let status = running.follower.status();
+        status.error.is_none() && status.behind_since.is_none() && status.source == NAMES[source]
+    });
+    let as_of = good.map(|running| running.current_as_of).max();
+    // Its servers have not seen the last entry yet.
+    let Some(as_of) = as_of.filter(|_| !own.is_looking) else { return Ok(()) };
+    let as_of = if is_calm { as_of.max(now - COPY_TIME_MAX) } else { as_of };
+    let is_named = own.view.copies().conflicts(scope).next().is_some();
+    if is_named || world.datacenters[source].disturbed_at >= as_of {
+        return Ok(());
+    }
+    let (ledger, lacks_tokens) = (&world.ledger, own.lead().lacks_tokens());
+    let cells = ledger.present(copy).chain(ledger.present(source)).map(|(cell, _)| cell);
+    for cell in cells.filter(|cell| scope.has(&cell.row)) {
+        let [held, wanted] = [copy, source].map(|place| ledger.serial(place, cell));
+        let is_newer = ledger.held[source].get(cell).is_some_and(|it| it.changed_at >= as_of);
+        let is_unused = lacks_tokens && cell.is_token() && held.is_none();
+        hold("a status of ok means equal", held == wanted || is_newer || is_unused, || {
+            format!("{cell} is {held:?} in {}, and {wanted:?} in {}", NAMES[copy], NAMES[source])
+        })?;
+    }
+    world.stats.count("good statuses compared", 1);
+    Ok(())
+}
+
+/// What still keeps the datacenters from being one federation with equal rows.
+pub fn disagreement(world: &World) -> Option<String> {
+    let sites = world.datacenters.each_ref().map(|own| own.lead());
+    let primaries = BTreeSet::from(sites.map(|site| site.primary()));
+    if primaries.len() > 1 {
+        return Some(format!("they follow {:?}", sites.map(|site| site.primary())));
+    }
+    let primary = sites[place_of(sites[0].primary())];
+    for (own, site) in world.datacenters.iter().zip(sites) {
+        let keys = CopyScope::Keys(COPIED.into());
+        for (scope, owner) in
+            [(CopyScope::Access, primary), (CopyScope::Entries, primary), (keys, sites[0])]
+        {
+            let ids = [site, owner].map(|it| it.view.copied_rows(&scope).map(|it| it.row.id()));
+            let differs = |id: &RowId| match [site, owner].map(|it| it.view.copied_row(id)) {
+                [Some(held), Some(wanted)] => !held.row.has_content_of(&wanted.row),
+                [None, _] => !site.lacks_tokens() || !matches!(id, RowId::Acl(AclKind::Token, _)),
+                _ => true,
+            };
+            let named = site.view.copies().conflicts(&scope).map(|(id, _)| id.clone());
+            if let Some(id) = ids.into_iter().flatten().filter(differs).chain(named).next() {
+                return Some(format!("{id} differs in {} and {}", site.name(), owner.name()));
+            }
+        }
+        let followers = own.servers.iter().flat_map(|server| &server.followers);
+        let mut statuses = followers.map(|(scope, running)| (scope, running.follower.status()));
+        if let Some(behind) = statuses.find(|(_, status)| status.behind_since.is_some()) {
+            return Some(format!("{} is behind: {behind:?}", site.name()));
+        }
+    }
+    None
+}

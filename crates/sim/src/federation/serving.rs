@@ -1,0 +1,185 @@
+//! What a datacenter answers to the others. A read with an index waits for a higher one, and only
+//! the events of its topics wake it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest};
+use tribune_federation::{Standing, promotion};
+use tribune_state::acl::{Denial, may_ask};
+use tribune_state::copies::{Claim, CopyQuery, SourceChanges};
+use tribune_state::kv::KvCommand;
+use tribune_state::stamp::Origin;
+use tribune_state::{Body, Caller, Command, Event, Index, Outcome, Query, Topic, watch};
+
+use super::clients::{self, Write};
+use super::ledger::Cause;
+use super::world::World;
+use super::{network, rules};
+use crate::push::model::kv_set;
+use crate::simulated::Simulated as _;
+use crate::violation::{RuleResult, Violation, hold};
+
+const READ_WAIT_MAX: Duration = Duration::from_secs(30);
+
+pub enum Call {
+    /// A write of a key that no datacenter copies.
+    PlainWrite,
+    /// A write of the primary's rows.
+    Forward(Write),
+    /// The rows that an operator has chosen to keep.
+    Adopt(Command),
+    HandOver(Claim),
+    Copies(CopyQuery, Caller, Option<Index>),
+    Standing,
+}
+
+impl Call {
+    pub fn kind(&self) -> RequestKind {
+        match self {
+            Call::PlainWrite | Call::Forward(_) | Call::Adopt(_) => RequestKind::Write,
+            Call::Copies(.., Some(_)) => RequestKind::Wait,
+            Call::Copies(..) | Call::Standing | Call::HandOver(_) => RequestKind::Read,
+        }
+    }
+
+    /// True if the other datacenter may hold it back.
+    pub fn may_wait(&self) -> bool {
+        matches!(self, Call::Forward(_) | Call::Copies(.., Some(_)))
+    }
+}
+
+pub enum Reply {
+    Written(Outcome),
+    /// With the time of the state that they are from.
+    Changes(Option<Box<SourceChanges>>, Duration),
+    Denied(Denial),
+    Standing(Option<Standing>),
+}
+
+/// Where an answer goes.
+#[derive(Clone, Copy)]
+pub struct Sender {
+    pub link: usize,
+    pub connection: ConnectionId,
+    /// The number of the call.
+    pub number: usize,
+    pub origin: Origin,
+}
+
+impl Sender {
+    pub fn new(link: usize, connection: ConnectionId, number: usize, sent: &SentRequest) -> Sender {
+        let origin =
+            Origin { process: link as u64, sequence: sent.number, answered: sent.answered };
+        Sender { link, connection, number, origin }
+    }
+}
+
+pub struct ParkedRead {
+    sender: Sender,
+    call: Rc<Call>,
+    topics: Vec<Topic>,
+    ends_at: Duration,
+}
+
+pub fn serve(world: &mut World, place: usize, sender: Sender, call: Rc<Call>) -> RuleResult {
+    let process = world.any_server(place);
+    let reply = match &*call {
+        Call::PlainWrite => plain_write(world, place, sender)?,
+        Call::Forward(write) => return clients::receive(world, process, write.clone(), sender),
+        Call::Adopt(command) => {
+            let origin = Some(sender.origin);
+            Reply::Written(world.commit(place, command.clone(), Cause::Settlement, origin)?)
+        }
+        Call::HandOver(claim) => {
+            let outcome = match world.ask(process, |site| promotion::follow(site, claim)) {
+                Some(command) => world.commit(place, command, Cause::Server, None)?,
+                None => Outcome::Flag(world.datacenters[place].lead().claim() == Some(claim)),
+            };
+            rules::note_handover(world, place, claim);
+            Reply::Written(outcome)
+        }
+        Call::Standing => Reply::Standing(world.ask(process, Standing::of)),
+        Call::Copies(..) => {
+            let ends_at = world.now() + READ_WAIT_MAX;
+            return read(world, place, ParkedRead { sender, call, topics: Vec::new(), ends_at });
+        }
+    };
+    network::answer(world, &sender, reply);
+    Ok(())
+}
+
+fn plain_write(
+    world: &mut World,
+    place: usize,
+    Sender { link, number, origin, .. }: Sender,
+) -> Result<Reply, Violation> {
+    let write = Command::Kv(KvCommand::Set(kv_set("plain".into(), number as u64)));
+    let outcome = world.commit(place, write, Cause::Client, Some(origin))?;
+    let view = &world.datacenters[place].view;
+    if view.kv().get(&"plain".into()).is_some_and(|row| row.modify_index == view.index()) {
+        let is_first = world.promises.note_plain_write(place, number);
+        let is_sent = !world.network.unsent.contains(&number);
+        hold("a write is applied once", is_first && is_sent, || {
+            format!("write {number} on link {link}")
+        })?;
+    } else {
+        world.stats.count("repeated writes recognised", 1);
+    }
+    Ok(Reply::Written(outcome))
+}
+
+fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
+    let (now, call) = (world.now(), parked.call.clone());
+    let Call::Copies(query, caller, wait) = &*call else { return Ok(()) };
+    let (own, query) = (&mut world.datacenters[place], Query::Copies(query.clone().into()));
+    let rights = own.rights(caller);
+    let reply = match rights.and_then(|it| may_ask(own.access(), &it, &query).map(|()| it)) {
+        Ok(rights) => {
+            let answer = own.view.answer(&query, &rights);
+            if wait.is_some_and(|index| answer.index <= index) && now < parked.ends_at {
+                parked.topics = own.view.topics(&query);
+                own.parked.push(parked);
+                return Ok(());
+            }
+            let Body::Copies(changes) = answer.body else { return Ok(()) };
+            Reply::Changes(changes, now)
+        }
+        Err(denial) => {
+            let process = world.any_server(place);
+            clients::look_up(world, process, caller.clone(), 0)?;
+            Reply::Denied(denial)
+        }
+    };
+    network::answer(world, &parked.sender, reply);
+    Ok(())
+}
+
+/// Answers the reads that these events concern, and those whose time is over.
+pub fn wake(world: &mut World, place: usize, events: &[Event]) -> RuleResult {
+    let (now, mut touched) = (world.now(), Vec::new());
+    events.iter().for_each(|event| watch::touched(event, |topic| touched.push(topic)));
+    let is_touched = |waited: &Topic| {
+        touched.iter().any(|topic| match (waited, topic) {
+            (Topic::KvPrefix(prefix), Topic::KvKey(key)) => key.0.starts_with(&prefix.0),
+            _ => waited == topic,
+        })
+    };
+    let changes_rights = events.contains(&Event::Acl { changes_rights: true });
+    for parked in std::mem::take(&mut world.datacenters[place].parked) {
+        let is_denied = || {
+            matches!(&*parked.call, Call::Copies(_, caller, _)
+                if world.datacenters[place].rights(caller).is_err())
+        };
+        let is_woken = now >= parked.ends_at
+            || events.contains(&Event::Reset)
+            || parked.topics.iter().any(is_touched)
+            || changes_rights && is_denied();
+        match is_woken {
+            _ if !world.network.is_open(parked.sender.number) => {}
+            true => read(world, place, parked)?,
+            false => world.datacenters[place].parked.push(parked),
+        }
+    }
+    Ok(())
+}
