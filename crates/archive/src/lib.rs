@@ -11,6 +11,7 @@ mod container;
 mod contents;
 mod error;
 mod json;
+mod origin;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ pub use self::container::{ArchiveWriter, Meta};
 pub use self::contents::{Contents, Count};
 use self::error::invalid;
 pub use self::json::to_json;
+pub use self::origin::Origin;
 
 /// A file is synced after so many bytes. One sync at the end would hold up the log of a server on
 /// the same disk.

@@ -73,20 +73,15 @@ impl CheckedArchive {
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
         let (mut has_acl, mut level, mut unusable) = (false, None, 0);
-        let (mut acl, mut origin) = (AclTables::default(), String::new());
+        let (mut acl, mut origin) = (AclTables::default(), tribune_archive::Origin::default());
         let contents = tribune_archive::read(input, &mut |row| {
+            origin.add(&row);
             match (&scope, &row) {
                 (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
                 }
                 (RestoreScope::Acl(_), row) if row.is_acl() => {}
                 (RestoreScope::All(_), _) => {}
                 _ => return Ok(()),
-            }
-            if let Row::Node(node) = &row
-                && !node.datacenter.is_empty()
-                && origin != datacenter
-            {
-                origin = node.datacenter.to_lowercase();
             }
             has_acl |= row.is_secret();
             level = level.max(match row {
@@ -112,7 +107,7 @@ impl CheckedArchive {
             rows = Box::new(rows.chain(file));
         }
         let mut report = contents.report;
-        report.other_datacenter = Some(origin).filter(|it| !it.is_empty() && it != datacenter);
+        report.other_datacenter = origin.other_than(datacenter);
         if unusable > 0 {
             let what = "ACL auth methods among these cannot be used to log in: see the agent's log";
             report.taken.insert(what.to_owned(), unusable);

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use tribune_state::catalog::InstanceStatus;
+use tribune_state::catalog::{InstanceStatus, NodeRow};
 
 use crate::wire::{Data, Name, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_TXT};
 
@@ -19,6 +19,11 @@ pub(crate) fn address_data(address: &str) -> Option<Data> {
 pub(crate) fn address_of(instance: &InstanceStatus) -> &str {
     let InstanceStatus { node, service, .. } = instance;
     if service.address.is_empty() { &node.address } else { &service.address }
+}
+
+/// The same with the node, whose datacenter says what a name in the address means.
+pub(crate) fn host_of(instance: &InstanceStatus) -> (&str, &NodeRow) {
+    (address_of(instance), &instance.node)
 }
 
 /// Whether an address of this family answers a question of this type. Addresses answer questions

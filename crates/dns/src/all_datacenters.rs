@@ -22,7 +22,7 @@ pub async fn ask(
 ) -> (Option<Body>, Vec<String>) {
     let ask = |cluster: Arc<dyn Cluster>, name: &str| {
         // Like any other lookup here, this works while the agent's own servers are down.
-        let known = (name == federation.home()).then(|| home.answer(query)).flatten();
+        let known = (name == federation.home()).then(|| home.memory.answer(query)).flatten();
         async move {
             let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
             if let Some(body) = known {
@@ -63,13 +63,13 @@ fn has_rows(body: &Body) -> bool {
 
 /// The record that names the datacenters that have not answered.
 pub fn unanswered(owner: &Name, source: &Source) -> Record {
-    let names = Vec::from_iter(source.unanswered.iter().map(String::as_str)).join(",");
+    let names = Vec::from_iter(source.fetched.unanswered.iter().map(String::as_str)).join(",");
     Record::new(owner, 0, Data::Txt(format!("unanswered={names}")))
 }
 
 /// Of a node or an address, the nearest datacenter that has one wins.
 fn add(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str) {
-    // SRV records name the datacenter of each node.
+    // SRV records and aliases name the datacenter of each node.
     let place = |node: &mut Arc<NodeRow>| {
         if node.datacenter != datacenter {
             datacenter.clone_into(&mut Arc::make_mut(node).datacenter);
@@ -78,6 +78,7 @@ fn add(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str
     match &mut rows {
         CatalogBody::InstanceStatuses(all) => all.iter_mut().for_each(|it| place(&mut it.node)),
         CatalogBody::Instances(all) => all.iter_mut().for_each(|it| place(&mut it.node)),
+        CatalogBody::Node(Some((node, _))) => place(node),
         _ => {}
     }
     match (merged.as_mut(), rows) {

@@ -8,6 +8,8 @@
 
 mod addresses;
 mod all_datacenters;
+mod fetched;
+mod finder;
 mod forward;
 mod lookup;
 mod metadata;
@@ -22,15 +24,17 @@ mod udp;
 mod wire;
 mod zones;
 
-use tribune_config::RuntimeConfig;
-use tribune_state::Query;
-use tribune_state::prepared_query::execute::Execute;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
+use tribune_config::RuntimeConfig;
+
+use self::fetched::Need;
 pub use self::forward::{Forward, Forwarder};
 use self::lookup::Found;
 use self::record_sets::RecordSets;
 pub use self::serve::open;
-use self::source::{Scope, Shuffler, Source, limit};
+use self::source::{Shuffler, Source, limit};
 use self::wire::{CLASS_IN, Code, Limits, Reply, TYPE_SRV, UDP_BYTES};
 
 /// The longest answer by UDP, whatever payload the requester offers: its address may be forged, and
@@ -68,12 +72,18 @@ pub enum Response {
     Answer(Vec<u8>),
     /// Ask recursors.
     Forward(Box<Forward>),
-    /// Ask the cluster this query, then respond again with the answer.
-    Missing(Box<Query>),
-    /// Respond again with the data of this datacenter.
-    Elsewhere(String),
-    /// Run this prepared query, then respond again with the result.
-    Execute(Box<Execute>),
+    /// Fetch these from servers, then respond again.
+    Missing(Missing),
+}
+
+/// What a response waits for.
+#[derive(Debug)]
+pub struct Missing {
+    needs: BTreeSet<Need>,
+    /// True if they only add to an answer that is of use without them.
+    is_optional: bool,
+    /// The address in the request's client subnet.
+    subnet: Option<IpAddr>,
 }
 
 /// The type of the question, if it has a response now, and the response. `sets` are only for UDP:
@@ -114,15 +124,10 @@ fn respond(
         }
         Found::Reply(reply) => Response::Answer(wire::encode(&request, &reply, limits)),
         Found::Forward(alias) => Response::Forward(Box::new(Forward { request, limits, alias })),
-        Found::Elsewhere(datacenter) => return (None, Response::Elsewhere(datacenter)),
-        Found::Execute(name) => {
-            let client = request.edns.as_ref().and_then(request::Edns::client);
-            return (
-                None,
-                Response::Execute(Execute { name, client, ..Execute::default() }.into()),
-            );
+        Found::Missing { needs, is_optional } => {
+            let subnet = request.edns.as_ref().and_then(request::Edns::client);
+            return (None, Response::Missing(Missing { needs, is_optional, subnet }));
         }
-        Found::Missing(query) => return (None, Response::Missing(Box::new(query))),
     };
     (Some(qtype), response)
 }

@@ -1,5 +1,5 @@
 //! Decides whether DNS can find services, nodes and tags by their names, for the log and the `why`
-//! command. lookup.rs answers questions; a test shows that both agree.
+//! command. `finder` answers questions; a test shows that both agree.
 
 use std::net::IpAddr;
 

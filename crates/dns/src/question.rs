@@ -32,7 +32,7 @@ pub enum Lookup {
     /// The node or service that has this address.
     Reverse(IpAddr),
     /// Something in the datacenter with this name, if there is one.
-    Elsewhere(String),
+    Elsewhere(String, Box<Lookup>),
     /// A name in the domain that has none of these forms: it does not exist.
     Unknown,
 }
@@ -68,6 +68,36 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
     Some(LocalName { lookup: lookup.unwrap_or(Lookup::Unknown), domain, is_reverse: false })
 }
 
+/// The name that means here what `name` means in another datacenter: `db.service.consul` of `west`
+/// is `db.service.west.consul`. None if that is too long.
+pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Option<Name> {
+    let Some(LocalName { lookup, domain, .. }) = local_name(&name, config) else {
+        return Some(name);
+    };
+    if let Lookup::Address(_) | Lookup::Reverse(_) | Lookup::Elsewhere(..) | Lookup::Unknown =
+        lookup
+    {
+        return Some(name);
+    }
+    let labels = Vec::from_iter(name.labels().map(String::from_utf8_lossy));
+    let rest = labels.get(..labels.len().checked_sub(domain.split('.').count())?)?;
+    let (rest, folded) = (rest.join("."), rest.join(".").to_lowercase());
+    if !has_no_datacenter(&Vec::from_iter(folded.split('.'))) {
+        return Some(name);
+    }
+    let wanted = Lookup::Elsewhere(datacenter.to_lowercase(), lookup.into());
+    // The short form may mean something else, for example if the datacenter is named `node`.
+    let forms =
+        [datacenter.to_owned(), format!("{datacenter}.dc"), format!("service.{datacenter}.dc")];
+    let mut names = forms.iter().filter_map(|form| Name::parse(&format!("{rest}.{form}.{domain}")));
+    names.find(|name| local_name(name, config).is_some_and(|local| local.lookup == wanted))
+}
+
+/// For the labels of a name that is known to have one of the forms of [`forward`].
+fn has_no_datacenter(labels: &[&str]) -> bool {
+    labels.len() == 2 || labels.last().is_some_and(|last| KINDS.contains(last))
+}
+
 /// The number of labels before a domain, if the name is in it.
 fn before(labels: &[&str], domain: &str) -> Option<usize> {
     let mut rest = labels;
@@ -93,12 +123,13 @@ fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
             of_kind(rest)
         }
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if is_kind(rest.last()) => {
-            of_kind(rest).map(|_| Lookup::Elsewhere((*datacenter).to_owned()))
+            of_kind(rest).map(|there| Lookup::Elsewhere((*datacenter).to_owned(), there.into()))
         }
         [service, tag] => rfc2782(service, tag),
         [service, tag, datacenter] if is_local(datacenter) => rfc2782(service, tag),
         [service, tag, datacenter] => {
-            rfc2782(service, tag).map(|_| Lookup::Elsewhere((*datacenter).to_owned()))
+            let there = rfc2782(service, tag)?;
+            Some(Lookup::Elsewhere((*datacenter).to_owned(), there.into()))
         }
         _ => None,
     }

@@ -1,11 +1,11 @@
 //! Answers a request from the agent's memory, or else asks the cluster, other datacenters or
 //! recursors. It owns no socket.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
@@ -13,20 +13,21 @@ use tribune_access::AgentAccess;
 use tribune_config::RuntimeConfig;
 use tribune_host::client_slots::ClientSlots;
 use tribune_host::unix_time;
-use tribune_runtime::cluster::{ClusterError, Consistency, NoMemory, Read};
-use tribune_runtime::federation::or_anonymous;
+use tribune_runtime::cluster::{ClusterError, Consistency, Read};
+use tribune_runtime::federation::{ALL_WAIT_MAX, or_anonymous};
 use tribune_runtime::metrics::{Counter, Registry, Sample};
 use tribune_runtime::server_call::{CallOutcome, ServerCall};
 use tribune_runtime::shared::SharedAnswer;
 use tribune_runtime::{Cluster, Federation};
 use tribune_state::prepared_query::execute::{Execute, Execution};
-use tribune_state::{Body, Query};
+use tribune_state::{Body, Caller, Query};
 
+use super::fetched::{Fetched, Need, Scope};
 use super::record_sets::RecordSets;
 use super::wire::TYPE_PTR;
 use super::zones::CallerZones;
 use super::{
-    Forward, Forwarder, Response, Scope, Shuffler, Source, Transport, all_datacenters, respond,
+    Forward, Forwarder, Missing, Response, Shuffler, Source, Transport, all_datacenters, respond,
 };
 
 /// Connections at once. A further one closes the oldest of the client that has most.
@@ -94,38 +95,17 @@ impl Responder {
                 || Duration::from_millis(contact.last_contact_ms) > config.dns.stale_max);
         let unix_s = u32::try_from(unix_time().as_secs()).unwrap_or(u32::MAX);
         let caller = self.access.dns_token();
-        let (memory, asked) = (self.cluster.memory(&caller), Vec::new());
-        let scope = if self.federation.is_some() { Scope::All } else { Scope::Home };
         Source {
-            memory,
+            memory: self.cluster.memory(&caller),
             caller,
-            asked,
-            executed: None,
-            unanswered: BTreeSet::new(),
+            fetched: Fetched::default(),
             client: None,
             zones: self.zones.clone(),
             is_stale,
             is_too_old,
             config,
-            scope,
             unix_s,
         }
-    }
-
-    /// Where the rows of another datacenter come from, and a source without data for it.
-    async fn remote(&self, name: String) -> (Origin, Source) {
-        let home = Source { scope: Scope::Home, ..self.source() };
-        let Some(federation) = &self.federation else { return (Origin::Unreachable, home) };
-        let origin = match federation.cluster(&name).await {
-            Ok(cluster) => Origin::One(cluster),
-            Err(_) if name == all_datacenters::LABEL => Origin::All(federation.clone()),
-            Err(ClusterError::NoPathToDatacenter) => return (Origin::Unreachable, home),
-            Err(_) => Origin::Unreachable,
-        };
-        let mut config = RuntimeConfig::clone(&home.config);
-        config.node.datacenter = name;
-        let (memory, config, scope) = (Arc::new(NoMemory), config.into(), Scope::Remote);
-        (origin, Source { memory, config, scope, is_stale: false, is_too_old: false, ..home })
     }
 
     pub fn answer(
@@ -141,7 +121,7 @@ impl Responder {
         if let Some(qtype) = qtype {
             let times = if qtype == TYPE_PTR { &self.pointer_times } else { &self.name_times };
             times.record_time(began.elapsed());
-            if source.is_stale {
+            if source.is_stale && source.fetched.datacenters.is_empty() {
                 self.stale_answers.incr();
             }
         }
@@ -153,9 +133,7 @@ impl Responder {
     pub async fn answer_later(&self, request: UnansweredRequest) -> Option<Vec<u8>> {
         let client = request.client;
         let response = match request.response {
-            Response::Missing(_) | Response::Elsewhere(_) | Response::Execute(_) => {
-                self.ask_cluster(request).await?
-            }
+            Response::Missing(_) => self.ask_servers(request).await?,
             response => response,
         };
         match response {
@@ -165,105 +143,127 @@ impl Responder {
         }
     }
 
-    /// Asks the cluster until its answers are sufficient for a response.
-    async fn ask_cluster(&self, request: UnansweredRequest) -> Option<Response> {
-        let UnansweredRequest { bytes, transport, client, mut response, mut shuffler } = request;
-        // A silent datacenter must not take the places of this one.
-        let is_remote = matches!(response, Response::Elsewhere(_) | Response::Execute(_));
-        let slots = if is_remote { &self.remote_asks } else { &self.asks };
-        let slot = slots.take(client, CancellationToken::new());
-        let until = tokio::time::Instant::now() + ASK_TIME_MAX;
-        let work = async {
-            let (mut origin, mut remote) = (Origin::One(self.cluster.clone()), None);
-            if let Response::Elsewhere(name) = response {
-                let source;
-                (origin, source) = self.remote(name).await;
-                response = self.answer(&bytes, transport, &source, &mut shuffler, None);
-                remote = Some(source);
+    /// Asks servers until their answers are sufficient for a response.
+    async fn ask_servers(&self, request: UnansweredRequest) -> Option<Response> {
+        let UnansweredRequest { bytes, transport, client, mut response, shuffler } = request;
+        let (began, mut fetched) = (tokio::time::Instant::now(), Fetched::default());
+        while let Response::Missing(Missing { needs, is_optional, subnet }) = response {
+            // A silent datacenter must not take the places of this one.
+            let is_remote = needs.iter().any(Need::is_remote);
+            let slots = if is_remote { &self.remote_asks } else { &self.asks };
+            let slot = slots.take(client, CancellationToken::new());
+            let until = began + if is_optional { ALL_WAIT_MAX } else { ASK_TIME_MAX };
+            let fetch = |need| self.fetch(need, subnet.unwrap_or(client), until);
+            let results = slot.ended.run_until_cancelled(join_all(needs.into_iter().map(fetch)));
+            results.await?.into_iter().for_each(|result| fetched.add(result));
+            let source = Source { fetched, client: Some(client), ..self.source() };
+            // Each round has the same order of instances, and so follows the same aliases.
+            response = self.answer(&bytes, transport, &source, &mut shuffler.clone(), None);
+            fetched = source.fetched;
+        }
+        Some(response)
+    }
+
+    /// The result of one need, which is a failure if it comes too late.
+    async fn fetch(&self, need: Need, client: IpAddr, until: tokio::time::Instant) -> Fetched {
+        let mut fetched = Fetched::default();
+        match need {
+            Need::Datacenter(label) => {
+                let scope = timeout_at(until, self.scope(&label)).await;
+                let scope = scope.unwrap_or_else(|_| Some(Scope::Remote(label.clone())));
+                fetched.datacenters.insert(label, scope);
             }
-            let (mut asked, mut executed, mut unanswered) = (Vec::new(), None, BTreeSet::new());
-            loop {
-                match response {
-                    Response::Execute(request) => {
-                        let request =
-                            Execute { client: request.client.or(Some(client)), ..*request };
-                        let result =
-                            timeout_at(until, self.execute(&origin, request, remote.is_some()))
-                                .await;
-                        executed = Some(result.unwrap_or(Err(ClusterError::NoLeader)));
-                    }
-                    Response::Missing(query) => {
-                        let answer = timeout_at(until, self.ask(&origin, &query, remote.as_ref()));
-                        let (body, missing) = answer.await.unwrap_or_default();
-                        unanswered.extend(missing);
-                        asked.push((*query, body));
-                    }
-                    response => return response,
-                }
-                let (base, client) =
-                    (remote.clone().unwrap_or_else(|| self.source()), Some(client));
-                let source = Source { asked, executed, unanswered, client, ..base };
-                response = self.answer(&bytes, transport, &source, &mut shuffler, None);
-                Source { asked, executed, unanswered, .. } = source;
+            Need::Rows(scope, query) => {
+                let answer = timeout_at(until, self.ask(&scope, &query)).await;
+                let (body, unanswered) = answer.unwrap_or_default();
+                fetched.unanswered.extend(unanswered);
+                fetched.rows.push((scope, *query, body));
             }
-        };
-        slot.ended.run_until_cancelled(work).await
+            Need::Execution(scope, name) => {
+                let found = timeout_at(until, self.execute(&scope, &name, client)).await;
+                fetched.executions.insert((scope, name), found.ok().flatten().map(Arc::new));
+            }
+        }
+        fetched
+    }
+
+    /// What the label of another datacenter stands for; none if there is no such datacenter.
+    async fn scope(&self, label: &str) -> Option<Scope> {
+        match self.federation.as_ref()?.cluster(label).await {
+            Err(_) if label == all_datacenters::LABEL => Some(Scope::All),
+            Err(ClusterError::NoPathToDatacenter) => None,
+            _ => Some(Scope::Remote(label.to_owned())),
+        }
+    }
+
+    /// The servers of one datacenter, if there is a way to them.
+    async fn cluster(&self, scope: &Scope) -> Option<Arc<dyn Cluster>> {
+        match scope {
+            Scope::Remote(name) => self.federation.as_ref()?.cluster(name).await.ok(),
+            Scope::Home | Scope::All => Some(self.cluster.clone()),
+        }
     }
 
     /// The rows of a query, and the datacenters that are missing from them.
-    async fn ask(
-        &self,
-        origin: &Origin,
-        query: &Query,
-        remote: Option<&Source>,
-    ) -> (Option<Body>, Vec<String>) {
-        let cluster = match origin {
-            Origin::One(cluster) => cluster,
-            Origin::All(all) => return all_datacenters::ask(all, &self.source(), query).await,
-            Origin::Unreachable => return Default::default(),
-        };
+    async fn ask(&self, scope: &Scope, query: &Query) -> (Option<Body>, Vec<String>) {
+        if let (Scope::All, Some(federation)) = (scope, &self.federation) {
+            return all_datacenters::ask(federation, &self.source(), query).await;
+        }
+        let Some(cluster) = self.cluster(scope).await else { return Default::default() };
         let (ask, caller) =
             (|caller| cluster.ask(query.clone(), Read::stale(&caller)), self.access.dns_token());
-        let answer = match remote {
-            None => ask(caller).await,
-            Some(it) if it.config.node.uses_wan_addresses => {
+        let uses_wan_addresses = self.config.borrow().node.uses_wan_addresses;
+        let answer = match scope {
+            Scope::Home => ask(caller).await,
+            _ if uses_wan_addresses => {
                 or_anonymous(&caller, ask).await.map(SharedAnswer::with_wan_addresses)
             }
-            Some(_) => or_anonymous(&caller, ask).await,
+            _ => or_anonymous(&caller, ask).await,
         };
         (answer.ok().map(|shared| shared.answer().body.clone()), Vec::new())
     }
 
-    /// Lets a server run a prepared query.
-    async fn execute(
-        &self,
-        origin: &Origin,
-        request: Execute,
-        is_remote: bool,
-    ) -> Result<Arc<Execution>, ClusterError> {
-        let cluster = match origin {
-            Origin::One(cluster) => cluster,
-            // A query belongs to one datacenter.
-            Origin::All(_) => return Ok(Arc::default()),
-            Origin::Unreachable => return Err(ClusterError::NoLeader),
-        };
-        let config = self.config.borrow().clone();
-        let request = Execute {
+    /// Lets a server run a prepared query. None if nobody knows whether it has instances.
+    async fn execute(&self, scope: &Scope, name: &str, client: IpAddr) -> Option<Execution> {
+        // A query belongs to one datacenter.
+        if *scope == Scope::All {
+            return Some(Execution::default());
+        }
+        let (cluster, config) = (self.cluster(scope).await?, self.config.borrow().clone());
+        let request = Box::new(Execute {
+            name: name.to_owned(),
             agent: config.node.name.as_str().into(),
             agent_datacenter: config.node.datacenter.clone(),
             uses_wan_addresses: config.node.uses_wan_addresses,
-            client: request.client.map(|address| address.to_canonical()),
-            ..request
-        };
+            client: Some(client.to_canonical()),
+            ..Execute::default()
+        });
         let mode = if config.dns.allow_stale { Consistency::Stale } else { Consistency::Default };
-        let call = ServerCall::Execute(request.into(), mode);
-        let (ask, caller) = (|caller| cluster.call(call.clone(), caller), self.access.dns_token());
-        let outcome = if is_remote { or_anonymous(&caller, ask).await } else { ask(caller).await };
+        let (cluster, request) = (&cluster, &request);
+        let ask = |caller: Caller| async move {
+            let call = ServerCall::ExecuteForDns(request.clone(), mode);
+            match cluster.call(call, caller.clone()).await {
+                // A server of an earlier version does not say which datacenters are silent.
+                Err(ClusterError::UnknownRequest) => {
+                    cluster.call(ServerCall::Execute(request.clone(), mode), caller).await
+                }
+                outcome => outcome,
+            }
+        };
+        let caller = self.access.dns_token();
+        let outcome = match scope {
+            Scope::Home => ask(caller).await,
+            _ => or_anonymous(&caller, ask).await,
+        };
         match outcome {
-            Ok(CallOutcome::Executed(Ok(found))) => Ok(found.into()),
-            // A server of an earlier version has no prepared queries.
-            Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Arc::default()),
-            Err(error) => Err(error),
+            Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
+                let has_silent = dependencies.targets.iter().any(|(_, index)| index.is_none());
+                Some(found).filter(|found| !found.instances.is_empty() || !has_silent)
+            }
+            Ok(CallOutcome::Executed(Ok(found))) => Some(found),
+            // A server of a still earlier version has no prepared queries.
+            Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
+            Err(_) => None,
         }
     }
 
@@ -281,12 +281,4 @@ pub struct UnansweredRequest {
     /// The first response.
     pub response: Response,
     pub shuffler: Shuffler,
-}
-
-/// Who has the rows of a request.
-enum Origin {
-    One(Arc<dyn Cluster>),
-    All(Arc<Federation>),
-    /// The datacenter is unknown, or nobody can say.
-    Unreachable,
 }

@@ -1,15 +1,13 @@
 //! What a lookup draws on: the rows that it may read, and a random order.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_config::RuntimeConfig;
-use tribune_runtime::cluster::{ClusterError, Memory};
-use tribune_state::prepared_query::execute::Execution;
-use tribune_state::{Body, Query};
+use tribune_runtime::cluster::Memory;
 
+use super::fetched::Fetched;
 use super::zones::CallerZones;
 
 /// The data of an answer.
@@ -18,13 +16,8 @@ pub struct Source {
     pub memory: Arc<dyn Memory>,
     /// The token with which it is read.
     pub caller: tribune_state::Caller,
-    /// The answers of the cluster to queries that the memory does not answer; none after a failure.
-    pub asked: Vec<(Query, Option<Body>)>,
-    /// The result of the prepared query that the request names, once a server was asked. An unknown
-    /// query has no instances.
-    pub executed: Option<Result<Arc<Execution>, ClusterError>>,
-    /// The datacenters whose rows are missing from those answers.
-    pub unanswered: BTreeSet<String>,
+    /// What servers have said for this request.
+    pub fetched: Fetched,
     /// The address that the request comes from.
     pub client: Option<IpAddr>,
     pub zones: Arc<CallerZones>,
@@ -32,32 +25,12 @@ pub struct Source {
     pub is_stale: bool,
     /// True if the state is older than the configuration allows.
     pub is_too_old: bool,
-    /// Its datacenter is the one whose data this is.
     pub config: Arc<RuntimeConfig>,
-    pub scope: Scope,
     /// The serial number of the SOA record: the time in seconds since 1970.
     pub unix_s: u32,
 }
 
-/// Which datacenters a lookup can reach.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// The agent's own; names in others do not exist.
-    Home,
-    /// The agent's own; for a name in another one, the lookup starts again there.
-    All,
-    /// Only another one, or all of them together.
-    Remote,
-}
-
 impl Source {
-    pub fn answer(&self, query: &Query) -> Option<Body> {
-        match self.asked.iter().find(|(asked, _)| asked == query) {
-            Some((_, answer)) => answer.clone(),
-            None => self.memory.answer(query),
-        }
-    }
-
     /// How long resolvers may cache answers about nodes.
     pub fn node_ttl_s(&self) -> u32 {
         seconds(self.config.dns.node_ttl)

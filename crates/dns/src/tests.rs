@@ -20,6 +20,7 @@ use tribune_state::catalog::{
 };
 use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Rights, Stamp, Store, View};
 
+use super::fetched::Scope;
 use super::responder::Responder;
 use super::serve::bind;
 use super::*;
@@ -35,7 +36,7 @@ const TRUNCATE: &str =
 const SERIAL: u32 = 1_700_000_000;
 const SERVER_PORT: i64 = 8300;
 
-fn node(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeRow {
+pub fn node(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeRow {
     let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     NodeRow {
         id: String::new(),
@@ -50,7 +51,7 @@ fn node(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeRow {
     }
 }
 
-fn put(store: &mut Store, node: NodeRow, service: Option<ServiceRow>, checks: Vec<CheckRow>) {
+pub fn put(store: &mut Store, node: NodeRow, service: Option<ServiceRow>, checks: Vec<CheckRow>) {
     let register = Register { node, skip_node_update: false, service, checks };
     let command = Command::Catalog(CatalogCommand::Register(Box::new(register)));
     let at = LogIndex(store.at().0 + 1);
@@ -241,21 +242,17 @@ pub fn show(record: &Record) -> String {
     format!("  {} {} {class} {kind} {data}", record.name.to_ascii(), record.ttl)
 }
 
-fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
+pub fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
     let (memory, config) = (Arc::new(view), config.clone());
-    let asked = Vec::new();
     Source {
         memory: Arc::new((memory, Rights::All)),
         caller: Default::default(),
-        asked,
-        executed: Some(Ok(Arc::default())),
-        unanswered: Default::default(),
+        fetched: Default::default(),
         client: None,
         zones: Arc::default(),
         is_stale: false,
         is_too_old: false,
         config,
-        scope: Scope::Home,
         unix_s: SERIAL,
     }
 }
@@ -278,18 +275,8 @@ fn answer_by_asking(
     view: &View,
     config: &Arc<RuntimeConfig>,
 ) -> Vec<u8> {
-    let mut source = Source { memory: Arc::new(NoMemory), ..source(view.clone(), config) };
-    loop {
-        match respond(request, transport, &source, &mut Shuffler::new(1), None).1 {
-            Response::Answer(bytes) => return bytes,
-            Response::Missing(query) => {
-                let answer = view.body(&query, &Rights::All);
-                assert!(source.asked.iter().all(|(asked, _)| *asked != *query), "asked again");
-                source.asked.push((*query, Some(answer)));
-            }
-            other => panic!("no answer: {other:?}"),
-        }
-    }
+    let source = Source { memory: Arc::new(NoMemory), ..source(view.clone(), config) };
+    answer_alone(request, transport, source, &Shuffler::new(1), Some(view)).expect("an answer")
 }
 
 /// The answer of an agent without recursors.
@@ -299,10 +286,38 @@ fn answer(
     source: &Source,
     shuffler: &mut Shuffler,
 ) -> Option<Vec<u8>> {
-    match respond(request, transport, source, shuffler, None).1 {
-        Response::Silence => None,
-        Response::Answer(bytes) => Some(bytes),
-        other => panic!("nobody to ask: {other:?}"),
+    answer_alone(request, transport, source.clone(), &Shuffler::new(shuffler.next()), None)
+}
+
+/// The answer in a cluster without prepared queries and other datacenters.
+fn answer_alone(
+    request: &[u8],
+    transport: Transport,
+    mut source: Source,
+    shuffler: &Shuffler,
+    servers: Option<&View>,
+) -> Option<Vec<u8>> {
+    loop {
+        let needs = match respond(request, transport, &source, &mut shuffler.clone(), None).1 {
+            Response::Silence => return None,
+            Response::Answer(bytes) => return Some(bytes),
+            Response::Missing(missing) => missing.needs,
+            other => panic!("nobody to ask: {other:?}"),
+        };
+        let fetched = &mut source.fetched;
+        for need in needs {
+            match need {
+                Need::Datacenter(label) => _ = fetched.datacenters.insert(label, None),
+                Need::Execution(scope, name) => {
+                    fetched.executions.insert((scope, name), Some(Arc::default()));
+                }
+                Need::Rows(scope, query) => {
+                    assert!(fetched.rows(&scope, &query).is_none(), "asked again");
+                    let body = servers.expect("the memory has all rows").body(&query, &Rights::All);
+                    fetched.rows.push((scope, *query, Some(body)));
+                }
+            }
+        }
     }
 }
 
@@ -760,12 +775,13 @@ fn a_question_that_the_cluster_cannot_answer_fails() {
     let (bytes, transport) = request("x.service.consul. A");
     let mut source = source(View::clone(&small_world().view()), &config(""));
     source.memory = Arc::new(NoMemory);
-    let Response::Missing(query) =
+    let Response::Missing(mut missing) =
         respond(&bytes, transport, &source, &mut Shuffler::new(1), None).1
     else {
         panic!("the memory has an answer");
     };
-    source.asked.push((*query, None));
+    let Some(Need::Rows(Scope::Home, query)) = missing.needs.pop_first() else { panic!("no rows") };
+    source.fetched.rows.push((Scope::Home, *query, None));
     let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
     assert_eq!(Message::from_vec(&answer).unwrap().metadata.response_code, ResponseCode::ServFail);
 }

@@ -209,7 +209,11 @@ pub struct Limits {
 
 /// Encodes an answer with as many records as the limits allow, each with its additional records.
 pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
-    let most = reply.answers.len().min(limits.answers_max);
+    // A chain of aliases is of no use without an address at its end.
+    let is_alias = |(record, _): &&(Record, _)| matches!(record.data, Data::Cname(_));
+    let aliases = reply.answers.iter().take_while(is_alias).count();
+    let least = if aliases > 0 { aliases + 1 } else { 0 };
+    let most = reply.answers.len().min(limits.answers_max.max(least));
     let mut whole = build(request, reply, most, limits);
     let slim;
     let mut reply = reply;

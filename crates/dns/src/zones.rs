@@ -8,10 +8,11 @@ use std::sync::{Mutex, PoisonError};
 use serde::Deserialize;
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{Consumer, InstanceStatus, Locality};
-use tribune_state::{Query, query};
+use tribune_state::query;
 
+use super::Source;
+use super::fetched::{Need, Scope};
 use super::request::{Edns, Request};
-use super::{Scope, Source};
 
 /// A caller's node is looked up again after this time. Each lookup searches the whole catalog.
 const AGE_S_MAX: u32 = 60;
@@ -24,8 +25,7 @@ const CALLER_BYTES: usize = 256;
 pub struct CallerZones(Mutex<Cache<IpAddr, (Option<Locality>, u32), CALLERS_BYTES_MAX>>);
 
 impl CallerZones {
-    /// The error is the query that the cluster must answer first.
-    fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Box<Query>> {
+    fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Need> {
         let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = cache().find(&address, |known| Some(known.clone()));
         let is_current = known.as_ref().is_some_and(|it| source.unix_s.abs_diff(it.1) < AGE_S_MAX);
@@ -35,11 +35,11 @@ impl CallerZones {
         }
         let typed = query::node_at(address);
         let query = typed.query.into();
-        let body = match source.asked.iter().find(|(asked, _)| *asked == query) {
-            Some((_, body)) => body.clone(),
+        let body = match source.fetched.rows(&Scope::Home, &query) {
+            Some(body) => body.clone(),
             None if source.config.role.server => source.memory.answer(&query),
             None if source.is_stale => None,
-            None => return Err(query.into()),
+            None => return Err(Need::Rows(Scope::Home, query.into())),
         };
         let found = body.as_ref().and_then(typed.rows);
         let zone = found.map_or(known, |it| it.as_ref()?.0.locality.as_deref().cloned());
@@ -56,13 +56,13 @@ pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
 }
 
 /// Keeps the instances in the caller's zone, else those in its region, else all. A caller that the
-/// catalog does not know is in the agent's zone. The error is a query for the cluster.
+/// catalog does not know is in the agent's zone. It is only for local instances.
 pub fn keep_nearest(
     live: &mut Vec<InstanceStatus>,
     request: &Request,
     source: &Source,
-) -> Result<(), Box<Query>> {
-    if !source.config.dns.prefers_zone || source.scope == Scope::Remote {
+) -> Result<(), Need> {
+    if !source.config.dns.prefers_zone {
         return Ok(());
     }
     // Only a panic threshold keeps failing instances, and the caller's zone may really be down.

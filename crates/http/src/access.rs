@@ -166,7 +166,12 @@ fn with_reason(reply: Reply, missing: &MissingRight) -> Reply {
     reply.with_text(HeaderName::from_static(REASON_HEADER), &ascii(&reason))
 }
 
-pub(crate) fn ascii(text: &str) -> String {
+/// Says that a request has succeeded, but may not do what its sender wants.
+pub(crate) fn with_warning(reply: Reply, text: &str) -> Reply {
+    reply.with_text(HeaderName::from_static("x-tribune-warning"), &ascii(text))
+}
+
+fn ascii(text: &str) -> String {
     let shown = |sign: char| {
         if matches!(sign, ' '..='~') {
             sign.to_string()

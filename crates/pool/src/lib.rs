@@ -8,6 +8,7 @@
 pub mod joining;
 pub mod own_cluster;
 pub mod self_registration;
+mod wan_clusters;
 pub mod wan_pool;
 
 use std::collections::{BTreeMap, BTreeSet};

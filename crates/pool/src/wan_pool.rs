@@ -8,15 +8,18 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_runtime::gossip::agents::{PRIMARY, ROLE, ROLE_SERVER};
+use tribune_runtime::gossip::clusters::ClusterTag;
 use tribune_runtime::gossip::keys::PoolKeys;
 use tribune_runtime::gossip::known_agents::{self, KnownServer, WAN};
 use tribune_runtime::gossip::{
@@ -168,6 +171,13 @@ impl WanPool {
 
     async fn write(&self, servers: Vec<KnownServer>) {
         use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, WAN, &servers)).await;
+    }
+
+    /// Tells the others the cluster of this server, and warns if several clusters share a name.
+    pub async fn describe(self: Arc<Self>, cluster: watch::Receiver<ClusterTag>) {
+        if let Some(gossip) = &self.gossip {
+            crate::wan_clusters::run(gossip, cluster).await;
+        }
     }
 
     /// Joins the server of another datacenter.

@@ -25,6 +25,7 @@ mod input;
 mod leader;
 mod membership;
 mod message;
+pub mod name_conflicts;
 mod no_leader;
 mod processes;
 mod refusal;

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_replica::clusters::OwnCluster;
 pub use tribune_replica::datacenters::{Datacenter, WanServer};
+pub use tribune_replica::name_conflicts::NameConflict;
 use tribune_state::Caller;
 use tribune_state::acl::Resolver;
 
@@ -58,9 +59,10 @@ struct Link {
     _task: AbortOnDropHandle<()>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct DatacenterList {
     datacenters: Arc<[Datacenter]>,
+    conflicts: Arc<[NameConflict]>,
     asked_at: Option<Instant>,
     /// False if no server has answered the last question.
     is_current: bool,
@@ -80,7 +82,12 @@ impl Federation {
     /// This agent's own datacenter first, and then the nearest; none without the WAN pool. A client
     /// agent without a server returns the last ones that it knew.
     pub async fn datacenters(&self) -> Arc<[Datacenter]> {
-        self.current_list().await.0
+        self.current_list().await.datacenters
+    }
+
+    /// The names that several clusters use. Requests from other datacenters to them fail.
+    pub async fn name_conflicts(&self) -> Arc<[NameConflict]> {
+        self.current_list().await.conflicts
     }
 
     /// The names of all datacenters, in the same order.
@@ -107,7 +114,8 @@ impl Federation {
     /// The servers of a datacenter.
     ///
     /// # Errors
-    /// If there is no such datacenter, or no server can say whether there is.
+    /// If there is no such datacenter, no server can say whether there is, or several clusters
+    /// have its name.
     pub async fn cluster(self: &Arc<Self>, name: &str) -> Result<Arc<dyn Cluster>, ClusterError> {
         if name.to_lowercase() == self.home() {
             return Ok(self.config.home.clone());
@@ -127,21 +135,26 @@ impl Federation {
             link.used_at = Instant::now();
             return Ok(link.agent.clone());
         }
-        let (all, is_current) = self.current_list().await;
-        let unknown =
-            if is_current { ClusterError::NoPathToDatacenter } else { ClusterError::NoLeader };
-        let datacenter = all.iter().find(|it| it.is_named(&name)).ok_or(unknown)?;
+        let list = self.current_list().await;
+        let datacenter = list.usable(&name)?;
         let mut links = self.links();
         let link = links.entry(name.clone()).or_insert_with(|| self.open(name));
         link.use_servers(Some(datacenter));
         Ok(link.agent.clone())
     }
 
-    async fn current_list(&self) -> (Arc<[Datacenter]>, bool) {
+    async fn current_list(&self) -> DatacenterList {
         let mut list = self.list.lock().await;
         if self.config.is_server || list.asked_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX) {
-            let call = self.config.home.call(ServerCall::Datacenters, Caller::Anonymous);
-            (list.datacenters, list.is_current) = match timeout(LIST_WAIT_MAX, call).await {
+            let ask = |call| timeout(LIST_WAIT_MAX, self.config.home.call(call, Caller::Anonymous));
+            let (datacenters, conflicts) =
+                tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
+            match conflicts {
+                Ok(Ok(CallOutcome::NameConflicts(all))) => list.conflicts = all.into(),
+                Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
+                _ => {}
+            }
+            (list.datacenters, list.is_current) = match datacenters {
                 Ok(Ok(CallOutcome::Datacenters(all))) => (all.into(), true),
                 // The server has an earlier version.
                 Ok(Err(ClusterError::UnknownRequest)) => (Arc::default(), true),
@@ -149,7 +162,7 @@ impl Federation {
             };
             list.asked_at = Some(Instant::now());
         }
-        (list.datacenters.clone(), list.is_current)
+        list.clone()
     }
 
     fn open(self: &Arc<Self>, name: String) -> Link {
@@ -179,6 +192,17 @@ impl Federation {
 
     fn links(&self) -> MutexGuard<'_, BTreeMap<String, Link>> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DatacenterList {
+    fn usable(&self, name: &str) -> Result<&Datacenter, ClusterError> {
+        let is_shared = self.conflicts.iter().any(|conflict| conflict.is_about(name));
+        match self.datacenters.iter().find(|datacenter| datacenter.is_named(name)) {
+            Some(datacenter) if !is_shared => Ok(datacenter),
+            None if self.is_current => Err(ClusterError::NoPathToDatacenter),
+            _ => Err(ClusterError::NoLeader),
+        }
     }
 }
 
@@ -219,10 +243,10 @@ async fn follow(federation: Weak<Federation>, name: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;
         let Some(federation) = federation.upgrade() else { return };
-        let all = federation.datacenters().await;
+        let list = federation.current_list().await;
         let mut links = federation.links();
         let Some(link) = links.get_mut(&name) else { return };
-        link.use_servers(all.iter().find(|it| it.is_named(&name)));
+        link.use_servers(list.usable(&name).ok());
         if Arc::strong_count(&link.agent) > 1 {
             link.used_at = Instant::now();
         } else if link.used_at.elapsed() >= UNUSED_TIME_MAX {

@@ -13,6 +13,7 @@ use tribune_federation::Standing;
 use tribune_gossip::KeyAction;
 use tribune_mesh::write::EntryWrite;
 use tribune_replica::datacenters::Datacenter;
+use tribune_replica::name_conflicts::NameConflict;
 use tribune_replica::requests::Consistency;
 use tribune_state::config_entry::EntryKey;
 use tribune_state::connect::Trust;
@@ -60,6 +61,10 @@ pub enum ServerCall {
     ClusterTrend,
     ServiceTrend(String),
     Copies(Box<CopyCall>),
+    /// As `Execute`, with the outcome of `ExecuteForWatch`, which names the silent datacenters.
+    ExecuteForDns(Box<Execute>, Consistency),
+    /// Lists the names that several clusters use. It needs no token.
+    NameConflicts,
 }
 
 /// Variants are appended, never reordered.
@@ -86,6 +91,7 @@ pub enum CallOutcome {
         is_filtered: bool,
     },
     Copies(CopyOutcome),
+    NameConflicts(Vec<NameConflict>),
 }
 
 /// Variants are appended, never reordered.

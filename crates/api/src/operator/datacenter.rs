@@ -20,7 +20,7 @@ pub struct DatacenterStatus {
     pub alive_servers: usize,
     /// From the agent's datacenter; none until it is measured.
     pub round_trip_ms: Option<f64>,
-    /// Why it has not answered. Then it has no report.
+    /// Why it has not answered, or which clusters share its name. Then it has no report.
     pub error: String,
     pub report: Option<DatacenterReport>,
 }

@@ -124,12 +124,19 @@ impl Api {
     /// The same for another datacenter; none if there is no such datacenter.
     ///
     /// # Errors
-    /// If no server can say whether there is.
+    /// If no server can say whether there is, or several clusters have its name.
     pub(crate) async fn in_datacenter(&self, name: &str) -> Result<Option<Api>, HttpError> {
         let Some(federation) = &self.membership.federation else { return Ok(None) };
         let cluster = match federation.cluster(name).await {
             Err(ClusterError::NoPathToDatacenter) => return Ok(None),
-            cluster => cluster?,
+            Err(error) => {
+                let conflicts = federation.name_conflicts().await;
+                let conflict = conflicts.iter().find(|conflict| conflict.is_about(name));
+                return Err(
+                    conflict.map_or(error.into(), |why| HttpError::internal(why.to_string()))
+                );
+            }
+            Ok(cluster) => cluster,
         };
         let mut config = RuntimeConfig::clone(&self.config);
         config.node.datacenter = name.to_lowercase();

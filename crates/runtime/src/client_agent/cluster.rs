@@ -187,12 +187,14 @@ impl Cluster for ClientAgent {
         Box::pin(async {
             let kind = match call {
                 ServerCall::Datacenters
+                | ServerCall::NameConflicts
                 | ServerCall::Replication
                 | ServerCall::ClusterTrend
                 | ServerCall::ServiceTrend(_)
                 | ServerCall::Report(_)
                 | ServerCall::WhyDatacenter(_)
                 | ServerCall::Execute(_, Consistency::Stale)
+                | ServerCall::ExecuteForDns(_, Consistency::Stale)
                 | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
                 ServerCall::SendEvent { .. } | ServerCall::RemoveDatacenter(_) => RequestKind::Once,
                 ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
@@ -206,7 +208,8 @@ impl Cluster for ClientAgent {
                 },
                 _ => RequestKind::Read,
             };
-            self.link.check_rate(call != ServerCall::Datacenters)?;
+            let is_own = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
+            self.link.check_rate(!is_own)?;
             let work = agent_message::encode(&AgentWork::Call(caller, call));
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {

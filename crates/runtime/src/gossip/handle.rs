@@ -3,6 +3,7 @@
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tribune_gossip::{Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent};
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
+use tribune_replica::name_conflicts::NameConflict;
 use tribune_state::coordinate::Coordinate;
 
 use super::driver::Request;
@@ -21,6 +22,11 @@ pub struct PoolHandle {
 }
 
 impl PoolHandle {
+    /// The name of this agent in the pool.
+    pub fn name(&self) -> &NodeName {
+        &self.name
+    }
+
     /// The measured coordinate of this agent.
     pub async fn coordinate(&self) -> Option<Coordinate> {
         let coordinates = self.send(|answer| Request::Coordinates(false, answer)).await?;
@@ -37,6 +43,11 @@ impl PoolHandle {
     pub(crate) fn members_in(&self, datacenter: &str) -> Vec<Member> {
         let is_in = |it: &&Member| it.tags.get("dc") == Some(datacenter);
         self.members.borrow().values().filter(is_in).cloned().collect()
+    }
+
+    /// For the same pool: the datacenter names that several clusters use.
+    pub fn name_conflicts(&self) -> Vec<NameConflict> {
+        NameConflict::all(&self.members.borrow())
     }
 
     /// The last agent that could not be joined, and why.

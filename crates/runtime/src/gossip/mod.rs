@@ -25,9 +25,9 @@ use tokio::net::lookup_host;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 pub use tribune_gossip::{
-    AllowedNetworks, DEFAULT_LABEL, EVENT_BYTES_MAX, GossipKey, JoinResult, KeyAction, Keyring,
-    Member, MemberStatus, Members, NodeDescription, NodeName, PoolConfig, RELAY_FACTOR_MAX,
-    TagRules, Tags, TagsError, Timing, UserEvent,
+    AllowedNetworks, DEFAULT_LABEL, EVENT_BYTES_MAX, GossipKey, JoinResult, KeyAction, KeyError,
+    Keyring, Member, MemberStatus, Members, NodeDescription, NodeName, PoolConfig,
+    RELAY_FACTOR_MAX, TagRules, Tags, TagsError, Timing, UserEvent,
 };
 use tribune_gossip::{ConfigError, Input, Pool};
 pub use tribune_replica::disk_health::{DISK, DiskHealth};

@@ -43,6 +43,12 @@ async fn open(
 ) -> io::Result<OpenConnection> {
     let unknown = || io::Error::other("it is not in the WAN pool");
     let (pool, access) = settings.wan.as_ref().ok_or_else(unknown)?;
+    // A client agent of an earlier version does not ask for conflicts.
+    if let Some(conflict) =
+        pool.name_conflicts().iter().find(|it| it.is_about(&greeting.datacenter))
+    {
+        return Err(io::Error::other(conflict.to_string()));
+    }
     let all = pool.datacenters().await;
     let mut named = all.iter().filter(|it| it.is_named(&greeting.datacenter));
     named

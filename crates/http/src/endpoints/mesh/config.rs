@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::StatusCode;
-use hyper::header::HeaderName;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribune_api::proxy::MeshGateway;
@@ -23,7 +22,6 @@ use crate::filter::{filter, matching};
 use crate::options::{Options, parse_u64};
 use crate::{Api, Call, HttpError, Reply, access, lookup, mesh};
 
-const WARNING: HeaderName = HeaderName::from_static("x-tribune-warning");
 const UNDECODABLE: &str = "Request decoding failed";
 
 /// The fields of `service-defaults` that a filter can select.
@@ -69,7 +67,7 @@ pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
         return reply;
     }
     tracing::warn!(entry, why, "a configuration entry asks for something that Tribune does not do");
-    reply.with_text(WARNING, &access::ascii(why))
+    access::with_warning(reply, why)
 }
 
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -17,12 +17,16 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         it.call(ServerCall::Report(prefix.to_owned()), caller.clone()).await
     });
     let (reports, pool) = (reports.await, federation.datacenters().await);
+    let conflicts = federation.name_conflicts().await;
     let home = pool.iter().find(|it| it.is_named(federation.home()));
     let is_cut_off = !api.config.role.server && reports.first().is_some_and(|(_, it)| it.is_err());
     let status = |(name, outcome): (String, _)| {
         let found = pool.iter().find(|it| it.is_named(&name));
         let servers = found.iter().flat_map(|it| &it.servers);
+        let conflict = conflicts.iter().find(|it| it.is_about(&name)).map(ToString::to_string);
         let (report, error) = match outcome {
+            // The report of one cluster would pass for that of the whole datacenter.
+            _ if conflict.is_some() => (None, conflict.as_deref().unwrap_or_default()),
             Ok(CallOutcome::Report(report)) => (Some(report), ""),
             Ok(_) | Err(ClusterError::UnknownRequest) => (None, "it runs an earlier version"),
             Err(_) if is_cut_off && name != federation.home() => {

@@ -9,7 +9,7 @@ use hyper::header::HeaderValue;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use tribune_api::duration::GoDuration;
-use tribune_api::operator::backup::BackupStatus;
+use tribune_api::operator::backup::{BackupStatus, RestoreReport};
 use tribune_api::time::GoTime;
 use tribune_backup::restore::CheckedArchive;
 use tribune_backup::{archive, resync};
@@ -25,7 +25,7 @@ use crate::endpoints::kv::changed::ChangedKeys;
 use crate::meta::Meta;
 use crate::options::Options;
 use crate::wire::body::RequestBody;
-use crate::{Api, Call, HttpError, Reply, options};
+use crate::{Api, Call, HttpError, Reply, access, options};
 
 /// The most archives that an agent unpacks at a time.
 const RESTORES_MAX: usize = 2;
@@ -83,7 +83,23 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             return Err(HttpError::new(StatusCode::CONFLICT, why.clone()));
         }
     }
-    Ok(Reply::json(&checked.dry_run(&*api.cluster, &call.caller).await?, api.layout(&call.params)))
+    let warning = origin_warning(&api, &checked.report).await;
+    let report = checked.dry_run(&*api.cluster, &call.caller).await?;
+    let reply = Reply::json(&report, api.layout(&call.params));
+    Ok(warning.as_deref().into_iter().fold(reply, access::with_warning))
+}
+
+/// The backup of a datacenter that still runs was more likely meant for that one.
+async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
+    let name = report.other_datacenter.as_ref()?;
+    let all = api.membership.datacenters().await;
+    let origin = all.iter().find(|datacenter| datacenter.is_named(name))?;
+    let here = &api.config.node.datacenter;
+    origin.servers.iter().any(|server| server.is_alive).then(|| {
+        format!(
+            "this snapshot is from the datacenter {name:?}, which is running, and not from {here:?}"
+        )
+    })
 }
 
 async fn read_archive(
@@ -112,6 +128,10 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         _ => (None, None),
     };
     let (checked, _permit) = read_archive(&api, call.body, scope).await?;
+    let warning = origin_warning(&api, &checked.report).await;
+    if let Some(warning) = &warning {
+        tracing::warn!(client = %call.transfer.client, "a restore begins, but {warning}");
+    }
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
         note.reason = format!("restore of the backup with index {}", checked.report.index);
     }
@@ -139,7 +159,9 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         tracing::warn!(count = left.count, "{what} of the snapshot are left out: {}", left.reason);
     }
     let wants_report = call.params.is_on("report");
-    Ok(if wants_report { Reply::json(&report, api.layout(&call.params)) } else { Reply::done() })
+    let reply =
+        if wants_report { Reply::json(&report, api.layout(&call.params)) } else { Reply::done() };
+    Ok(warning.as_deref().into_iter().fold(reply, access::with_warning))
 }
 
 /// `null` without scheduled backups.

@@ -19,6 +19,7 @@ use crate::cluster::{Cluster, ClusterError, Consistency, Read};
 use crate::entropy::random_u64;
 use crate::federation::or_anonymous;
 use crate::server::datacenters::Home;
+use crate::server_call::{CallOutcome, ServerCall};
 
 /// After this time without an answer, the next datacenter is asked too. It is more than a round
 /// trip between any two continents.
@@ -28,13 +29,32 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The order of instances that are equally near.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+enum Order {
     Random,
     /// That of the catalog, so that a watch sees only real changes.
     Fixed,
 }
 
-pub(super) async fn execute(
+/// Carries out one of the calls that run a query.
+pub(super) async fn call(
+    server: &Home<'_>,
+    call: ServerCall,
+    caller: &Caller,
+) -> Result<CallOutcome, ClusterError> {
+    let (request, consistency, order) = match &call {
+        ServerCall::Execute(request, consistency)
+        | ServerCall::ExecuteForDns(request, consistency) => (request, consistency, Order::Random),
+        ServerCall::ExecuteForWatch(request, consistency) => (request, consistency, Order::Fixed),
+        _ => return Err(ClusterError::UnknownRequest),
+    };
+    let found = execute(server, request, (caller, *consistency), order).await?;
+    Ok(match call {
+        ServerCall::Execute(..) => CallOutcome::Executed(found.map(|(found, _)| found)),
+        _ => CallOutcome::ExecutedForWatch(found),
+    })
+}
+
+async fn execute(
     server: &Home<'_>,
     request: &Execute,
     (caller, consistency): (&Caller, Consistency),

@@ -22,7 +22,6 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
-use self::execute::Order;
 use super::copies::{self, CopiesState, SiteNow};
 use super::datacenters::{self, DatacenterState, Home, links};
 use super::{Server, access, mesh};
@@ -93,14 +92,12 @@ pub(super) async fn call(
     let (settings, home) = (&server.profile.calls, home(server));
     let rights = access::rights(server, caller.clone(), Consistency::Stale);
     match call {
-        ServerCall::Execute(request, consistency) => {
-            let found = execute::execute(&home, &request, (&caller, consistency), Order::Random);
-            Ok(CallOutcome::Executed(found.await?.map(|(found, _)| found)))
-        }
-        ServerCall::ExecuteForWatch(request, consistency) => {
-            let found = execute::execute(&home, &request, (&caller, consistency), Order::Fixed);
-            found.await.map(CallOutcome::ExecutedForWatch)
-        }
+        ServerCall::Execute(..)
+        | ServerCall::ExecuteForWatch(..)
+        | ServerCall::ExecuteForDns(..) => execute::call(&home, call, &caller).await,
+        ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(
+            settings.wan.iter().flat_map(|(pool, _)| pool.name_conflicts()).collect(),
+        )),
         ServerCall::Report(prefix) => {
             let rights = rights.await.ok();
             Ok(CallOutcome::Report(copies::status::report(server, &prefix, rights.as_ref())))

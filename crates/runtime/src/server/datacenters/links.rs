@@ -72,7 +72,14 @@ pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<Li
     }));
     let (own, others, data) =
         tokio::join!(test_own(server, other), join_all(asked), test_data(server, out, caller));
-    [own, others.concat(), data].concat()
+    [test_names(server, out), own, test_names(server, back), others.concat(), data].concat()
+}
+
+/// A broken link, if several clusters use the name of the datacenter at its end.
+fn test_names(server: &Home<'_>, way: Direction<'_>) -> Vec<LinkTest> {
+    let conflicts = server.wan.map(|(pool, _)| pool.name_conflicts()).unwrap_or_default();
+    let shared = conflicts.iter().filter(|conflict| conflict.is_about(way.to));
+    shared.map(|why| way.result(Link::Gossip, LinkState::Broken, why.to_string())).collect()
 }
 
 /// The tests of this server's links to each server of another datacenter.

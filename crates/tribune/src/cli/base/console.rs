@@ -39,6 +39,8 @@ pub(crate) struct Console {
     pub(crate) is_output_closed: bool,
     err: Box<dyn Write>,
     input: Box<dyn Read>,
+    /// True if a person can answer a question.
+    pub(crate) input_is_terminal: bool,
     variables: Box<Variables>,
     /// The client of the command, which knows why a request was refused.
     pub(crate) last_client: Option<Client>,
@@ -56,6 +58,7 @@ impl Console {
             last_client: None,
             err: Box::new(io::stderr()),
             input: Box::new(io::stdin()),
+            input_is_terminal: io::stdin().is_terminal(),
             variables: Box::new(|name| std::env::var(name).ok()),
         }
     }
@@ -189,6 +192,7 @@ impl Console {
             last_client: None,
             err: Box::new(err),
             input: Box::new(input),
+            input_is_terminal: false,
             variables: Box::new(variables),
         }
     }

@@ -19,7 +19,8 @@ downtime, install the new one, use it, and remove the old one.
     $ {program} keyring -use=NEW
     $ {program} keyring -remove=OLD
 
-The exit code is 1 unless all live agents report success.
+The exit code is 1 unless all live agents report success. -use and -remove
+change nothing unless every datacenter can follow.
 ",
     flags: &[
         Flag::text("install", "Add this key: agents accept it, but do not send with it yet."),

@@ -5,6 +5,7 @@
 pub(crate) mod diff;
 mod download;
 pub(crate) mod inspect;
+mod origin;
 pub(crate) mod restore;
 pub(crate) mod save;
 

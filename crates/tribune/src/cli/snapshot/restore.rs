@@ -21,6 +21,8 @@ pub(crate) const COMMAND: Command = Command {
 Replaces all data in the running cluster with the contents of a file that
 Tribune or Consul has saved. A damaged file changes nothing. A server first
 saves the current data. The tokens that you and the agents need keep working.
+If the file is from another datacenter that is running, the command warns, and
+asks for confirmation on a terminal.
 
     $ {program} snapshot restore -dry-run backup.snap
     $ {program} snapshot restore backup.snap
@@ -35,13 +37,14 @@ saves the current data. The tokens that you and the agents need keep working.
         ),
         Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
         Flag::bool("save", "Let a server save the current data first; true by default."),
+        Flag::bool("yes", "Do not ask for confirmation."),
     ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (file, prefix) = (super::open(flags)?, super::prefix(flags));
+    let (mut file, prefix) = (super::open(flags)?, super::prefix(flags));
     if prefix == Some("") {
         return Err(Failure::text("Error restoring snapshot: -prefix is empty"));
     }
@@ -58,6 +61,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return dry_run(console, flags, file, only_acl);
     }
     let client = console.client(flags)?;
+    let has_warned = super::origin::check(console, flags, &client, &mut file)?;
     let (route, mut params) = match prefix {
         Some(prefix) => ("/v1/snapshot/keys", vec![("prefix", prefix)]),
         None => (if only_acl { "/v1/snapshot/acl" } else { "/v1/snapshot" }, Vec::new()),
@@ -87,7 +91,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     // Scripts read the standard output, and those that call it `consul` get Consul's.
     if !console.is_consul() {
-        warn_of_origin(console, &report);
+        if !has_warned {
+            warn_of_origin(console, &report);
+        }
         console.eprint(&report.tokens.as_ref().map(tokens_text).unwrap_or_default());
         if let Some(SavedBackup { node, path }) = &report.previous {
             let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));

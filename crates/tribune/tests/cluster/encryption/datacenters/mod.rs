@@ -1,8 +1,13 @@
 //! Two datacenters with TLS, a gossip key and access control, used through a client agent.
 
+mod aliases;
 mod distance;
+mod foreign_backup;
+mod gossip_keys;
 mod mesh;
+mod name_conflict;
 mod operating;
+mod plain;
 
 use std::time::Instant;
 

@@ -1,0 +1,77 @@
+//! The datacenter that an archive comes from. Only its nodes say that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_state::NodeName;
+use tribune_state::backup::Row;
+use tribune_state::catalog::SERVER_SERVICE;
+
+/// Collects the datacenters of the rows of one archive.
+#[derive(Debug, Default)]
+pub struct Origin {
+    /// The nodes by the datacenter that they name, in lower case.
+    nodes: BTreeMap<String, Vec<NodeName>>,
+    servers: BTreeSet<NodeName>,
+}
+
+impl Origin {
+    pub fn add(&mut self, row: &Row) {
+        match row {
+            Row::Node(node) if !node.datacenter.is_empty() => {
+                self.nodes
+                    .entry(node.datacenter.to_lowercase())
+                    .or_default()
+                    .push(node.node.clone());
+            }
+            Row::Service(service) if service.service.as_str() == SERVER_SERVICE => {
+                self.servers.insert(service.node.clone());
+            }
+            _ => {}
+        }
+    }
+
+    /// The archive's datacenter, unless it is `target`. The servers decide before other nodes,
+    /// which may be left from an earlier restore of another datacenter's backup.
+    pub fn other_than(&self, target: &str) -> Option<String> {
+        let rank = |(name, nodes): &(&String, &Vec<NodeName>)| {
+            let has_server = nodes.iter().any(|node| self.servers.contains(node));
+            (has_server, name.eq_ignore_ascii_case(target), nodes.len())
+        };
+        let (name, _) = self.nodes.iter().max_by_key(rank)?;
+        (!name.eq_ignore_ascii_case(target)).then(|| name.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tribune_state::catalog::{NodeRow, ServiceRow};
+
+    use super::*;
+
+    #[test]
+    fn the_servers_say_where_an_archive_comes_from() {
+        for (nodes, expected) in [
+            (&[("server", "West")][..], Some("west")),
+            (&[("server", "east"), ("a", "west"), ("b", "west")], None),
+            (&[("a", "east"), ("b", "east"), ("server", "west")], Some("west")),
+            (&[("a", "east"), ("b", "west"), ("c", "west")], None),
+            (&[("a", "north"), ("b", "north"), ("c", "west")], Some("north")),
+            (&[("server", "")], None),
+        ] {
+            let mut origin = Origin::default();
+            let (node, service) = ("server".into(), SERVER_SERVICE.into());
+            origin.add(&Row::Service(Arc::new(ServiceRow { node, service, ..Default::default() })));
+            for (node, datacenter) in nodes {
+                let (node, datacenter) = ((*node).into(), (*datacenter).to_owned());
+                origin.add(&Row::Node(Arc::new(NodeRow {
+                    node,
+                    datacenter,
+                    ..Default::default()
+                })));
+            }
+            assert_eq!(origin.other_than("East").as_deref(), expected, "{nodes:?}");
+        }
+    }
+}

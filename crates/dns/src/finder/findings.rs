@@ -1,0 +1,22 @@
+//! The result of a lookup, apart from its records.
+
+use std::collections::BTreeSet;
+
+use crate::fetched::Need;
+use crate::record_sets::Basis;
+use crate::wire::Name;
+
+/// What a lookup has learned besides its reply.
+#[derive(Default)]
+pub struct Findings {
+    /// The reply is of no use until these are fetched.
+    pub needs: BTreeSet<Need>,
+    /// These only add the addresses of SRV targets.
+    pub optional_needs: BTreeSet<Need>,
+    /// True if nobody knows the answer, because servers are silent.
+    pub has_failed: bool,
+    /// The name outside the domain to which the answer's alias leads.
+    pub outside: Option<Name>,
+    /// Set if the reply has one answer for each instance of a local service, and nothing else.
+    pub basis: Option<Basis>,
+}

@@ -1,0 +1,492 @@
+//! Finds the records of a name in the agent's domain, and follows its aliases into any datacenter.
+//! Answers leave out instances that have a critical check or are on a node with one. A name
+//! without a record of the type gets an empty answer with the SOA record.
+//! Invariant: a record's name means the same as in a question to this agent. So a name that comes
+//! from another datacenter gets the label of that datacenter.
+//! Source: recordings dns/basic, dns/service.
+
+mod authority;
+mod findings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::mem::{replace, take};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tribune_state::catalog::{
+    Catalog, CheckStatus, Consumer, Instance, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
+    is_in_maintenance, panic_threshold, wan_address,
+};
+use tribune_state::ids::is_same_datacenter;
+use tribune_state::query::{self, TypedQuery};
+use tribune_state::{Index, NodeName, Query, ServiceName};
+
+pub use self::findings::Findings;
+use crate::addresses::{address_data, address_of, has_address, host_of};
+use crate::fetched::{Need, Scope};
+use crate::question::{LocalName, Lookup, address_label, in_datacenter, local_name};
+use crate::record_sets::Basis;
+use crate::request::Request;
+use crate::source::seconds;
+use crate::wire::{
+    Code, Data, Name, Record, Reply, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_CNAME, TYPE_NS, TYPE_SOA,
+    TYPE_SRV, TYPE_TXT,
+};
+use crate::{Shuffler, Source, limit, metadata, zones};
+
+/// The number of name servers in an answer.
+const NAME_SERVERS_MAX: usize = 3;
+/// The length of a chain of aliases within the domain, so that a circle ends.
+const ALIAS_DEPTH_MAX: u8 = 3;
+/// The number of followed aliases within the domain for one answer, since each may lead to several.
+const ALIASES_MAX: u8 = 16;
+
+pub struct Finder<'a> {
+    source: &'a Source,
+    /// The domain as the question spells it, for SRV records and as the owner of NS records.
+    domain: &'a str,
+    shuffler: &'a mut Shuffler,
+    /// The datacenter of the rows that are being read.
+    scope: Scope,
+    aliases_left: u8,
+    is_for_subnet: bool,
+    /// The last read of a local service with its index, and the number of each instance's answer.
+    service_read: Option<(Query, Index)>,
+    instances: Vec<usize>,
+    findings: Findings,
+}
+
+impl Finder<'_> {
+    pub fn find(
+        request: &Request,
+        local: &LocalName,
+        source: &Source,
+        shuffler: &mut Shuffler,
+    ) -> (Reply, Findings) {
+        let mut finder = Finder {
+            source,
+            domain: &local.domain,
+            shuffler,
+            scope: Scope::Home,
+            aliases_left: ALIASES_MAX,
+            is_for_subnet: false,
+            service_read: None,
+            instances: Vec::new(),
+            findings: Findings::default(),
+        };
+        let reply = match request.qtype {
+            TYPE_SOA if !local.is_reverse => {
+                authority::soa_reply(source, &local.domain, finder.name_servers())
+            }
+            TYPE_NS if !local.is_reverse => {
+                Reply { answers: finder.name_servers(), ..Reply::empty(Code::NoError) }
+            }
+            _ => finder.reply(request, &local.lookup),
+        };
+        finder.check_found(!reply.answers.is_empty());
+        let Finder { instances, mut findings, is_for_subnet, .. } = finder;
+        let is_whole = instances.iter().max().is_some_and(|last| last + 1 == reply.answers.len());
+        let read = finder.service_read.filter(|_| is_whole && finder.aliases_left == ALIASES_MAX);
+        findings.basis = read.map(|(query, index)| Basis { query, index, instances });
+        (Reply { is_for_subnet, ..reply }, findings)
+    }
+
+    fn reply(&mut self, request: &Request, lookup: &Lookup) -> Reply {
+        let (owner, qtype) = (&request.name, request.qtype);
+        let ttl_s = self.source.node_ttl_s();
+        match lookup {
+            Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
+                let (mut live, ttl_s) = self.instances_of(lookup);
+                if matches!(lookup, Lookup::Service { .. }) && self.scope == Scope::Home {
+                    let need = zones::keep_nearest(&mut live, request, self.source).err();
+                    self.findings.needs.extend(need);
+                    self.is_for_subnet = self.source.config.dns.prefers_zone;
+                }
+                self.instances_reply(request, &live, ttl_s)
+            }
+            Lookup::Node(name) => match self.node(name) {
+                Some(node) => self.node_reply(owner, &node, qtype),
+                None if [TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_TXT].contains(&qtype) => {
+                    self.nothing(Code::NxDomain)
+                }
+                // Nodes have no other records, so it does not matter whether the node exists.
+                // Source: recordings random/dns6, random/dns8.
+                None => Reply::empty(Code::NoError),
+            },
+            Lookup::Address(ip) => {
+                let record = Record::new(owner, ttl_s, Data::Ip(*ip));
+                match qtype != TYPE_TXT && has_address(qtype, *ip) {
+                    true => Reply::of([record]),
+                    false => Reply { additional: vec![record], ..Reply::empty(Code::NoError) },
+                }
+            }
+            Lookup::Virtual(_) => Reply::of(self.addresses_of(owner, lookup, qtype, 0)),
+            Lookup::Reverse(address) => match self.pointer(*address) {
+                Some(target) => Reply::of([Record::new(owner, 0, Data::Ptr(target))]),
+                None => self.nothing(Code::NxDomain),
+            },
+            Lookup::Elsewhere(label, lookup) if self.enter(label) => self.reply(request, lookup),
+            Lookup::Unknown | Lookup::Elsewhere(..) => self.nothing(Code::NxDomain),
+        }
+    }
+
+    /// Reads from another datacenter from now on. False unless it is known to exist.
+    fn enter(&mut self, label: &str) -> bool {
+        match self.source.fetched.datacenters.get(label) {
+            Some(Some(scope)) => {
+                self.scope = scope.clone();
+                return true;
+            }
+            Some(None) => {}
+            None => _ = self.findings.needs.insert(Need::Datacenter(label.to_owned())),
+        }
+        false
+    }
+
+    /// A datacenter that is missing from the rows of all may have what is not found.
+    fn check_found(&mut self, is_found: bool) {
+        let is_partial = self.scope == Scope::All && !self.source.fetched.unanswered.is_empty();
+        self.findings.has_failed |= is_partial && !is_found;
+    }
+
+    fn instances_reply(&mut self, request: &Request, live: &[InstanceStatus], ttl_s: u32) -> Reply {
+        if live.is_empty() {
+            return self.nothing(Code::NxDomain);
+        }
+        let (owner, hosts) = (&request.name, live.iter().map(host_of));
+        let reply = match request.qtype {
+            TYPE_SRV => self.srv_reply(owner, live, ttl_s),
+            qtype => Reply::of(self.addresses(owner, hosts, qtype, ttl_s, 0)),
+        };
+        if reply.answers.is_empty() { self.nothing(Code::NoError) } else { reply }
+    }
+
+    /// The domain in lower case, for SOA records and the names of name servers.
+    fn zone(&self) -> String {
+        self.domain.to_lowercase()
+    }
+
+    /// The rows of an answer; none if servers must be asked first, or have not answered.
+    fn ask<T: Clone + Default>(&mut self, typed: TypedQuery<T, Catalog>) -> T {
+        let (query, source) = (typed.query.into(), self.source);
+        let body = match source.fetched.rows(&self.scope, &query) {
+            Some(body) => body.clone(),
+            None if self.scope == Scope::Home && source.is_too_old => None,
+            None => {
+                let known = (self.scope == Scope::Home).then(|| source.memory.answer(&query));
+                let Some(body) = known.flatten() else {
+                    self.findings.needs.insert(Need::Rows(self.scope.clone(), query.into()));
+                    return T::default();
+                };
+                Some(body)
+            }
+        };
+        let rows = body.as_ref().and_then(typed.rows).cloned();
+        self.findings.has_failed |= rows.is_none();
+        rows.unwrap_or_default()
+    }
+
+    fn node(&mut self, name: &NodeName) -> Option<Arc<NodeRow>> {
+        self.ask(query::node(name.clone())).map(|(node, _)| node)
+    }
+
+    /// No records, and the SOA record, which says how long resolvers may cache that.
+    fn nothing(&self, code: Code) -> Reply {
+        let authority = Vec::from_iter(authority::soa(self.source, self.domain));
+        Reply { authority, ..Reply::empty(code) }
+    }
+
+    /// Some of the servers, each with its address.
+    fn name_servers(&mut self) -> Vec<(Record, Vec<Record>)> {
+        let ttl_s = self.source.node_ttl_s();
+        let live = self.live(&ServiceName::from(SERVER_SERVICE), None, false);
+        let zone = self.zone();
+        let named = live.iter().filter_map(|live| {
+            let name = self.node_name(&live.node, &zone)?;
+            let glue = address_data(&live.node.address);
+            let glue = glue.map(|data| Record::new(&name, ttl_s, data)).into_iter().collect();
+            Some((Record::new(&Name::parse(self.domain)?, ttl_s, Data::Ns(name)), glue))
+        });
+        named.take(NAME_SERVERS_MAX).collect()
+    }
+
+    /// The instances that a name stands for, and how long resolvers may cache them.
+    fn instances_of(&mut self, lookup: &Lookup) -> (Vec<InstanceStatus>, u32) {
+        let (live, service) = match lookup {
+            Lookup::Service { service, tag, connect } => {
+                (self.live(service, tag.as_deref(), *connect), service)
+            }
+            Lookup::Ingress(service) => {
+                let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
+                let read = ServiceRead { service: service.clone(), ..ServiceRead::default() };
+                let all = self.ask(query::ingress(read));
+                let live = all.iter().map(Instance::status);
+                (live.filter(|gateway| !consumer.excludes(&gateway.status)).collect(), service)
+            }
+            Lookup::Prepared(name) => return self.execute(name).unwrap_or_default(),
+            _ => return Default::default(),
+        };
+        (live, self.source.service_ttl_s(service.as_str()))
+    }
+
+    /// The same for a prepared query. The scope becomes the datacenter of its instances.
+    fn execute(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
+        let (key, source) = ((self.scope.clone(), name.to_owned()), self.source);
+        let Some(result) = source.fetched.executions.get(&key) else {
+            self.findings.needs.insert(Need::Execution(key.0, key.1));
+            return None;
+        };
+        self.findings.has_failed |= result.is_none();
+        let found = result.as_ref().filter(|found| !found.instances.is_empty())?;
+        self.is_for_subnet = true;
+        self.scope = match self.is_home(&found.datacenter) {
+            true => Scope::Home,
+            false => Scope::Remote(found.datacenter.to_lowercase()),
+        };
+        let of_service = || source.service_ttl_s(&found.service.to_lowercase());
+        let live = found.instances.iter().map(Instance::status).collect();
+        Some((live, found.ttl().map_or_else(of_service, seconds)))
+    }
+
+    /// The healthy instances in random order.
+    fn live(
+        &mut self,
+        service: &ServiceName,
+        tag: Option<&str>,
+        connect: bool,
+    ) -> Vec<InstanceStatus> {
+        let tags = tag.into_iter().map(str::to_owned).collect();
+        let read = ServiceRead { service: service.clone(), tags, passing: false, connect };
+        let typed = query::statuses(read.clone());
+        let query = typed.query.clone().into();
+        // The index comes first: the rows may be newer than it, but not older.
+        let index = (self.scope == Scope::Home).then(|| self.source.memory.index(&query));
+        self.service_read = index.flatten().map(|at| (query, at));
+        let mut live = self.ask(typed);
+        let consumer = Consumer::Dns { only_passing: self.source.config.dns.only_passing };
+        let is_failing = |instance: &InstanceStatus| consumer.excludes(&instance.status);
+        let may_panic = live.iter().any(is_failing)
+            && live.iter().any(|instance| panic_threshold(&instance.service).is_some());
+        // Only the checks tell maintenance from a failure.
+        let all = if may_panic { self.ask(query::instances(read)) } else { Vec::new() };
+        if consumer.mass_failure(all.iter()).is_some() {
+            live = all.iter().filter(|it| !is_in_maintenance(it)).map(Instance::status).collect();
+        } else {
+            live.retain(|instance| !is_failing(instance));
+        }
+        self.shuffler.shuffle(&mut live);
+        live
+    }
+
+    /// The records of these addresses; if there are none, an alias with those of its target.
+    fn addresses<'h>(
+        &mut self,
+        owner: &Name,
+        hosts: impl IntoIterator<Item = (&'h str, &'h NodeRow)>,
+        qtype: u16,
+        ttl_s: u32,
+        depth: u8,
+    ) -> Vec<Record> {
+        let mut found: Vec<Record> = Vec::new();
+        let mut seen = BTreeMap::new();
+        let mut aliases = Vec::new();
+        for (address, node) in hosts {
+            match address_data(address) {
+                Some(data @ Data::Ip(ip)) if has_address(qtype, ip) => {
+                    self.instances.push(*seen.entry(ip).or_insert_with(|| {
+                        found.push(Record::new(owner, ttl_s, data));
+                        found.len() - 1
+                    }));
+                }
+                Some(Data::Cname(name)) => aliases.push((name, node)),
+                _ => {}
+            }
+        }
+        let limit = limit(self.source.config.dns.a_records_max);
+        if limit > 0 && [TYPE_A, TYPE_AAAA, TYPE_ANY].contains(&qtype) {
+            found.truncate(limit);
+        }
+        if !found.is_empty() || self.findings.has_failed {
+            return found;
+        }
+        for (name, node) in aliases {
+            let Some(target) = self.name_from(node, name) else { continue };
+            self.findings.has_failed = false;
+            found = self.alias(owner, target, qtype, ttl_s, depth);
+            // Another instance may lead to a datacenter that answers.
+            if !self.findings.has_failed || self.aliases_left == 0 {
+                break;
+            }
+        }
+        found
+    }
+
+    fn alias(
+        &mut self,
+        owner: &Name,
+        target: Name,
+        qtype: u16,
+        ttl_s: u32,
+        depth: u8,
+    ) -> Vec<Record> {
+        if ![TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_TXT, TYPE_CNAME].contains(&qtype) {
+            return Vec::new();
+        }
+        let followed = match qtype {
+            TYPE_CNAME => Vec::new(),
+            _ if local_name(&target, &self.source.config).is_none() => {
+                self.findings.outside = Some(target.clone());
+                Vec::new()
+            }
+            _ => self.follow(&target, qtype, depth + 1),
+        };
+        let mut records = vec![Record::new(owner, ttl_s, Data::Cname(target))];
+        // A circle of aliases leads back to this very record.
+        records.extend(followed.into_iter().filter(|record| record.owner != *owner));
+        records
+    }
+
+    /// The addresses of a name in the domain; none for other names, which the requester resolves.
+    fn follow(&mut self, name: &Name, qtype: u16, depth: u8) -> Vec<Record> {
+        if depth > ALIAS_DEPTH_MAX || self.aliases_left == 0 {
+            return Vec::new();
+        }
+        self.aliases_left -= 1;
+        let Some(local) = local_name(name, &self.source.config) else { return Vec::new() };
+        let before = replace(&mut self.scope, Scope::Home);
+        let records = self.addresses_of(name, &local.lookup, qtype, depth);
+        self.check_found(!records.is_empty());
+        self.scope = before;
+        records
+    }
+
+    fn addresses_of(&mut self, name: &Name, lookup: &Lookup, qtype: u16, depth: u8) -> Vec<Record> {
+        let ttl_s = self.source.node_ttl_s();
+        let ip = match lookup {
+            Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
+                let (live, ttl_s) = self.instances_of(lookup);
+                return self.addresses(name, live.iter().map(host_of), qtype, ttl_s, depth);
+            }
+            Lookup::Node(node) => {
+                let node = self.node(node);
+                let host = node.as_deref().map(|node| (node.address.as_str(), node));
+                return self.addresses(name, host, qtype, ttl_s, depth);
+            }
+            Lookup::Elsewhere(label, lookup) if self.enter(label) => {
+                return self.addresses_of(name, lookup, qtype, depth);
+            }
+            Lookup::Address(ip) => Some(*ip),
+            Lookup::Virtual(service) => self.ask(query::virtual_address(service.clone())),
+            Lookup::Elsewhere(..) | Lookup::Reverse(_) | Lookup::Unknown => None,
+        };
+        let ip = ip.filter(|ip| has_address(qtype, *ip));
+        Vec::from_iter(ip.map(|ip| Record::new(name, ttl_s, Data::Ip(ip))))
+    }
+
+    /// The name that means here what `name` means in the datacenter of a node.
+    fn name_from(&self, node: &NodeRow, name: Name) -> Option<Name> {
+        match self.datacenter(node) {
+            datacenter if self.is_home(datacenter) => Some(name),
+            datacenter => in_datacenter(name, datacenter, &self.source.config),
+        }
+    }
+
+    fn srv_reply(&mut self, owner: &Name, live: &[InstanceStatus], ttl_s: u32) -> Reply {
+        let mut seen = BTreeMap::new();
+        let mut answers = Vec::new();
+        for one in live {
+            let Some((target, additional)) = self.target(one, ttl_s) else { continue };
+            let weights = one.service.weights;
+            let is_passing = one.status == CheckStatus::Passing;
+            let weight = if is_passing { weights.passing } else { weights.warning };
+            let data = Data::Srv {
+                weight: u16::try_from(weight.max(0)).unwrap_or(u16::MAX),
+                port: u16::try_from(one.service.port).unwrap_or(0),
+                target,
+            };
+            let record = Record::new(owner, ttl_s, data);
+            self.instances.push(*seen.entry(record.clone()).or_insert_with(|| {
+                answers.push((record, additional));
+                answers.len() - 1
+            }));
+        }
+        Reply { answers, ..Reply::empty(Code::NoError) }
+    }
+
+    /// The name of an instance's host, and the records that resolve it.
+    fn target(&mut self, one: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
+        let data = address_data(address_of(one))?;
+        // The name of a node stands for another address in its own datacenter.
+        let is_translated = !self.is_home(self.datacenter(&one.node))
+            && self.source.config.node.uses_wan_addresses
+            && wan_address(&one.node).is_some();
+        let (name, texts) = match data {
+            Data::Cname(name) => {
+                let name = self.name_from(&one.node, name)?;
+                // The SRV record is of use without these records: the requester can ask for them.
+                let (needs, has_failed) =
+                    (take(&mut self.findings.needs), self.findings.has_failed);
+                let followed = self.follow(&name, TYPE_ANY, 1);
+                self.findings.optional_needs.extend(replace(&mut self.findings.needs, needs));
+                self.findings.has_failed = has_failed;
+                return Some((name, followed));
+            }
+            Data::Ip(ip) if !one.service.address.is_empty() || is_translated => {
+                let (label, datacenter) = (address_label(ip), self.datacenter(&one.node));
+                let name = format!("{label}.addr.{datacenter}.{}", self.domain);
+                (Name::parse(&name)?, Vec::new())
+            }
+            _ => {
+                let name = self.node_name(&one.node, self.domain)?;
+                let texts = metadata::records(&self.source.config, &name, &one.node, ttl_s);
+                (name, texts)
+            }
+        };
+        let mut records = vec![Record::new(&name, ttl_s, data)];
+        records.extend(texts);
+        Some((name, records))
+    }
+
+    fn node_name(&self, node: &NodeRow, domain: &str) -> Option<Name> {
+        let datacenter = self.datacenter(node);
+        Name::parse(&format!("{}.node.{datacenter}.{domain}", node.node))
+    }
+
+    fn node_reply(&mut self, owner: &Name, node: &NodeRow, qtype: u16) -> Reply {
+        let ttl_s = self.source.node_ttl_s();
+        let mut texts = metadata::records(&self.source.config, owner, node, ttl_s);
+        let mut records = match qtype {
+            TYPE_TXT => Vec::new(),
+            _ => self.addresses(owner, [(node.address.as_str(), node)], qtype, ttl_s, 0),
+        };
+        if [TYPE_ANY, TYPE_TXT].contains(&qtype) {
+            records.append(&mut texts);
+        }
+        let has_texts = [TYPE_A, TYPE_AAAA, TYPE_CNAME].contains(&qtype);
+        let additional = if has_texts { texts } else { Vec::new() };
+        Reply { additional, ..Reply::of(records) }
+    }
+
+    /// The name of the node that has an address, else of the service.
+    fn pointer(&mut self, address: IpAddr) -> Option<Name> {
+        let (node, services) = self.ask(query::node_at(address))?;
+        let Some(service) = services.first() else { return self.node_name(&node, &self.zone()) };
+        let datacenter = self.datacenter(&node);
+        Name::parse(&format!("{}.service.{datacenter}.{}", service.service, self.zone()))
+    }
+
+    /// The datacenter whose catalog has a node. After a restore, the row may name another one.
+    fn datacenter<'n>(&'n self, node: &'n NodeRow) -> &'n str {
+        match &self.scope {
+            Scope::Home if !self.is_home(&node.datacenter) => &self.source.config.node.datacenter,
+            Scope::Home | Scope::All => &node.datacenter,
+            Scope::Remote(name) => name,
+        }
+    }
+
+    fn is_home(&self, datacenter: &str) -> bool {
+        is_same_datacenter(datacenter, &self.source.config.node.datacenter)
+    }
+}

@@ -1,0 +1,104 @@
+//! Says in the pool of all servers to which cluster this one belongs, and warns if several
+//! clusters use one datacenter name.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tribune_runtime::federation::NameConflict;
+use tribune_runtime::gossip::clusters::{CLUSTER, ClusterTag};
+use tribune_runtime::gossip::{Gossip, PoolHandle, Tags};
+
+/// A conflict is logged once it has lasted this long. A server that has lost its data may have a
+/// cluster of its own for a moment, until it finds the others.
+const CONFIRM_TIME: Duration = Duration::from_secs(3);
+/// The time in which a running server accepts a connection.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Returns when this server stops, or has left the pool.
+pub(crate) async fn run(gossip: &Gossip, cluster: watch::Receiver<ClusterTag>) {
+    tokio::select! {
+        () = publish(gossip, cluster) => {}
+        () = warn_of_conflicts(gossip) => {}
+    }
+}
+
+/// Keeps the tag of the cluster current, and leaves the other tags as they are.
+async fn publish(gossip: &Gossip, mut cluster: watch::Receiver<ClusterTag>) {
+    let mut members = gossip.watch();
+    loop {
+        let wanted = cluster.borrow_and_update().value();
+        let own = members.borrow_and_update().get(gossip.handle.name()).map(|own| own.tags.clone());
+        if let Some(own) = own.filter(|own| own.get(CLUSTER) != wanted.as_deref()) {
+            let others = own.iter().filter(|(name, _)| *name != CLUSTER);
+            let all = others.chain(wanted.as_deref().map(|value| (CLUSTER, value)));
+            let all = BTreeMap::from_iter(all.map(|(name, value)| (name.into(), value.into())));
+            let tags = Tags::new(&all).inspect_err(|error| {
+                tracing::warn!(
+                    %error,
+                    "cannot tell other datacenters which cluster this server belongs to: shorten \
+                     the name of the datacenter"
+                );
+            });
+            let Ok(tags) = tags else { return };
+            if gossip.set_tags(tags).await.is_err() {
+                return;
+            }
+        }
+        let changed = tokio::select! {
+            changed = cluster.changed() => changed,
+            changed = members.changed() => changed,
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+/// Warns once for each set of servers in a conflict.
+async fn warn_of_conflicts(gossip: &Gossip) {
+    let (mut members, mut logged) = (gossip.watch(), Vec::<NameConflict>::new());
+    loop {
+        members.mark_unchanged();
+        let conflicts = gossip.handle.name_conflicts();
+        for ended in logged.extract_if(.., |known| !conflicts.contains(known)) {
+            if !conflicts.iter().any(|conflict| conflict.is_about(&ended.datacenter)) {
+                tracing::info!(
+                    datacenter = ended.datacenter,
+                    "only one cluster has this name again"
+                );
+            }
+        }
+        let new = Vec::from_iter(conflicts.into_iter().filter(|found| !logged.contains(found)));
+        if new.is_empty() {
+            if members.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        sleep(CONFIRM_TIME).await;
+        for conflict in new {
+            if is_confirmed(&gossip.handle, &conflict).await {
+                tracing::warn!(datacenter = conflict.datacenter, "{conflict}");
+                logged.push(conflict);
+            }
+        }
+    }
+}
+
+/// The servers that a rebuilt datacenter has replaced count as alive until their probes fail.
+async fn is_confirmed(pool: &PoolHandle, conflict: &NameConflict) -> bool {
+    let answers = async |address: SocketAddr| {
+        timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await.is_ok_and(|open| open.is_ok())
+    };
+    let mut running = 0;
+    for servers in &conflict.clusters {
+        let answered = join_all(servers.iter().map(|(_, address)| answers(*address))).await;
+        running += usize::from(answered.contains(&true));
+    }
+    running > 1 && pool.name_conflicts().contains(conflict)
+}
