@@ -81,7 +81,7 @@ impl Participant {
         let read = |tag: &ClusterTag| (*tag, None, 0);
         let pool = parts.membership.lan.clone();
         tasks.spawn(boxed(own_cluster::publish(pool, config.clone(), cluster, disk, read)));
-        tasks.spawn(boxed(parts.membership.wan.clone().describe(server.watch_cluster())));
+        tasks.spawn(boxed(parts.membership.wan.clone().describe(server.clone())));
         Ok(Participant::Server(Box::new(ServerPart { server, control, tasks, shutdown })))
     }
 

@@ -1,8 +1,9 @@
 //! Decides where a write goes. One that concerns copied rows goes to their owner, or fails.
 
+use tribune_mesh::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
-use tribune_state::copies::{RowId, refuse_copied_keys};
-use tribune_state::{Caller, Command, Outcome, Refusal};
+use tribune_state::copies::{ConflictKind, RowId, refuse_copied_keys};
+use tribune_state::{Caller, Command, Outcome, Refusal, Rights};
 
 use crate::Site;
 
@@ -56,5 +57,41 @@ pub fn route(
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }
         _ => Route::Here,
+    }
+}
+
+/// Where a write of configuration entries goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryRoute {
+    Here,
+    Primary,
+    /// It deletes from an entry that the primary never had. The primary hears of it if it can.
+    PrimaryAndHere,
+    /// It deletes from an entry of which this datacenter keeps its own version. The primary must
+    /// answer first, even if it has nothing to delete.
+    PrimaryThenHere,
+}
+
+/// `is_own` is true for the entries that the primary never had.
+pub fn entry_route(
+    site: Site<'_>,
+    write: &EntryWrite,
+    is_own: &dyn Fn(&RowId) -> bool,
+) -> EntryRoute {
+    let deleted = || {
+        let write = Some(write).filter(|write| write.only_deletes())?;
+        let command = write::plan(site.view.entries(), &Rights::All, site.name(), write).ok()??;
+        command.put.iter().map(|row| row.key()).chain(command.delete).next().map(RowId::Entry)
+    };
+    let differs = |id: &RowId| {
+        site.view.copies().conflict(id).is_some_and(|it| it.kind == ConflictKind::Differs)
+    };
+    if site.is_primary() {
+        return EntryRoute::Here;
+    }
+    match deleted() {
+        Some(id) if is_own(&id) => EntryRoute::PrimaryAndHere,
+        Some(id) if differs(&id) => EntryRoute::PrimaryThenHere,
+        _ => EntryRoute::Primary,
     }
 }

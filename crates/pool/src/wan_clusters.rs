@@ -1,5 +1,5 @@
-//! Says in the pool of all servers to which cluster this one belongs, and warns if several
-//! clusters use one datacenter name.
+//! Says in the pool of all servers to which cluster this one belongs and which datacenter is its
+//! primary, and warns if several clusters use one datacenter name.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,8 +10,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tribune_runtime::federation::NameConflict;
+use tribune_runtime::gossip::agents::{PRIMARY, PROMOTION};
 use tribune_runtime::gossip::clusters::{CLUSTER, ClusterTag};
 use tribune_runtime::gossip::{Gossip, PoolHandle, Tags};
+use tribune_runtime::server::copies::Announcement;
 
 /// A conflict is logged once it has lasted this long. A server that has lost its data may have a
 /// cluster of its own for a moment, until it finds the others.
@@ -20,22 +22,38 @@ const CONFIRM_TIME: Duration = Duration::from_secs(3);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Returns when this server stops, or has left the pool.
-pub(crate) async fn run(gossip: &Gossip, cluster: watch::Receiver<ClusterTag>) {
+pub(crate) async fn run(
+    gossip: &Gossip,
+    cluster: watch::Receiver<ClusterTag>,
+    primary: watch::Receiver<Announcement>,
+) {
     tokio::select! {
-        () = publish(gossip, cluster) => {}
+        () = publish(gossip, cluster, primary) => {}
         () = warn_of_conflicts(gossip) => {}
     }
 }
 
-/// Keeps the tag of the cluster current, and leaves the other tags as they are.
-async fn publish(gossip: &Gossip, mut cluster: watch::Receiver<ClusterTag>) {
+/// Keeps these tags current, and leaves the others as they are.
+async fn publish(
+    gossip: &Gossip,
+    mut cluster: watch::Receiver<ClusterTag>,
+    mut announcement: watch::Receiver<Announcement>,
+) {
     let mut members = gossip.watch();
     loop {
-        let wanted = cluster.borrow_and_update().value();
+        let Announcement { primary, promotion } = announcement.borrow_and_update().clone();
+        let wanted = [
+            (CLUSTER, cluster.borrow_and_update().value()),
+            (PRIMARY, primary),
+            (PROMOTION, promotion),
+        ];
         let own = members.borrow_and_update().get(gossip.handle.name()).map(|own| own.tags.clone());
-        if let Some(own) = own.filter(|own| own.get(CLUSTER) != wanted.as_deref()) {
-            let others = own.iter().filter(|(name, _)| *name != CLUSTER);
-            let all = others.chain(wanted.as_deref().map(|value| (CLUSTER, value)));
+        let differs =
+            |own: &Tags| wanted.iter().any(|(name, value)| own.get(name) != value.as_deref());
+        if let Some(own) = own.filter(differs) {
+            let others = own.iter().filter(|(name, _)| wanted.iter().all(|(set, _)| set != name));
+            let set = wanted.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+            let all = others.chain(set);
             let all = BTreeMap::from_iter(all.map(|(name, value)| (name.into(), value.into())));
             let tags = Tags::new(&all).inspect_err(|error| {
                 tracing::warn!(
@@ -51,6 +69,7 @@ async fn publish(gossip: &Gossip, mut cluster: watch::Receiver<ClusterTag>) {
         }
         let changed = tokio::select! {
             changed = cluster.changed() => changed,
+            changed = announcement.changed() => changed,
             changed = members.changed() => changed,
         };
         if changed.is_err() {

@@ -12,21 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::watch;
 use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
-use tribune_runtime::gossip::agents::{PRIMARY, ROLE, ROLE_SERVER};
-use tribune_runtime::gossip::clusters::ClusterTag;
+use tribune_runtime::gossip::agents::{PRIMARY, PROMOTION, ROLE, ROLE_SERVER};
 use tribune_runtime::gossip::keys::PoolKeys;
 use tribune_runtime::gossip::known_agents::{self, KnownServer, WAN};
 use tribune_runtime::gossip::{
     AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, PoolHandle,
     TagRules, Tags, Timing,
 };
-use tribune_runtime::server::Identity;
+use tribune_runtime::server::{Identity, Server, copies};
 
 use crate::joining::{join_one, keep_joining_agent};
 use crate::{LanPool, keyring, self_registration, use_disk};
@@ -173,10 +171,16 @@ impl WanPool {
         use_disk(self.data_dir.clone(), move |dir| known_agents::write(dir, WAN, &servers)).await;
     }
 
-    /// Tells the others the cluster of this server, and warns if several clusters share a name.
-    pub async fn describe(self: Arc<Self>, cluster: watch::Receiver<ClusterTag>) {
+    /// Tells the others the cluster and the primary of this server, and warns if several clusters
+    /// share a name.
+    pub async fn describe(self: Arc<Self>, server: Server) {
         if let Some(gossip) = &self.gossip {
-            crate::wan_clusters::run(gossip, cluster).await;
+            crate::wan_clusters::run(
+                gossip,
+                server.watch_cluster(),
+                copies::state(&server).announcement(),
+            )
+            .await;
         }
     }
 
@@ -210,14 +214,19 @@ impl WanPool {
     }
 }
 
-/// Warns if running servers name several primary datacenters, once for each set of names.
+/// Warns if running servers name several primary datacenters, once for each set of names. During a
+/// promotion, they do so for a moment.
 async fn warn_of_primaries(gossip: &Gossip) {
     let (mut members, mut known) = (gossip.watch(), BTreeSet::new());
-    while members.changed().await.is_ok() {
-        let members = members.borrow_and_update();
+    let primaries = |members: &Members, tag| {
         let living = members.values().filter(|member| member.status == MemberStatus::Alive);
-        let named =
-            BTreeSet::from_iter(living.filter_map(|it| it.tags.get(PRIMARY).map(String::from)));
+        BTreeSet::from_iter(living.filter_map(|it| it.tags.get(tag).map(String::from)))
+    };
+    while members.changed().await.is_ok() {
+        if !primaries(&members.borrow_and_update(), PROMOTION).is_empty() {
+            sleep(COMPARE_INTERVAL).await;
+        }
+        let named = primaries(&members.borrow_and_update(), PRIMARY);
         if named.len() > 1 && named != known {
             tracing::warn!(
                 primaries = Vec::from_iter(named.clone()).join(", "),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use tribune_mesh::write::{self, EntryWrite};
+use tribune_federation::route::{EntryRoute, entry_route};
+use tribune_mesh::write::EntryWrite;
+use tribune_state::Caller;
 use tribune_state::config_entry::EntryKey;
-use tribune_state::copies::{ConflictKind, RowId};
-use tribune_state::{Caller, Rights};
 
 use super::{MeshError, MeshHost, ask_primary, store};
 use crate::cluster::{ClusterError, Consistency};
@@ -23,33 +23,27 @@ pub(super) async fn write(
     write: &EntryWrite,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
+    let route = || entry_route(server.site().site(), write, &|id| server.is_own(id));
     let at_primary = send(server, write, caller.clone());
-    let Some(id) = kept_entry(server, write) else { return at_primary.await };
-    if server.is_own(&id) {
-        let _ = timeout(COPY_WAIT_MAX, at_primary).await;
-    } else {
-        match at_primary.await {
+    match route() {
+        // The primary has moved here a moment ago.
+        EntryRoute::Here => {
+            return Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()));
+        }
+        EntryRoute::Primary => return at_primary.await,
+        EntryRoute::PrimaryAndHere => _ = timeout(COPY_WAIT_MAX, at_primary).await,
+        EntryRoute::PrimaryThenHere => match at_primary.await {
             // The primary has no such intention.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
-        }
+        },
     }
-    if kept_entry(server, write).is_none() {
+    // The primary's deletion may have arrived meanwhile.
+    if route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
     let rights = server.rights(caller, Consistency::Default).await?;
     store(server, &rights, Arc::new(write.clone())).await
-}
-
-/// The entry in which a write deletes something, if this datacenter keeps its own version of it.
-fn kept_entry(server: &dyn MeshHost, write: &EntryWrite) -> Option<RowId> {
-    let (view, datacenter) = (server.state(), &server.mesh().settings.datacenter);
-    let write = Some(write).filter(|write| write.only_deletes())?;
-    let command = write::plan(view.entries(), &Rights::All, datacenter, write).ok()??;
-    let mut keys = command.put.iter().map(|row| row.key()).chain(command.delete.clone());
-    let id = RowId::Entry(keys.next()?);
-    let differs = view.copies().conflict(&id).is_some_and(|it| it.kind == ConflictKind::Differs);
-    (differs || server.is_own(&id)).then_some(id)
 }
 
 /// Waits for the copy too, so that the caller's next request finds it.
