@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_state::Command;
-use tribune_state::copies::{Claim, CopyCommand, CopyScope, Ownership, StreamSettings};
+use tribune_state::copies::{
+    Claim, ConflictKind, CopyCommand, CopyScope, Ownership, StreamSettings,
+};
 
 use crate::site::command;
 use crate::standing::{answered, newer_claim, rank, supersedes};
@@ -96,7 +98,8 @@ impl Arranger {
 
     /// `is_complete` is false if a datacenter's changes could not be fetched or stored.
     pub fn caught_up(&mut self, site: Site<'_>, is_complete: bool) -> ArrangeStep {
-        match site.ownership().is_taking_over && (is_complete || !self.is_patient(site)) {
+        let is_ready = (is_complete || !self.is_patient(site)) && unsettled_rows(site).is_none();
+        match site.ownership().is_taking_over && is_ready {
             true => ArrangeStep::Write(promotion::take_over(site, None)),
             false => ArrangeStep::Idle,
         }
@@ -122,10 +125,10 @@ impl Arranger {
 
     fn take_over(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
         let related = || answered(peers).filter(|(_, standing)| standing.is_related_to(site));
-        let is_promoted = site.claim().is_some_and(|claim| claim.primary == site.name());
+        let is_promoted = is_promoted(site);
         let lacks_tokens = site.settings.has_acl && site.lacks_tokens() && !is_promoted;
         let full = related().find(|(_, standing)| lacks_tokens && standing.has_all_tokens);
-        self.obstacle = full.map(|(other, _)| {
+        let obstacle = full.map(|(other, _)| {
             format!(
                 "primary_datacenter names this datacenter, but {}. Promote {other} instead, or run \
                  `tribune operator promote -force {}`",
@@ -133,6 +136,7 @@ impl Arranger {
                 site.name()
             )
         });
+        self.obstacle = obstacle.or_else(|| unsettled_rows(site));
         if self.obstacle.is_some() {
             self.taking_over_since = Some(site.now);
         }
@@ -157,6 +161,28 @@ impl Arranger {
     fn is_patient(&self, site: Site<'_>) -> bool {
         self.taking_over_since.is_some_and(|since| site.now < since + CATCH_UP_TIME_MAX)
     }
+}
+
+fn is_promoted(site: Site<'_>) -> bool {
+    site.claim().is_some_and(|claim| claim.primary == site.name())
+}
+
+/// A takeover ends all conflicts. The others then name the rows in which they differ, but nobody
+/// else has a version that was replaced here. `operator promote` makes this check itself.
+fn unsettled_rows(site: Site<'_>) -> Option<String> {
+    let has_replaced_rows = |scope: CopyScope| {
+        let mut conflicts = site.view.copies().conflicts(&scope);
+        conflicts.any(|(_, conflict)| conflict.kind == ConflictKind::Replaced)
+    };
+    (!is_promoted(site) && site.owned_scopes().any(has_replaced_rows)).then(|| {
+        format!(
+            "primary_datacenter names this datacenter, but it has the only record of rows that {} \
+             has replaced. Settle them with `tribune operator copies`, or run \
+             `tribune operator promote -force {}`",
+            site.primary(),
+            site.name()
+        )
+    })
 }
 
 fn keeps_own_tokens(site: Site<'_>) -> bool {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, Lineage, RowChange, RowId,
-    SourceChanges, SourceHead, VersionedRow,
+    RowVersion, SourceChanges, SourceHead, VersionedRow,
 };
 use tribune_state::secret::HIDDEN;
 
@@ -35,9 +35,15 @@ impl Plan {
         answer: &SourceChanges,
     ) -> Result<Plan, CopyError> {
         let kinship = kinship(site, scope, source, answer);
+        let seen_by_copy = site.view.copies().seen(scope);
+        let deleted = answer.deleted_intentions.iter().filter_map(|(id, write)| {
+            (!seen_by_copy.knows(&RowId::Entry(id.entry.clone()), *write)).then_some(id)
+        });
         let comparison = Comparison {
             kinship,
-            seen_by_copy: site.view.copies().seen(scope),
+            copies: site.view.copies(),
+            deleted_intentions: deleted.collect(),
+            seen_by_copy,
             seen_by_source: &answer.head.lineage,
             is_continued: !answer.is_complete,
         };
@@ -69,6 +75,20 @@ impl Plan {
         (changes.chain(ended.into_iter().map(change)).collect(), progress)
     }
 
+    /// Leaves out the source's rows that would replace a token, policy or role which it never had.
+    pub fn spare_own_rows(&mut self, site: Site<'_>) {
+        let is_replaced = |row: &AclRow| {
+            let conflict = self.conflicts.get(&RowId::acl(row.kind(), &row.id));
+            matches!(conflict, Some(Some(Conflict { kind: ConflictKind::Replaced, .. })))
+        };
+        let count = self.rows.len();
+        self.rows.retain(|change| {
+            let RowChange::Put(CopiedRow::Acl(row), _) = change else { return true };
+            !is_replaced(row) && !site.view.acl().rival(row).is_some_and(|rival| is_replaced(rival))
+        });
+        self.skips_writes |= self.rows.len() < count;
+    }
+
     /// A row takes the name or the secret from any other. A secret then keeps working, so only a
     /// policy or role needs to be named.
     fn name_displaced_rows(&mut self, site: Site<'_>, seen_by_source: &Lineage) {
@@ -94,7 +114,7 @@ fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
     match change {
         RowChange::Delete(RowId::Acl(AclKind::Token, _)) => (0, None),
         RowChange::Put(CopiedRow::Acl(row), _) => (1, Some(row.kind())),
-        RowChange::Put(..) => (1, None),
+        RowChange::Put(..) | RowChange::Merge(..) => (1, None),
         _ => (2, None),
     }
 }
@@ -210,7 +230,7 @@ impl Planner<'_> {
                 let other = copy.filter(|_| verdict == Verdict::Overrule).cloned();
                 self.follow(id, copy, theirs, other);
             }
-            Verdict::Keep => self.keep(id, copy.is_some(), theirs),
+            Verdict::Keep => self.keep(id, copy, theirs),
             Verdict::Merge(merged) => {
                 let merged = merged.map(|entry| CopiedRow::Entry(Arc::new(entry)));
                 let is = |side: Option<&VersionedRow>| match (&merged, side) {
@@ -218,17 +238,15 @@ impl Planner<'_> {
                     (merged, side) => merged.is_none() && side.is_none(),
                 };
                 if is(theirs) {
-                    return self.follow(
-                        id,
-                        copy,
-                        theirs,
-                        copy.filter(|_| named.is_none()).cloned(),
-                    );
-                }
-                self.keep(id, merged.is_some(), theirs);
-                if !is(copy) {
-                    let put = merged.map(|merged| RowChange::Put(merged, None));
-                    self.plan.rows.push(put.unwrap_or(RowChange::Delete(id.clone())));
+                    self.follow(id, copy, theirs, copy.filter(|_| named.is_none()).cloned());
+                } else if is(copy) {
+                    self.keep(id, copy, theirs);
+                } else {
+                    self.name(id, merged.is_some(), theirs);
+                    self.plan.rows.push(match merged.zip(copy.or(theirs)) {
+                        Some((row, old)) => RowChange::Merge(row, self.branch_off(old, theirs)),
+                        None => RowChange::Delete(id.clone()),
+                    });
                 }
             }
         }
@@ -275,14 +293,34 @@ impl Planner<'_> {
         replaced: Option<VersionedRow>,
     ) {
         self.plan.rows.extend(match theirs {
-            Some(theirs) => Some(RowChange::Put(theirs.row.clone(), Some(theirs.version))),
+            Some(theirs) => Some(RowChange::Put(theirs.row.clone(), theirs.version)),
             None => copy.map(|_| RowChange::Delete(id.clone())),
         });
         let conflict = |row| Conflict { kind: ConflictKind::Replaced, other: Some(row) };
         self.set_conflict(id, replaced.map(conflict));
     }
 
-    fn keep(&mut self, id: &RowId, has_copy: bool, theirs: Option<&VersionedRow>) {
+    fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, theirs: Option<&VersionedRow>) {
+        self.name(id, copy.is_some(), theirs);
+        let Some(copy) = copy else { return };
+        let version = self.branch_off(copy, theirs);
+        if version != copy.version {
+            self.plan.rows.push(RowChange::Confirm(id.clone(), version));
+        }
+    }
+
+    /// The version of a row that stays instead of the source's. The copy learns the lineage with
+    /// the source's write, and must not pass for one that has replaced it.
+    fn branch_off(&self, kept: &VersionedRow, theirs: Option<&VersionedRow>) -> RowVersion {
+        let skips_write = theirs.is_some_and(|theirs| {
+            self.comparison.is_new(&kept.row.id(), theirs)
+                && [0, theirs.version.branch].contains(&kept.version.branch)
+        });
+        let branch = if skips_write { self.site.random.max(1) } else { kept.version.branch };
+        RowVersion { branch, ..kept.version }
+    }
+
+    fn name(&mut self, id: &RowId, has_copy: bool, theirs: Option<&VersionedRow>) {
         self.plan.skips_writes |= theirs.is_some_and(|it| self.comparison.is_new(id, it));
         self.set_conflict(id, Some(conflict(has_copy, theirs)));
     }

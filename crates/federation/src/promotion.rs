@@ -100,7 +100,7 @@ pub fn compare(
     for change in &changes {
         let (id, state, source) = match change {
             // The peer's own rows never belonged to the primary.
-            RowChange::Put(row, Some(version))
+            RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == site.primary() =>
             {
                 (row.id(), "written since", Some(row))
@@ -133,10 +133,12 @@ pub fn catch_up(
     if !answer.has_news || stream.is_none_or(|stream| stream.cursor.is_some_and(has_it)) {
         return Ok(Vec::new());
     }
-    let plan = Plan::new(site, &query.scope, peer, answer)?;
+    let mut plan = Plan::new(site, &query.scope, peer, answer)?;
     if plan.learned.is_none() {
         return Ok(Vec::new());
     }
+    // A primary has no conflicts, so the peer names these differences once it follows.
+    plan.spare_own_rows(site);
     // The peer must keep a row that is not taken here, so the site does not claim to know it.
     let learned = plan.learned.map(|it| if plan.skips_writes { Default::default() } else { it });
     let progress = CopyProgress { cursor: None, learned, upstream: Vec::new() };

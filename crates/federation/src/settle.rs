@@ -85,7 +85,7 @@ pub fn for_copy(
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),
             (_, Side::Source, Some(other)) => {
-                changes.push(RowChange::Put(other.row.clone(), Some(other.version)))
+                changes.push(RowChange::Put(other.row.clone(), other.version))
             }
         }
         changes.push(RowChange::Conflict(id.clone(), None));

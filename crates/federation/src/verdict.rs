@@ -4,12 +4,14 @@
 //! would undo a write, so the copy keeps its row and names it. Only what takes a permission away
 //! arrives all the same.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_mesh::intention::merge::{self, Versions};
 use tribune_mesh::{EntryRow, kind};
 use tribune_state::copies::{
-    Conflict, ConflictKind, CopiedRow, EpochIndex, Lineage, RowId, VersionedRow,
+    Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, IntentionId, Lineage, RowId,
+    RowVersion, VersionedRow,
 };
 
 /// How a source relates to the rows of a copy.
@@ -55,8 +57,11 @@ pub(crate) enum Verdict {
 /// What is known about all rows of one answer.
 pub(crate) struct Comparison<'a> {
     pub kinship: Kinship,
+    pub copies: &'a CopyTables,
     pub seen_by_copy: Lineage,
     pub seen_by_source: &'a Lineage,
+    /// The intentions that the source has deleted without the copy's knowledge.
+    pub deleted_intentions: BTreeSet<&'a IntentionId>,
     /// True if the answer continues the last one, so that rows without a conflict were equal.
     pub is_continued: bool,
 }
@@ -69,7 +74,12 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
         let is_known = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.changed));
+        let was_skipped = |theirs: &VersionedRow| {
+            let branch = theirs.version.branch;
+            branch != 0 && copy.is_some_and(|copy| copy.version.branch != branch)
+        };
         match source {
+            AtSource::Present(theirs) if was_skipped(theirs) => self.for_write(pair, theirs),
             _ if is_known => Verdict::Follow,
             AtSource::Present(theirs) => self.for_write(pair, theirs),
             AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {
@@ -105,16 +115,44 @@ impl Comparison<'_> {
     }
 
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow) -> Verdict {
+        let verdict = self.for_whole_row(pair, theirs);
+        let (copy, Some(source)) = (intentions(pair.copy), intentions(Some(theirs))) else {
+            return verdict;
+        };
+        let merged = match &verdict {
+            Verdict::Follow | Verdict::Overrule => Some(source),
+            Verdict::Keep => copy,
+            Verdict::Merge(merged) => merged.as_ref(),
+        };
+        let id = |caller: &str, peer: &str| IntentionId {
+            entry: source.key(),
+            caller: caller.to_owned(),
+            peer: peer.to_owned(),
+        };
+        let there = |caller: &str, peer: &str| self.deleted_intentions.contains(&id(caller, peer));
+        let here = |caller: &str, peer: &str| {
+            !self.is_continued
+                && self.copies.has_unseen_deletion(&id(caller, peer), self.seen_by_source)
+        };
+        let rest = merged.and_then(|merged| merge::without_deleted(merged, Some(source), &there));
+        let rest = rest.and_then(|rest| merge::without_deleted(&rest, copy, &here));
+        if rest.as_ref() == merged { verdict } else { Verdict::Merge(rest) }
+    }
+
+    fn for_whole_row(&self, pair: &RowPair<'_>, theirs: &VersionedRow) -> Verdict {
         let RowPair { id, copy, named, .. } = *pair;
         if !self.is_new(id, theirs) {
             return Verdict::Keep;
         }
         let is_trusted = self.trusts(theirs.version.changed);
         let created = theirs.version.created;
+        // An id names one token, but an entry's name may be used again.
+        let is_same = |held: RowVersion| held.created == created || matches!(id, RowId::Acl(..));
+        let was_held = self.seen_by_copy.knows(id, created)
+            || self.copies.deleted_version(id).is_some_and(is_same);
         // A change of a row that was deleted here must not bring it back.
-        let was_deleted = copy.is_none()
-            && !matches!(id, RowId::Key(_))
-            && (self.seen_by_copy.knows(id, created) || !self.trusts(created));
+        let was_deleted =
+            copy.is_none() && !matches!(id, RowId::Key(_)) && (was_held || !self.trusts(created));
         if is_trusted && copy.is_none() && !was_deleted {
             return Verdict::Follow;
         }

@@ -36,6 +36,23 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     entry_of(versions, merged)
 }
 
+/// An entry without the intentions that allow something, and that one side has deleted.
+/// `was_deleted` gets the name and the peer of a caller that this side lacks.
+pub fn without_deleted(
+    entry: &EntryRow,
+    side: Option<&EntryRow>,
+    was_deleted: &dyn Fn(&str, &str) -> bool,
+) -> Option<EntryRow> {
+    let (mut kept, theirs) = (callers(Some(entry)), callers(side));
+    let count = kept.len();
+    kept.retain(|caller, own| {
+        theirs.contains_key(caller)
+            || Reach::of(own) == Reach::Nothing
+            || !was_deleted(&caller.0, &caller.1)
+    });
+    entry_of(Versions { copy: Some(entry), source: side.filter(|_| kept.len() < count) }, kept)
+}
+
 /// The copy without the intentions that allow something: the source has deleted the entry.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = callers(Some(copy));

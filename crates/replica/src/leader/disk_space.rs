@@ -97,9 +97,10 @@ fn frees_space(command: &Command) -> bool {
         Command::Prepared(command) => matches!(command, PreparedCommand::Delete(_)),
         Command::Entries(command) => command.put.is_empty(),
         Command::Copies(command) => match &**command {
-            CopyCommand::Store(part) => {
-                !part.changes.iter().any(|it| matches!(it, RowChange::Put(..)))
-            }
+            CopyCommand::Store(part) => !part
+                .changes
+                .iter()
+                .any(|it| matches!(it, RowChange::Put(..) | RowChange::Merge(..))),
             // A primary with a full disk must be able to hand over.
             command => matches!(command, CopyCommand::Arrange(_)),
         },

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tribune_federation::route::{HOPS_MAX, Route, route};
+use tribune_federation::Site;
+use tribune_federation::route::{EntryRoute, HOPS_MAX, Route, entry_route, route};
 use tribune_federation::token_lookup::{self, Lookup};
 use tribune_mesh::kind;
 use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};
@@ -30,7 +31,7 @@ const LOOKUPS_MAX: usize = 3;
 #[derive(Clone, Debug)]
 pub enum Write {
     Command(Command),
-    Entry(RowId, EntryWrite),
+    Entry(EntryWrite),
 }
 
 pub fn operate(world: &mut World) -> RuleResult {
@@ -106,22 +107,16 @@ pub fn look_up(world: &mut World, process: Process, caller: Caller, round: usize
 pub fn choose(world: &mut World, place: usize) -> Write {
     let (serial, rng) = (world.ledger.next_serial(), &mut world.rng);
     let (service, caller) = (["web", "db"][rng.place(2)], ["a", "b", "c"][rng.place(3)]);
-    let intention = |write| {
-        let write = rows::intention(write, (caller, service), serial);
-        Write::Entry(rows::entry_id(kind::INTENTIONS, service), write)
-    };
+    let intention = |write| Write::Entry(rows::intention(write, (caller, service), serial));
     let delete = |kind: &str| {
-        let write = EntryWrite::Delete { kind: kind.into(), name: service.into(), cas: None };
-        Write::Entry(rows::entry_id(kind, service), write)
+        Write::Entry(EntryWrite::Delete { kind: kind.into(), name: service.into(), cas: None })
     };
     let key = Key::from(format!("{COPIED}{}", rng.below(5)).as_str());
     match rng.below(40) {
         0..6 => intention(IntentionWrite::Put),
         6..9 => intention(IntentionWrite::Delete),
         9 => delete(kind::INTENTIONS),
-        10..12 => {
-            Write::Entry(rows::entry_id(kind::DEFAULTS, service), rows::defaults(service, serial))
-        }
+        10..12 => Write::Entry(rows::defaults(service, serial)),
         12 => delete(kind::DEFAULTS),
         13..22 => {
             let set = KvSet { key, value: serial.to_string().into(), flags: 0 };
@@ -163,30 +158,34 @@ pub fn submit(
         world.resume(process, RETRY_PAUSE, move |world| submit(world, process, write, began));
         return Ok(());
     }
-    let (way, primary) = world.ask(process, |site| {
-        let copies = site.view.copies();
-        let way = match &mut write {
-            Write::Command(command) => {
-                route(site, command, &rows::management_token(0), &|id| copies.is_only_here(id))
-            }
-            Write::Entry(..) if site.is_primary() => Route::Here,
-            Write::Entry(id, write) if write.only_deletes() && copies.conflict(id).is_some() => {
-                Route::PrimaryAndHere
-            }
-            Write::Entry(..) => Route::Primary,
-        };
-        (way, place_of(site.primary()))
-    });
-    let forwarding = Forwarding { process, write, began, hops: 1, is_also_here: false };
+    let (way, primary) =
+        world.ask(process, |site| (way_of(site, &mut write), place_of(site.primary())));
+    let Some(way) = way else {
+        world.stats.count("writes into a copy refused", 1);
+        return Ok(());
+    };
+    let forwarding = Forwarding { process, write, began, hops: 1, way };
     match way {
-        Route::Refuse(_) => world.stats.count("writes into a copy refused", 1),
-        Route::Here => write_here(world, forwarding),
-        Route::Primary => return forward(world, primary, forwarding),
-        Route::PrimaryAndHere => {
-            return forward(world, primary, Forwarding { is_also_here: true, ..forwarding });
-        }
+        EntryRoute::Here => write_here(world, forwarding),
+        _ => forward(world, primary, forwarding)?,
     }
     Ok(())
+}
+
+/// None if the write is refused.
+fn way_of(site: Site<'_>, write: &mut Write) -> Option<EntryRoute> {
+    let is_own = |id: &RowId| site.view.copies().is_only_here(id);
+    match write {
+        Write::Entry(write) => Some(entry_route(site, write, &is_own)),
+        Write::Command(command) => {
+            match route(site, command, &rows::management_token(0), &is_own) {
+                Route::Refuse(_) => None,
+                Route::Here => Some(EntryRoute::Here),
+                Route::Primary => Some(EntryRoute::Primary),
+                Route::PrimaryAndHere => Some(EntryRoute::PrimaryAndHere),
+            }
+        }
+    }
 }
 
 /// A write in the hands of the server that got it from the client.
@@ -195,7 +194,7 @@ struct Forwarding {
     write: Write,
     began: Duration,
     hops: usize,
-    is_also_here: bool,
+    way: EntryRoute,
 }
 
 fn write_here(world: &mut World, forwarding: Forwarding) {
@@ -207,16 +206,32 @@ fn write_here(world: &mut World, forwarding: Forwarding) {
     });
 }
 
+/// The primary's deletion from an entry may have arrived meanwhile.
+fn write_here_too(world: &mut World, mut forwarding: Forwarding) {
+    let site = world.datacenters[forwarding.process.datacenter].lead();
+    let is_entry = matches!(forwarding.write, Write::Entry(_));
+    match is_entry && way_of(site, &mut forwarding.write) == Some(EntryRoute::Primary) {
+        true => world.stats.done("copied row written"),
+        false => write_here(world, forwarding),
+    }
+}
+
 fn forward(world: &mut World, owner: usize, forwarding: Forwarding) -> RuleResult {
     let (place, call) = (forwarding.process.datacenter, Call::Forward(forwarding.write.clone()));
     network::call(world, (place, owner), call, move |world, reply| {
         match reply {
-            _ if forwarding.is_also_here => write_here(world, forwarding),
+            _ if forwarding.way == EntryRoute::PrimaryAndHere => write_here_too(world, forwarding),
             Ok(Reply::Written(Outcome::Refused(Refusal::NotOwner(next))))
                 if forwarding.hops < HOPS_MAX && place_of(&next) != place =>
             {
                 let hops = forwarding.hops + 1;
                 return forward(world, place_of(&next), Forwarding { hops, ..forwarding });
+            }
+            Ok(Reply::Written(outcome))
+                if forwarding.way == EntryRoute::PrimaryThenHere
+                    && !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))) =>
+            {
+                write_here_too(world, forwarding)
             }
             Ok(Reply::Written(outcome)) => end(world, forwarding, &outcome),
             _ => world.stats.count("requests with an unknown outcome", 1),
@@ -282,7 +297,7 @@ pub fn apply(
 ) -> Result<Outcome, Violation> {
     let command = match write {
         Write::Command(command) => command.clone(),
-        Write::Entry(_, write) => {
+        Write::Entry(write) => {
             let entries = world.datacenters[place].view.entries();
             let planned = plan(entries, &Rights::All, NAMES[place], write);
             let Ok(Some(command)) = planned else {

@@ -37,6 +37,15 @@ pub struct Holding {
     pub is_present: bool,
     pub changed_at: Duration,
     pub cause: Cause,
+    /// True for a token that was last changed while token replication was off.
+    is_cached: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Successor {
+    serial: u64,
+    /// The datacenter that only keeps it instead of the other, which may well be the newer write.
+    kept_in: Option<usize>,
 }
 
 #[derive(Default)]
@@ -44,7 +53,7 @@ pub struct Ledger {
     serials: u64,
     pub held: [BTreeMap<Cell, Holding>; 3],
     /// The writes that were put in the place of each, by a client or with a report.
-    successors: BTreeMap<u64, BTreeSet<u64>>,
+    successors: BTreeMap<u64, BTreeSet<Successor>>,
     /// The writes that were deleted in the same ways.
     deleted: BTreeSet<u64>,
     /// The rows that a client has deleted by their id, whichever write they held.
@@ -75,8 +84,13 @@ impl Ledger {
     pub fn reset(&mut self, now: Duration, place: usize, view: &View) {
         let scopes = RowFamily::ALL.map(RowFamily::scope);
         let rows = scopes.iter().flat_map(|scope| view.copied_rows(scope));
-        let holding =
-            |serial| Holding { serial, is_present: true, changed_at: now, cause: Cause::Restore };
+        let holding = |serial| Holding {
+            serial,
+            is_present: true,
+            changed_at: now,
+            cause: Cause::Restore,
+            is_cached: false,
+        };
         let cells = rows.flat_map(|it| cells(&it.row));
         self.held[place] = cells.map(|(cell, serial)| (cell, holding(serial))).collect();
     }
@@ -115,41 +129,45 @@ impl Ledger {
             }
             let other = after.copies().conflict(&id).map(|conflict| conflict.other.as_ref());
             if let Some(other) = other {
-                self.name_difference(&new, &other.map(|it| cells(&it.row)).unwrap_or_default());
+                let others = other.map(|it| cells(&it.row)).unwrap_or_default();
+                // A conflict reports that these writes are in effect instead of the others.
+                for (cell, other) in others {
+                    self.replace(other, new.get(&cell).copied(), Some(place));
+                }
             }
         }
         Ok(())
     }
 
-    /// A conflict reports that these writes are in effect instead of the others.
-    fn name_difference(&mut self, held: &BTreeMap<Cell, u64>, others: &BTreeMap<Cell, u64>) {
-        for (cell, other) in others {
-            self.replace(*other, held.get(cell).copied());
-        }
-    }
-
-    fn replace(&mut self, old: u64, new: Option<u64>) {
+    fn replace(&mut self, old: u64, new: Option<u64>, kept_in: Option<usize>) {
         match new {
-            Some(new) => self.successors.entry(old).or_default().insert(new),
+            Some(serial) => {
+                self.successors.entry(old).or_default().insert(Successor { serial, kept_in })
+            }
             None => self.deleted.insert(old),
         };
     }
 
     fn change(&mut self, now: Duration, change: &Change<'_>) -> RuleResult {
-        let Change { place, cell, serial, cause, .. } = *change;
+        let Change { place, cell, serial, cause, is_cached, .. } = *change;
         let last = self.held[place].get(cell).copied();
         if let Some(last) = last {
             if cause == Cause::Server {
                 self.check(last, change)?;
             }
-            self.replace(last.serial, serial);
+            self.replace(last.serial, serial, None);
         }
         if cause == Cause::Settlement {
             self.revived.extend(serial);
         }
         if let Some(held) = serial.or(last.map(|last| last.serial)) {
-            let holding =
-                Holding { serial: held, is_present: serial.is_some(), changed_at: now, cause };
+            let holding = Holding {
+                serial: held,
+                is_present: serial.is_some(),
+                changed_at: now,
+                cause,
+                is_cached,
+            };
             self.held[place].insert(cell.clone(), holding);
         }
         Ok(())
@@ -171,22 +189,40 @@ impl Ledger {
                 || self.unrecorded[place].contains(&last.serial);
             return hold("no write vanishes without a report", is_known, what);
         }
-        // A datacenter without token replication cannot know which tokens it never had.
+        // A datacenter does not know which tokens were revoked while it had no token replication.
+        let is_cached = is_cached || last.is_cached;
         let Some(new) = serial.filter(|_| cell.gives_access() && !is_cached) else { return Ok(()) };
-        let is_old = cell.is_token() || !denies(new) && self.leads(new, &|it| it == last.serial);
+        let counts_here = |next: &Successor| next.kept_in.is_none_or(|other| other == place);
+        let is_old = cell.is_token()
+            || !denies(new) && self.leads_over(new, &counts_here, &|it| it == last.serial);
         let is_chosen = self.revived.iter().any(|it| self.leads(*it, &|later| later == new));
         hold("what was revoked does not return", !is_old || is_chosen, what)
     }
 
+    /// True if a client has put the new write in the place of the old one, directly or not.
+    pub fn has_replaced(&self, old: u64, new: u64) -> bool {
+        new > old && self.leads_over(old, &|next| next.kept_in.is_none(), &|it| it == new)
+    }
+
     /// True if a write, or one that has replaced it, is wanted.
     fn leads(&self, from: u64, is_wanted: &dyn Fn(u64) -> bool) -> bool {
+        self.leads_over(from, &|_| true, is_wanted)
+    }
+
+    fn leads_over(
+        &self,
+        from: u64,
+        counts: &dyn Fn(&Successor) -> bool,
+        is_wanted: &dyn Fn(u64) -> bool,
+    ) -> bool {
         let (mut seen, mut next) = (BTreeSet::from([from]), vec![from]);
         while let Some(serial) = next.pop() {
             if is_wanted(serial) {
                 return true;
             }
             let later = self.successors.get(&serial).into_iter().flatten();
-            next.extend(later.filter(|later| seen.insert(**later)));
+            let later = later.filter(|later| counts(later)).map(|later| later.serial);
+            next.extend(later.filter(|later| seen.insert(*later)));
         }
         false
     }

@@ -9,7 +9,6 @@ use tribune_mesh::write::{EntryWrite, IntentionWrite};
 use tribune_mesh::{Fields as _, kind};
 use tribune_state::acl::templates::REPLICATION;
 use tribune_state::acl::{AclKind, AclRow, Details, Grant, PolicyDetails, TokenDetails};
-use tribune_state::config_entry::EntryKey;
 use tribune_state::copies::{CopiedRow, CopyCommand, PartEnd, RowChange, RowId};
 use tribune_state::{Caller, Command, Secret};
 use uuid::Uuid;
@@ -87,10 +86,6 @@ pub fn defaults(service: &str, serial: u64) -> EntryWrite {
     EntryWrite::Put { json: Secret::new(fields.to_string()), cas: None }
 }
 
-pub fn entry_id(kind: &str, service: &str) -> RowId {
-    RowId::Entry(EntryKey::new(kind, service))
-}
-
 /// A token, policy or role with the serial number of its creation in its id.
 pub fn access_row(kind: AclKind, serial: u64, name: String) -> AclRow {
     let details = match kind {
@@ -142,6 +137,7 @@ impl fmt::Display for Brief<'_> {
         };
         let change = |change: &RowChange| match change {
             RowChange::Put(put, _) => format!("put {}", row(put)),
+            RowChange::Merge(merged, _) => format!("merge {}", row(merged)),
             RowChange::Delete(id) => format!("delete {id}"),
             RowChange::Confirm(id, _) => format!("confirm {id}"),
             RowChange::Conflict(id, it) => format!("{:?} {id}", it.as_ref().map(|it| it.kind)),

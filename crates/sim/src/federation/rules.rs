@@ -162,7 +162,12 @@ fn check_revocations(
             continue;
         }
         let holds = match (theirs.is_present, cell.caller.is_some()) {
-            (true, true) => !rows::denies(theirs.serial) || rows::denies(serial),
+            // A former primary may have had the deny, and have replaced it.
+            (true, true) => {
+                !rows::denies(theirs.serial)
+                    || rows::denies(serial)
+                    || world.ledger.has_replaced(theirs.serial, serial)
+            }
             (false, true) => serial != theirs.serial || rows::denies(serial),
             (is_present, false) => is_present || !cell.is_token(),
         };

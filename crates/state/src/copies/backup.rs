@@ -91,6 +91,9 @@ pub(crate) fn restore(
     let restored = backup.versions.iter().filter(|(id, _)| id.family() == family);
     tables.versions = others.chain(restored).map(|(id, it)| (id.clone(), *it)).collect();
     tables.forget_conflicts(&family.scope());
+    if family == RowFamily::Entries {
+        tables.deleted_intentions = Default::default();
+    }
     for (_, stream) in tables.streams.iter_mut().filter(|(scope, _)| scope.family() == family) {
         stream.lose_cursor(index);
     }

@@ -24,6 +24,9 @@ pub struct RowVersion {
     /// A token that was deleted and created again is another token.
     pub created: EpochIndex,
     pub changed: EpochIndex,
+    /// Zero, until a copy keeps the row instead of a write of its source. Then it is a random number,
+    /// which later versions inherit: they lack that write, although their lineage has it.
+    pub branch: u64,
 }
 
 /// The last index of each epoch whose writes are known.
@@ -48,6 +51,12 @@ impl Lineage {
     /// True if both have seen writes of the same epoch: they belong to one federation.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         self.epochs().any(|epoch| other.epochs().any(|known| known == epoch))
+    }
+
+    /// True if it has seen all writes that the other has, of whichever rows.
+    pub(super) fn covers(&self, other: &Lineage) -> bool {
+        let has = |(epoch, index)| self.0.values().any(|known| known.0.get(epoch) >= Some(index));
+        other.0.values().flat_map(|known| &known.0).all(has)
     }
 
     /// What it says about these rows.

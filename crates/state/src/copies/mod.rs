@@ -9,6 +9,7 @@
 mod backup;
 mod change_log;
 mod guard;
+mod intentions;
 mod lineage;
 mod ownership;
 mod read;
@@ -22,6 +23,8 @@ pub use self::backup::LineageRow;
 pub(crate) use self::backup::{load_row, recover, restore, rows as backup_rows};
 pub(crate) use self::guard::refusal;
 pub use self::guard::refuse_copied_keys;
+pub use self::intentions::IntentionId;
+pub(crate) use self::intentions::write_entries;
 pub use self::lineage::{EpochIndex, Knowledge, Lineage, RowVersion};
 pub use self::ownership::{Claim, Ownership, Voucher};
 pub use self::read::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};

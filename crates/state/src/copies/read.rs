@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CopiedRow, CopyScope, EpochIndex, Lineage, RowFamily, RowId, VersionedRow};
+use super::{
+    CopiedRow, CopyScope, EpochIndex, IntentionId, Lineage, RowFamily, RowId, VersionedRow,
+};
 use crate::acl::{AclKind, AclRow, Denial, Details, Resource};
 use crate::config_entry::{self, EntryQuery};
 use crate::feed::{FeedTopic, Position, Row};
@@ -71,6 +73,8 @@ pub struct SourceChanges {
     pub rows: Vec<VersionedRow>,
     /// Recent deletions, also of rows that only a copy had.
     pub deleted: Vec<(RowId, EpochIndex)>,
+    /// Only with all rows.
+    pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     pub purges: Vec<(Target, EpochIndex)>,
     /// The prefixes without a history.
     pub history_off: Vec<Key>,
@@ -127,6 +131,7 @@ pub(crate) fn answer(
         is_complete: false,
         rows: Vec::new(),
         deleted: Vec::new(),
+        deleted_intentions: Vec::new(),
         purges: Vec::new(),
         history_off: Vec::new(),
     };
@@ -216,6 +221,11 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     for (index, id) in line.log.after(Index(0)) {
         if scope.has(id) && id.row(view.tables()).is_none() {
             changes.deleted.push((id.clone(), line.epochs.write_at(*index)));
+        }
+    }
+    if *scope == CopyScope::Entries {
+        for (id, deletion) in view.copies().deleted_intentions.iter().filter(|(_, it)| it.is_own) {
+            changes.deleted_intentions.push((id.clone(), line.epochs.write_at(deletion.index)));
         }
     }
     let CopyScope::Keys(prefix) = scope else { return };

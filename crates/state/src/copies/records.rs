@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{self, LineageRow};
-use super::{Conflict, CopyScope, CopyTables, Ownership, RowChange, RowFamily, RowId, Stream};
+use super::intentions::Deletion;
+use super::{
+    Conflict, CopyScope, CopyTables, IntentionId, Ownership, RowChange, RowFamily, RowId, Stream,
+};
 use crate::Index;
 use crate::history::Target;
 
@@ -20,6 +23,7 @@ pub(crate) enum CopyRecord {
     Staged(CopyScope, RowChange),
     Purge(Target, Index),
     Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
+    DeletedIntention(IntentionId, Deletion),
 }
 
 /// None until the level has risen: earlier versions do not know these records.
@@ -38,6 +42,8 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
         changes.iter().map(|change| CopyRecord::Staged(scope.clone(), change.clone()))
     });
     let purges = tables.purges.iter().map(|(it, index)| CopyRecord::Purge(it.clone(), *index));
+    let deleted = tables.deleted_intentions.iter();
+    let deleted = deleted.map(|(id, it)| CopyRecord::DeletedIntention(id.clone(), *it));
     let ownership = CopyRecord::Ownership {
         ownership: tables.ownership.clone(),
         configured: tables.configured.clone(),
@@ -45,7 +51,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
     let all = lineage.chain(logs).chain(conflicts).chain(streams).chain(staged).chain(purges);
-    all.chain([ownership]).filter(|_| tables.has_begun())
+    all.chain(deleted).chain([ownership]).filter(|_| tables.has_begun())
 }
 
 pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
@@ -62,6 +68,7 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
             tables.staged.entry(scope).or_default().push_back(change)
         }
         CopyRecord::Purge(target, index) => drop(tables.purges.insert(target, index)),
+        CopyRecord::DeletedIntention(id, it) => drop(tables.deleted_intentions.insert(id, it)),
         CopyRecord::Ownership { ownership, configured, index } => {
             (tables.ownership, tables.configured) = (ownership, configured);
             tables.arranged_at = index;

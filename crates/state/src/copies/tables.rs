@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::change_log::ChangeLog;
+use super::intentions::Deletion;
 use super::lineage::Epochs;
 use super::{
-    CopiedRow, CopyScope, EpochIndex, Lineage, Ownership, RowChange, RowFamily, RowId, RowVersion,
-    VersionedRow,
+    CopiedRow, CopyScope, EpochIndex, IntentionId, Lineage, Ownership, RowChange, RowFamily, RowId,
+    RowVersion, VersionedRow,
 };
 use crate::Index;
+use crate::acl::AclKind;
 use crate::history::Target;
 use crate::table::{Queue, Table};
 
@@ -21,7 +23,7 @@ pub struct CopyTables {
     /// What it has learned from its sources.
     pub(super) learned: Lineage,
     /// The versions of copied rows, each with the index at which it was stored. A row that has
-    /// changed since then is this datacenter's own.
+    /// changed since then is this datacenter's own. A few outlive their rows.
     pub(super) versions: Table<RowId, (RowVersion, Index)>,
     pub(super) conflicts: Table<RowId, Conflict>,
     pub(super) streams: BTreeMap<CopyScope, Stream>,
@@ -29,6 +31,7 @@ pub struct CopyTables {
     pub(super) staged: BTreeMap<CopyScope, Queue<RowChange>>,
     /// The last purges of the history, which the copies repeat.
     pub(super) purges: Table<Target, Index>,
+    pub(super) deleted_intentions: Table<IntentionId, Deletion>,
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` of each server, by Raft id, if it is not the one last obeyed.
     pub(super) configured: BTreeMap<u64, String>,
@@ -203,8 +206,44 @@ impl CopyTables {
         let version = RowVersion {
             created: copied(created).map_or(epochs.write_at(created), |copied| copied.created),
             changed: copied(changed).map_or(epochs.write_at(changed), |copied| copied.changed),
+            branch: copied(created).map_or(0, |copied| copied.branch),
         };
         VersionedRow { row, version }
+    }
+
+    /// True if an intention was deleted here, and a source with this lineage may not know that.
+    pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
+        self.deleted_intentions.get(id).is_some_and(|deletion| match deletion.is_own {
+            true => {
+                let write = self.own_write(RowFamily::Entries, deletion.index);
+                !source.knows(&RowId::Entry(id.entry.clone()), write)
+            }
+            false => !source.covers(&self.learned.within(&CopyScope::Entries)),
+        })
+    }
+
+    /// The last copied version of a row that is gone, if the lineage does not cover it.
+    pub fn deleted_version(&self, id: &RowId) -> Option<RowVersion> {
+        self.versions.get(id).map(|(version, _)| *version)
+    }
+
+    /// A row is gone. If its source could not vouch for it, only its version shows that it was
+    /// deleted here, so that stays. Without token replication, this would hold for every token.
+    pub(super) fn forget_version(&mut self, id: &RowId) {
+        let Some(RowVersion { created, changed, .. }) = self.deleted_version(id) else { return };
+        let access = self.streams.get(&CopyScope::Access);
+        let may_return = match id {
+            RowId::Key(_) => true,
+            RowId::Acl(AclKind::Token, _) => access.is_some_and(|it| it.settings.lacks_tokens),
+            _ => false,
+        };
+        let is_seen = || {
+            let seen = self.seen(&id.family().scope());
+            seen.knows(id, created) && seen.knows(id, changed)
+        };
+        if may_return || is_seen() {
+            self.versions.remove(id);
+        }
     }
 
     pub(super) fn forget_conflicts(&mut self, scope: &CopyScope) {

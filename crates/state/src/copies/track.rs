@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use super::{CopyCommand, CopyTables, RowFamily, RowId};
-use crate::acl::AclCommand;
+use super::{CopyCommand, CopyTables, RowFamily, RowId, RowVersion};
+use crate::acl::{AclCommand, AclKind};
 use crate::history::{HistoryCommand, Target};
 use crate::level::LEVEL_COPIES;
 use crate::store::Writer;
@@ -32,10 +32,16 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         let is_gone = id.row(writer.tables).is_none();
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
-            tables.versions.remove(&id);
+            tables.forget_version(&id);
         }
         if is_gone && tables.is_only_here(&id) {
             tables.conflicts.remove(&id);
+            // A later source may have this token in a version that the lineage does not know.
+            if !is_silent && matches!(id, RowId::Acl(AclKind::Token, _)) {
+                let write = tables.own_write(RowFamily::Access, writer.index);
+                let version = RowVersion { created: write, changed: write, branch: 0 };
+                tables.versions.insert(id.clone(), (version, Index(0)));
+            }
         }
         if !is_silent && note(tables, id, writer.index) {
             writer.events.push(Event::Copies);

@@ -11,7 +11,7 @@ use super::{
     RowVersion, Stream, StreamSettings, VersionedRow,
 };
 use crate::acl::{self, Access, AclKind, CopyChange, Denial, Resource};
-use crate::config_entry::{self, EntryCommand, kind};
+use crate::config_entry::{EntryCommand, kind};
 use crate::push::rules::require_no_rollout;
 use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal, Rights, history, kv};
@@ -68,8 +68,9 @@ pub enum PartEnd {
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowChange {
-    /// Without a version, the row becomes this datacenter's own.
-    Put(CopiedRow, Option<RowVersion>),
+    Put(CopiedRow, RowVersion),
+    /// The row becomes a change of this version that this datacenter has made.
+    Merge(CopiedRow, RowVersion),
     Delete(RowId),
     /// The row here already has the content of this version.
     Confirm(RowId, RowVersion),
@@ -231,7 +232,9 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
         return false;
     }
     (stream.revision, stream.next_part) = (index, None);
-    change_row(writer, &RowChange::Put(token.row.clone(), Some(token.version)));
+    change_row(writer, &RowChange::Put(token.row.clone(), token.version));
+    tables(writer).lines.of_mut(RowFamily::Access).log.floor = index;
+    writer.events.push(Event::Copies);
     true
 }
 
@@ -249,7 +252,12 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         RowChange::Confirm(id, version) => (id.clone(), Some(*version)),
         RowChange::Put(row, version) => {
             put(writer, row);
-            (row.id(), *version)
+            (row.id(), Some(*version))
+        }
+        RowChange::Merge(row, version) => {
+            put(writer, row);
+            let changed = writer.tables.copies.own_write(row.id().family(), index);
+            (row.id(), Some(RowVersion { changed, ..*version }))
         }
         RowChange::Delete(id) => {
             delete(writer, id);
@@ -259,9 +267,9 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     let tables = tables(writer);
     tables.lines.of_mut(id.family()).log.remove(&id);
     match version {
-        Some(version) => tables.versions.insert(id, (version, index)),
-        None => tables.versions.remove(&id),
-    };
+        Some(version) => drop(tables.versions.insert(id, (version, index))),
+        None => tables.forget_version(&id),
+    }
 }
 
 /// Deletions come first, because a row may take the name of a deleted one.
@@ -310,5 +318,5 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    config_entry::apply(writer, &EntryCommand { checked_at, ..command });
+    super::write_entries(writer, &EntryCommand { checked_at, ..command }, false);
 }

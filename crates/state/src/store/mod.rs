@@ -27,8 +27,8 @@ use crate::system::{Recovery, SystemCommand};
 use crate::txn::Answers;
 use crate::view::View;
 use crate::{
-    acl, backup, catalog, config_entry, connect, coordinate, copies, feed, format1, history, kv,
-    prepared_query, push, session, system, txn,
+    acl, backup, catalog, connect, coordinate, copies, feed, format1, history, kv, prepared_query,
+    push, session, system, txn,
 };
 
 /// A recovered cluster continues so many entries later: more than the lost servers can have had in
@@ -317,7 +317,7 @@ fn run_command(
         Command::History(command) => history::apply(writer, command),
         Command::Push(command) => push::apply(writer, command, by),
         Command::Prepared(command) => prepared_query::apply(writer, command),
-        Command::Entries(command) => config_entry::apply(writer, command),
+        Command::Entries(command) => copies::write_entries(writer, command, true),
         Command::Kv(command) => kv::apply(writer, command),
         Command::Session(command) => session::apply(writer, command),
         Command::Catalog(command) => catalog::apply(writer, command),

@@ -1,0 +1,65 @@
+//! The single intentions that were deleted lately. One entry holds all intentions of a destination,
+//! so when both sides have changed it, its versions cannot tell a deleted one from a new one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
+use crate::store::Writer;
+use crate::{Index, Outcome};
+
+/// A copy that was cut off during more deletions only names the oldest as a difference.
+const DELETIONS_MAX: usize = 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct IntentionId {
+    pub entry: EntryKey,
+    pub caller: String,
+    pub peer: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deletion {
+    pub index: Index,
+    /// False if it was copied.
+    pub is_own: bool,
+}
+
+/// Applies a write of entries, and notes the intentions that it deletes.
+pub(crate) fn write_entries(
+    writer: &mut Writer<'_>,
+    command: &EntryCommand,
+    is_own: bool,
+) -> Outcome {
+    let keys = command.put.iter().map(EntryRow::key).chain(command.delete.iter().cloned());
+    let has_begun = writer.tables.copies.has_begun();
+    let keys = Vec::from_iter(keys.filter(|key| has_begun && key.kind == kind::INTENTIONS));
+    let before = intentions(writer, &keys);
+    let outcome = config_entry::apply(writer, command);
+    for id in before.difference(&intentions(writer, &keys)) {
+        let deleted = &mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions;
+        deleted.insert(id.clone(), Deletion { index: writer.index, is_own });
+        if deleted.len() > DELETIONS_MAX
+            && let Some((oldest, _)) = deleted.iter().min_by_key(|(_, deletion)| deletion.index)
+        {
+            deleted.remove(&oldest.clone());
+        }
+    }
+    outcome
+}
+
+fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> BTreeSet<IntentionId> {
+    let (entries, mut ids) = (&writer.tables.connect.mesh.entries, BTreeSet::new());
+    for row in keys.iter().filter_map(|key| entries.get(&key.kind, &key.name)) {
+        let fields: Value = serde_json::from_str(row.json.expose()).unwrap_or_default();
+        for source in fields.get("Sources").and_then(Value::as_array).into_iter().flatten() {
+            let text = |name| source.get(name).and_then(Value::as_str).unwrap_or_default();
+            let (caller, peer) = (text("Name").to_owned(), text("Peer").to_owned());
+            ids.insert(IntentionId { entry: row.key(), caller, peer });
+        }
+    }
+    ids
+}
