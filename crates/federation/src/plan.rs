@@ -312,11 +312,19 @@ impl Planner<'_> {
     /// The version of a row that stays instead of the source's. The copy learns the lineage with
     /// the source's write, and must not pass for one that has replaced it.
     fn branch_off(&self, kept: &VersionedRow, theirs: Option<&VersionedRow>) -> RowVersion {
-        let skips_write = theirs.is_some_and(|theirs| {
-            self.comparison.is_new(&kept.row.id(), theirs)
-                && [0, theirs.version.branch].contains(&kept.version.branch)
-        });
-        let branch = if skips_write { self.site.random.max(1) } else { kept.version.branch };
+        let (id, branch) = (kept.row.id(), kept.version.branch);
+        let is_own = || {
+            let written = self.site.view.copies().written(&id.family().scope());
+            written.knows(&id, kept.version.changed)
+        };
+        let skips_write = match theirs {
+            Some(theirs) => {
+                self.comparison.is_new(&id, theirs) && [0, theirs.version.branch].contains(&branch)
+            }
+            // The source may have had such a row, and have deleted it.
+            None => branch == 0 && is_own(),
+        };
+        let branch = if skips_write { self.site.random.max(1) } else { branch };
         RowVersion { branch, ..kept.version }
     }
 

@@ -11,7 +11,7 @@ use tribune_mesh::intention::merge::{self, Versions};
 use tribune_mesh::{EntryRow, kind};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, IntentionId, Lineage, RowId,
-    RowVersion, VersionedRow,
+    VersionedRow,
 };
 
 /// How a source relates to the rows of a copy.
@@ -146,10 +146,8 @@ impl Comparison<'_> {
         }
         let is_trusted = self.trusts(theirs.version.changed);
         let created = theirs.version.created;
-        // An id names one token, but an entry's name may be used again.
-        let is_same = |held: RowVersion| held.created == created || matches!(id, RowId::Acl(..));
         let was_held = self.seen_by_copy.knows(id, created)
-            || self.copies.deleted_version(id).is_some_and(is_same);
+            || self.copies.was_revoked(id);
         // A change of a row that was deleted here must not bring it back.
         let was_deleted =
             copy.is_none() && !matches!(id, RowId::Key(_)) && (was_held || !self.trusts(created));

@@ -6,6 +6,7 @@ mod backup;
 mod balancer;
 pub mod catalog;
 mod checks;
+mod copies;
 pub mod dns;
 mod growth;
 mod history;
@@ -68,6 +69,7 @@ cases! { NAMED_CASES:
     "three-servers" => peers::clusters,
     "growth" => growth::compare,
     "acl" => acl::cost,
+    "copies" => copies::one_token,
     "backup" => backup::usual,
     "tenfold" => backup::tenfold,
     "tls" => tls::cost,

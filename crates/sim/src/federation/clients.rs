@@ -270,7 +270,9 @@ fn receive_since(
     let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
     if !site.is_primary() {
         let refusal = Outcome::Refused(Refusal::NotOwner(site.primary().to_owned()));
-        network::answer(world, &sender, Reply::Written(refusal));
+        // A write that was applied before the move must not be sent on to the new primary.
+        let outcome = site.view.result_of(&sender.origin).unwrap_or(refusal);
+        network::answer(world, &sender, Reply::Written(outcome));
         return Ok(());
     }
     let delay = world.commit_time();

@@ -10,8 +10,7 @@ const ROWS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ChangeLog {
-    by_id: Table<RowId, Index>,
-    by_index: Set<(Index, RowId)>,
+    pub rows: RecentRows,
     /// It has all changes after this index.
     pub floor: Index,
     /// The last change that this datacenter has made as the owner.
@@ -20,16 +19,31 @@ pub(super) struct ChangeLog {
 
 impl ChangeLog {
     pub fn add(&mut self, id: RowId, index: Index) {
+        self.last = self.last.max(index);
+        self.floor = self.floor.max(self.rows.add(id, index).unwrap_or_default());
+    }
+}
+
+/// The last rows that were added, each with an index.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecentRows {
+    by_id: Table<RowId, Index>,
+    by_index: Set<(Index, RowId)>,
+}
+
+impl RecentRows {
+    /// Returns the index of the row that makes room for this one.
+    pub fn add(&mut self, id: RowId, index: Index) -> Option<Index> {
         self.remove(&id);
         self.by_id.insert(id.clone(), index);
         self.by_index.insert((index, id));
-        self.last = self.last.max(index);
-        if self.by_id.len() > ROWS_MAX
-            && let Some((oldest, id)) = self.by_index.get_min().cloned()
-        {
-            self.floor = self.floor.max(oldest);
-            self.remove(&id);
-        }
+        let (oldest, id) = self.by_index.get_min().filter(|_| self.by_id.len() > ROWS_MAX)?.clone();
+        self.remove(&id);
+        Some(oldest)
+    }
+
+    pub fn has(&self, id: &RowId) -> bool {
+        self.by_id.contains_key(id)
     }
 
     pub fn remove(&mut self, id: &RowId) {

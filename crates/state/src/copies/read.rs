@@ -185,7 +185,7 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: Index) ->
 fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<BTreeMap<RowId, Index>> {
     let CopyScope::Keys(prefix) = scope else {
         let log = &view.copies().lines.of(scope.family()).log;
-        let ids = log.after(since).map(|(index, id)| (id.clone(), *index));
+        let ids = log.rows.after(since).map(|(index, id)| (id.clone(), *index));
         return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
     };
     let (journal, position) = (view.journal(), Position { index: since, ..Position::default() });
@@ -218,7 +218,7 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
     changes.rows.extend(view.copied_rows(scope));
-    for (index, id) in line.log.after(Index(0)) {
+    for (index, id) in line.log.rows.after(Index(0)) {
         if scope.has(id) && id.row(view.tables()).is_none() {
             changes.deleted.push((id.clone(), line.epochs.write_at(*index)));
         }

@@ -24,6 +24,7 @@ pub(crate) enum CopyRecord {
     Purge(Target, Index),
     Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
     DeletedIntention(IntentionId, Deletion),
+    Revoked(RowId, Index),
 }
 
 /// None until the level has risen: earlier versions do not know these records.
@@ -31,7 +32,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     let logs = RowFamily::ALL.into_iter().flat_map(|family| {
         let log = &tables.lines.of(family).log;
         let changed =
-            log.after(Index(0)).map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
+            log.rows.after(Index(0)).map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
         changed.chain([CopyRecord::Log { family, floor: log.floor, last: log.last }])
     });
     let conflicts = tables.conflicts.iter();
@@ -44,6 +45,8 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     let purges = tables.purges.iter().map(|(it, index)| CopyRecord::Purge(it.clone(), *index));
     let deleted = tables.deleted_intentions.iter();
     let deleted = deleted.map(|(id, it)| CopyRecord::DeletedIntention(id.clone(), *it));
+    let revoked = tables.revoked.after(Index(0));
+    let revoked = revoked.map(|(index, id)| CopyRecord::Revoked(id.clone(), *index));
     let ownership = CopyRecord::Ownership {
         ownership: tables.ownership.clone(),
         configured: tables.configured.clone(),
@@ -51,7 +54,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
     let all = lineage.chain(logs).chain(conflicts).chain(streams).chain(staged).chain(purges);
-    all.chain(deleted).chain([ownership]).filter(|_| tables.has_begun())
+    all.chain(deleted).chain(revoked).chain([ownership]).filter(|_| tables.has_begun())
 }
 
 pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
@@ -69,6 +72,7 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
         }
         CopyRecord::Purge(target, index) => drop(tables.purges.insert(target, index)),
         CopyRecord::DeletedIntention(id, it) => drop(tables.deleted_intentions.insert(id, it)),
+        CopyRecord::Revoked(id, index) => drop(tables.revoked.add(id, index)),
         CopyRecord::Ownership { ownership, configured, index } => {
             (tables.ownership, tables.configured) = (ownership, configured);
             tables.arranged_at = index;

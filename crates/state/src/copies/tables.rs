@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::change_log::ChangeLog;
+use super::change_log::{ChangeLog, RecentRows};
 use super::intentions::Deletion;
 use super::lineage::Epochs;
 use super::{
@@ -13,7 +13,6 @@ use super::{
     RowVersion, VersionedRow,
 };
 use crate::Index;
-use crate::acl::AclKind;
 use crate::history::Target;
 use crate::table::{Queue, Table};
 
@@ -23,7 +22,7 @@ pub struct CopyTables {
     /// What it has learned from its sources.
     pub(super) learned: Lineage,
     /// The versions of copied rows, each with the index at which it was stored. A row that has
-    /// changed since then is this datacenter's own. A few outlive their rows.
+    /// changed since then is this datacenter's own.
     pub(super) versions: Table<RowId, (RowVersion, Index)>,
     pub(super) conflicts: Table<RowId, Conflict>,
     pub(super) streams: BTreeMap<CopyScope, Stream>,
@@ -31,6 +30,7 @@ pub struct CopyTables {
     pub(super) staged: BTreeMap<CopyScope, Queue<RowChange>>,
     /// The last purges of the history, which the copies repeat.
     pub(super) purges: Table<Target, Index>,
+    pub(super) revoked: RecentRows,
     pub(super) deleted_intentions: Table<IntentionId, Deletion>,
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` of each server, by Raft id, if it is not the one last obeyed.
@@ -222,28 +222,10 @@ impl CopyTables {
         })
     }
 
-    /// The last copied version of a row that is gone, if the lineage does not cover it.
-    pub fn deleted_version(&self, id: &RowId) -> Option<RowVersion> {
-        self.versions.get(id).map(|(version, _)| *version)
-    }
-
-    /// A row is gone. If its source could not vouch for it, only its version shows that it was
-    /// deleted here, so that stays. Without token replication, this would hold for every token.
-    pub(super) fn forget_version(&mut self, id: &RowId) {
-        let Some(RowVersion { created, changed, .. }) = self.deleted_version(id) else { return };
-        let access = self.streams.get(&CopyScope::Access);
-        let may_return = match id {
-            RowId::Key(_) => true,
-            RowId::Acl(AclKind::Token, _) => access.is_some_and(|it| it.settings.lacks_tokens),
-            _ => false,
-        };
-        let is_seen = || {
-            let seen = self.seen(&id.family().scope());
-            seen.knows(id, created) && seen.knows(id, changed)
-        };
-        if may_return || is_seen() {
-            self.versions.remove(id);
-        }
+    /// True for the last tokens that were deleted here. The lineage alone misses one that returns
+    /// with another version, from a backup without lineage or a datacenter with only some tokens.
+    pub fn was_revoked(&self, id: &RowId) -> bool {
+        self.revoked.has(id)
     }
 
     pub(super) fn forget_conflicts(&mut self, scope: &CopyScope) {

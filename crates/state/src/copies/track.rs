@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{CopyCommand, CopyTables, RowFamily, RowId, RowVersion};
+use super::{CopyCommand, CopyTables, RowFamily, RowId};
 use crate::acl::{AclCommand, AclKind};
 use crate::history::{HistoryCommand, Target};
 use crate::level::LEVEL_COPIES;
@@ -32,16 +32,13 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         let is_gone = id.row(writer.tables).is_none();
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
-            tables.forget_version(&id);
+            tables.versions.remove(&id);
         }
         if is_gone && tables.is_only_here(&id) {
             tables.conflicts.remove(&id);
-            // A later source may have this token in a version that the lineage does not know.
-            if !is_silent && matches!(id, RowId::Acl(AclKind::Token, _)) {
-                let write = tables.own_write(RowFamily::Access, writer.index);
-                let version = RowVersion { created: write, changed: write, branch: 0 };
-                tables.versions.insert(id.clone(), (version, Index(0)));
-            }
+        }
+        if !matches!(command, Command::Acl(AclCommand::RemoveExpired)) {
+            note_revocation(tables, &id, is_gone.then_some(writer.index));
         }
         if !is_silent && note(tables, id, writer.index) {
             writer.events.push(Event::Copies);
@@ -84,16 +81,23 @@ fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
     ids
 }
 
+fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index>) {
+    match (id, deleted_at) {
+        (RowId::Acl(AclKind::Token, _), Some(index)) => drop(tables.revoked.add(id.clone(), index)),
+        _ => tables.revoked.remove(id),
+    }
+}
+
 /// True if those who copy from here must wake. For keys, the events of the keys do that.
 fn note(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.map(|(_, stream)| stream.lose_cursor(index)).is_some();
-    let family = id.family();
+    let (family, is_revocation) = (id.family(), tables.was_revoked(&id));
     let log = &mut tables.lines.of_mut(family).log;
     let is_first = log.last.max(log.floor) != index;
     match family {
         RowFamily::Keys => return false,
-        _ if is_copied => log.floor = index,
+        _ if is_copied && !is_revocation => log.floor = index,
         _ => log.add(id, index),
     }
     is_first

@@ -265,10 +265,10 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
     };
     let tables = tables(writer);
-    tables.lines.of_mut(id.family()).log.remove(&id);
+    tables.lines.of_mut(id.family()).log.rows.remove(&id);
     match version {
         Some(version) => drop(tables.versions.insert(id, (version, index))),
-        None => tables.forget_version(&id),
+        None => drop(tables.versions.remove(&id)),
     }
 }
 

@@ -1,1 +1,0 @@
-//! Datacenters whose logs are always committed, driven by hand.

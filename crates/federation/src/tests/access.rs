@@ -1,0 +1,187 @@
+//! The verdicts about tokens and roles.
+
+use tribune_api::operator::copies::{Settlement, Side};
+use tribune_state::copies::ConflictKind::{Differs, OnlyHere, OnlyThere, Replaced};
+use tribune_state::copies::{CopyDetail, RowId};
+use tribune_state::{Refusal, Restore};
+
+use super::*;
+use crate::settle;
+use crate::token_lookup::{self, Lookup};
+
+fn look_up(copy: &mut Datacenter, source: &Datacenter, number: u8) {
+    let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::Position };
+    let mut answer = source.answer(query);
+    answer.rows.extend(source.view.copied_row(&RowId::acl(AclKind::Token, &id(number))));
+    let Lookup::Store(command) = token_lookup::step(copy.site(), &answer) else { panic!() };
+    copy.write_all(vec![command]);
+}
+
+fn without_token_replication(source: &Datacenter) -> Datacenter {
+    let mut north = Datacenter::new("north", 3);
+    north.settings.has_all_tokens = false;
+    north.copy(source);
+    north
+}
+
+#[test]
+fn a_source_sends_only_its_changes_and_the_copy_refuses_writes() {
+    let (mut east, mut west) = pair();
+    east.revoke(1);
+    east.create(token(3));
+    let answer = east.answer(crate::promotion::query(west.site(), &CopyScope::Access, "east"));
+    assert_eq!((answer.is_complete, answer.rows.len(), answer.deleted.len()), (false, 1, 1));
+    west.copy(&east);
+    assert_eq!((west.has_token(1), west.has_token(3), west.conflicts()), (false, true, vec![]));
+    assert_eq!(west.revoke(3), Outcome::Refused(Refusal::NotOwner("east".to_owned())));
+}
+
+#[test]
+fn a_first_copy_keeps_own_rows_which_can_be_deleted_there() {
+    let (east, mut north) = (pair().0, Datacenter::new("north", 3));
+    north.create(token(3));
+    north.copy(&east);
+    assert!(north.has_token(1) && north.has_token(3));
+    assert_eq!(north.conflicts(), [OnlyHere]);
+    north.revoke(3);
+    assert_eq!((north.has_token(3), north.conflicts()), (false, vec![]));
+}
+
+#[test]
+fn a_row_that_loses_its_name_to_the_source_is_named() {
+    let (east, mut north) = (pair().0, Datacenter::new("north", 3));
+    north.create(role(3, "ops"));
+    north.copy(&east);
+    assert_eq!(north.view.acl().named(AclKind::Role, "ops").unwrap().id, id(2));
+    assert_eq!(north.conflicts(), [Replaced]);
+}
+
+/// The source has lost a revocation, a change and a new token.
+fn after_restore() -> (Datacenter, Datacenter) {
+    let (mut east, mut west) = pair();
+    let backup = east.clone();
+    east.revoke(1);
+    east.describe(role(2, "ops"), "new");
+    east.create(token(3));
+    west.copy(&east);
+    east.restore(&backup);
+    west.copy(&east);
+    (east, west)
+}
+
+#[test]
+fn a_restored_source_takes_nothing_back() {
+    let (mut east, mut west) = after_restore();
+    assert_eq!((west.has_token(1), west.has_token(3)), (false, true));
+    assert_eq!(west.description(AclKind::Role, 2), "new");
+    assert_eq!(west.conflicts().len(), 3);
+    assert!([Differs, OnlyHere, OnlyThere].iter().all(|kind| west.conflicts().contains(kind)));
+
+    east.describe(token(1), "changed");
+    east.describe(role(2, "ops"), "newer");
+    east.revoke(3);
+    west.copy(&east);
+    assert_eq!((west.has_token(1), west.has_token(3)), (false, false));
+    assert_eq!((west.description(AclKind::Role, 2), west.conflicts()), ("newer", vec![OnlyThere]));
+}
+
+#[test]
+fn a_settlement_makes_both_equal_in_either_direction() {
+    for keep in [Side::Copy, Side::Source] {
+        let (mut east, mut west) = after_restore();
+        let settlement = Settlement { keep, names: Vec::new() };
+        let chosen = settle::choose(west.site(), &Rights::All, &settlement).unwrap();
+        if keep == Side::Copy {
+            east.write_all(settle::for_source(west.site(), &CopyScope::Access, &chosen));
+        }
+        west.write_all(settle::for_copy(west.site(), &CopyScope::Access, &chosen, keep));
+        west.copy(&east);
+        for side in [&east, &west] {
+            let expected = (keep == Side::Source, keep == Side::Copy, vec![]);
+            assert_eq!((side.has_token(1), side.has_token(3), side.conflicts()), expected);
+        }
+    }
+}
+
+#[test]
+fn a_restored_copy_gets_the_revocations_since_its_backup() {
+    let (mut east, mut west) = pair();
+    let backup = west.clone();
+    east.revoke(1);
+    west.copy(&east);
+    west.restore(&backup);
+    let lineage = |it: &Datacenter| it.view.copied_row(&RowId::acl(AclKind::Token, &id(1)));
+    assert_eq!(lineage(&west).unwrap().version, lineage(&backup).unwrap().version);
+    west.copy(&east);
+    assert_eq!((west.has_token(1), west.conflicts()), (false, vec![]));
+}
+
+#[test]
+fn a_snapshot_has_the_lineage_and_the_conflicts() {
+    let (east, west) = after_restore();
+    for view in [east.view, west.view] {
+        let (mut bytes, mut restart) = (Vec::new(), Restore::default());
+        view.records().for_each(|record| record.put(&mut bytes));
+        restart.load(&bytes).unwrap();
+        let loaded = restart.finish().unwrap().view();
+        assert_eq!(format!("{:?}", loaded.copies()), format!("{:?}", view.copies()));
+    }
+}
+
+#[test]
+fn a_new_cluster_can_only_revoke() {
+    let (mut west, mut empty) = (pair().1, Datacenter::new("east", 9));
+    empty.create(token(3));
+    west.copy(&empty);
+    assert_eq!((west.has_token(1), west.has_token(3)), (true, false));
+    empty.revoke(1);
+    west.copy(&empty);
+    assert!(!west.has_token(1));
+}
+
+#[test]
+fn of_two_changes_the_source_wins_and_the_other_is_named() {
+    let (mut east, mut west) = pair();
+    west.obey("west");
+    east.describe(role(2, "ops"), "east");
+    west.describe(role(2, "ops"), "west");
+    east.copy(&west);
+    assert_eq!((east.description(AclKind::Role, 2), east.conflicts()), ("west", vec![Replaced]));
+}
+
+#[test]
+fn without_token_replication_only_used_tokens_are_kept() {
+    let mut east = pair().0;
+    let mut north = without_token_replication(&east);
+    assert!(!north.has_token(1));
+    look_up(&mut north, &east, 1);
+    north.copy(&east);
+    assert!(north.has_token(1));
+    east.revoke(1);
+    north.copy(&east);
+    assert!(!north.has_token(1));
+}
+
+#[test]
+fn a_primary_with_some_of_the_tokens_deletes_none_of_the_others() {
+    let (east, mut west) = pair();
+    let mut north = without_token_replication(&east);
+    north.obey("north");
+    west.copy(&north);
+    assert_eq!((west.has_token(1), west.conflicts()), (true, vec![OnlyHere]));
+}
+
+#[test]
+fn a_token_for_which_no_source_has_vouched_stays_revoked() {
+    let (mut east, mut west) = pair();
+    east.create(token(3));
+    let mut north = without_token_replication(&east);
+    look_up(&mut north, &east, 3);
+    north.obey("north");
+    west.copy(&north);
+    assert!(west.has_token(3));
+    north.revoke(3);
+    west.copy(&north);
+    west.copy(&east);
+    assert!(!west.has_token(3));
+}

@@ -1,0 +1,88 @@
+//! The merges of an entry of intentions. "+a" allows the caller a, "-a" denies it, and "a" deletes it.
+
+use serde_json::json;
+use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};
+use tribune_mesh::{Fields as _, kind};
+use tribune_state::copies::ConflictKind::Differs;
+
+use super::*;
+use crate::route::{EntryRoute, entry_route};
+
+fn write_of(change: &str) -> EntryWrite {
+    let action = if change.starts_with('-') { "deny" } else { "allow" };
+    let name = change.trim_start_matches(['+', '-']);
+    let fields = json!({ "SourceName": name, "DestinationName": "db", "Action": action });
+    let write = if name == change { IntentionWrite::Delete } else { IntentionWrite::Put };
+    EntryWrite::Intention(write, fields.to_string())
+}
+
+fn change(datacenter: &mut Datacenter, changes: &str) {
+    for write in changes.split_whitespace().map(write_of) {
+        let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
+        datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
+    }
+}
+
+fn intentions(datacenter: &Datacenter) -> String {
+    let row = datacenter.view.entries().get(kind::INTENTIONS, "db");
+    let fields = row.map(|row| row.fields()).unwrap_or_default();
+    let mut all = Vec::from_iter(fields.list("Sources"));
+    all.sort_by_key(|it| it.text("Name"));
+    let sign = |action| if action == "deny" { '-' } else { '+' };
+    let all = all.iter().map(|it| format!("{}{}", sign(it.text("Action")), it.text("Name")));
+    Vec::from_iter(all).join(" ")
+}
+
+/// Both were the primary for a while, and east follows west now.
+fn after_split(in_east: &str, in_west: &str) -> (Datacenter, Datacenter) {
+    let (mut east, mut west) = pair();
+    change(&mut east, "+a +b");
+    west.copy(&east);
+    west.obey("west");
+    change(&mut east, in_east);
+    change(&mut west, in_west);
+    east.copy(&west);
+    (east, west)
+}
+
+#[test]
+fn a_copy_that_keeps_its_entry_takes_only_denies_and_deletions() {
+    for (in_east, in_west, expected) in [
+        ("", "+c", "+a +b +c"),
+        ("+c", "", "+a +b +c"),
+        ("+c", "+d", "+a +b +c"),
+        ("+c", "-a -d", "-a +b +c -d"),
+        ("+c", "a", "+b +c"),
+        ("-a", "a", "-a +b"),
+        ("a", "+d", "+b"),
+        ("a b", "+c -d", "-d"),
+        ("+c -d", "a b", "-d"),
+    ] {
+        assert_eq!(intentions(&after_split(in_east, in_west).0), expected, "{in_east}, {in_west}");
+    }
+}
+
+#[test]
+fn changes_after_the_difference_was_named_all_arrive() {
+    let (mut east, mut west) = after_split("+c", "+d");
+    change(&mut west, "+e b");
+    east.copy(&west);
+    assert_eq!((intentions(&east).as_str(), east.conflicts()), ("+a +c +e", vec![Differs]));
+}
+
+#[test]
+fn a_promoted_copy_does_not_overwrite_the_version_that_it_has_skipped() {
+    let (mut east, mut west) = after_split("+c", "+d");
+    east.obey("east");
+    west.copy(&east);
+    assert_eq!((intentions(&west).as_str(), west.conflicts()), ("+a +b +d", vec![Differs]));
+}
+
+#[test]
+fn only_a_deletion_from_an_entry_that_differs_is_also_made_in_the_copy() {
+    let (east, west) = after_split("+c", "+d");
+    let route = |it: &Datacenter, change| entry_route(it.site(), &write_of(change), &|_| false);
+    assert_eq!(route(&west, "a"), EntryRoute::Here);
+    assert_eq!(route(&east, "+e"), EntryRoute::Primary);
+    assert_eq!(route(&east, "c"), EntryRoute::PrimaryThenHere);
+}

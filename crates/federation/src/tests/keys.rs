@@ -1,0 +1,83 @@
+//! Copies of the keys below `app/`.
+
+use tribune_state::Refusal;
+use tribune_state::copies::ConflictKind::{Differs, OnlyHere};
+use tribune_state::copies::RowId;
+use tribune_state::history::{HistoryCommand, Limits, Target};
+
+use super::*;
+use crate::plan::Plan;
+use crate::{parts, promotion};
+
+fn copier() -> Datacenter {
+    let mut west = Datacenter::new("west", 2);
+    west.settings.key_sources.insert("app/".into(), "east".to_owned());
+    west
+}
+
+fn value<'a>(datacenter: &'a Datacenter, key: &str) -> Option<&'a [u8]> {
+    datacenter.view.kv().get(&key.into()).map(|row| row.value())
+}
+
+#[test]
+fn a_first_copy_keeps_own_keys_and_only_those_can_be_deleted() {
+    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    east.set("app/both", "east");
+    west.set("app/both", "west");
+    west.set("app/own", "west");
+    west.copy(&east);
+    assert_eq!((value(&west, "app/both").unwrap(), west.conflicts()), (&b"west"[..], vec![Differs, OnlyHere]));
+
+    let is_refused = |outcome| matches!(outcome, Outcome::Refused(Refusal::Conflict(_)));
+    assert!(is_refused(west.set("app/new", "")));
+    assert!(is_refused(west.write(Command::Kv(KvCommand::Delete("app/both".into())))));
+    assert!(is_refused(west.write(Command::Kv(KvCommand::DeleteTree("".into())))));
+    assert!(!is_refused(west.set("other", "")));
+    west.write(Command::Kv(KvCommand::Delete("app/own".into())));
+    assert_eq!((value(&west, "app/own"), west.conflicts()), (None, vec![Differs]));
+
+    west.copy(&east);
+    east.set("app/both", "again");
+    west.copy(&east);
+    assert_eq!((value(&west, "app/both").unwrap(), west.conflicts()), (&b"again"[..], vec![]));
+}
+
+#[test]
+fn a_purge_and_a_history_that_is_turned_off_reach_the_copy() {
+    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    for value in ["old", "new"] {
+        east.set("app/secret", value);
+        west.copy(&east);
+    }
+    assert!(west.view.has_old_values("app/"));
+    east.write(Command::History(HistoryCommand::Purge(Target::key("app/secret"))));
+    west.copy(&east);
+    assert!(!west.view.has_old_values("app/"));
+
+    let off = Limits { changes: 0, ..Limits::default() };
+    east.write(Command::History(HistoryCommand::Limit("app/x/".into(), Some(off))));
+    west.copy(&east);
+    assert!(west.view.is_history_off(b"app/x/a") && !west.view.is_history_off(b"app/a"));
+}
+
+#[test]
+fn the_parts_of_a_plan_take_effect_together_and_only_once() {
+    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    let scope = CopyScope::Keys("app/".into());
+    for key in ["app/a", "app/b"] {
+        east.set(key, &"x".repeat(200 << 10));
+    }
+    west.obey("east");
+    let answer = east.answer(promotion::query(west.site(), &scope, "east"));
+    let plan = Plan::new(west.site(), &scope, "east", &answer).unwrap();
+    let (changes, progress) = plan.finish(&answer.head);
+    let mut parts = parts::Parts::new(west.site(), &scope);
+    parts.add(changes, tribune_state::copies::PartEnd::Finish(progress));
+    let [first, last] = <[Command; 2]>::try_from(parts.commands).unwrap();
+    let has_key = |it: &Datacenter| it.view.copied_row(&RowId::Key("app/a".into())).is_some();
+    for (part, is_stored, is_visible) in
+        [(&last, false, false), (&first, true, false), (&last, true, true), (&first, false, true)]
+    {
+        assert_eq!((west.write(part.clone()), has_key(&west)), (Outcome::Flag(is_stored), is_visible));
+    }
+}

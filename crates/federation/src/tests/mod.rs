@@ -1,0 +1,190 @@
+//! Datacenters whose logs are always committed, driven by hand.
+
+mod access;
+mod earlier;
+mod intentions;
+mod keys;
+mod primary;
+
+use std::time::Duration;
+
+use tribune_state::acl::{
+    AclCommand, AclKind, AclRow, AclSettings, AclTables, Details, TokenDetails,
+};
+use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::copies::{
+    ConflictKind, CopyQuery, CopyScope, Ownership, RowFamily, SourceChanges,
+};
+use tribune_state::kv::{KvCommand, KvSet};
+use tribune_state::level::{LEVEL_MAX, Level};
+use tribune_state::system::SystemCommand;
+use tribune_state::{Body, Command, Entry, LogIndex, Outcome, Query, Rights, Stamp, Store, View};
+use uuid::Uuid;
+
+use crate::{FollowInput, FollowStep, Follower, Peer, Settings, Site, Standing};
+
+#[derive(Clone)]
+struct Datacenter {
+    settings: Settings,
+    store: Store,
+    view: View,
+}
+
+impl Datacenter {
+    /// A primary. The number tells its cluster from others.
+    fn new(name: &str, cluster: u64) -> Datacenter {
+        Datacenter::at_level(name, cluster, LEVEL_MAX)
+    }
+
+    fn at_level(name: &str, cluster: u64, level: Level) -> Datacenter {
+        let settings = Settings {
+            datacenter: name.to_owned(),
+            primary: name.to_owned(),
+            has_acl: true,
+            has_mesh: true,
+            has_all_tokens: true,
+            replication_token: "replication".into(),
+            ..Settings::default()
+        };
+        let mut new = Datacenter { settings, store: Store::default(), view: Store::default().view() };
+        new.write(Command::System(SystemCommand::ClusterId(Uuid::from_u64_pair(1, cluster))));
+        new.write(Command::System(SystemCommand::Level(level)));
+        for command in AclCommand::missing(&AclTables::default(), &AclSettings::default(), "") {
+            new.acl(command);
+        }
+        new
+    }
+
+    fn site(&self) -> Site<'_> {
+        let (settings, view, random) = (&self.settings, &self.view, self.view.chain());
+        Site { settings, view, raft_id: 1, is_leader: true, now: Duration::ZERO, wall_ms: 1, random }
+    }
+
+    fn write(&mut self, command: Command) -> Outcome {
+        let at = LogIndex(self.store.at().0 + 1);
+        // No two clusters begin in the same millisecond.
+        let wall_ms = 1000 * self.view.system().cluster_id.as_u64_pair().1 + at.0;
+        let stamp = Stamp { wall_ms, ..Stamp::default() };
+        let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
+        self.view = self.store.view();
+        outcome
+    }
+
+    fn write_all(&mut self, commands: Vec<Command>) {
+        for command in commands {
+            let outcome = self.write(command);
+            assert!(!matches!(outcome, Outcome::Flag(false) | Outcome::Refused(_)), "{outcome:?}");
+        }
+    }
+
+    fn acl(&mut self, command: AclCommand) -> Outcome {
+        self.write(Command::Acl(command))
+    }
+
+    fn create(&mut self, row: AclRow) {
+        self.write_all(vec![Command::Acl(AclCommand::Create(row.into()))]);
+    }
+
+    fn describe(&mut self, row: AclRow, description: &str) {
+        let row = AclRow { description: description.to_owned(), ..row };
+        self.write_all(vec![Command::Acl(AclCommand::Update(row.into()))]);
+    }
+
+    fn revoke(&mut self, number: u8) -> Outcome {
+        self.acl(AclCommand::Delete(AclKind::Token, id(number)))
+    }
+
+    fn has_token(&self, number: u8) -> bool {
+        self.view.acl().get(AclKind::Token, &id(number)).is_some()
+    }
+
+    fn description(&self, kind: AclKind, number: u8) -> &str {
+        &self.view.acl().get(kind, &id(number)).unwrap().description
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Outcome {
+        let set = KvSet { key: key.into(), value: value.to_owned().into(), flags: 0 };
+        self.write(Command::Kv(KvCommand::Set(set)))
+    }
+
+    fn obey(&mut self, primary: &str) {
+        let (primary, is_taking_over) = (primary.to_owned(), false);
+        let ownership = Ownership { primary, is_taking_over, ..self.site().ownership() };
+        self.write_all(vec![self.site().arrange(ownership)]);
+    }
+
+    fn answer(&self, query: CopyQuery) -> Box<SourceChanges> {
+        match self.view.body(&Query::Copies(query.into()), &Rights::All) {
+            Body::Copies(Some(changes)) => changes,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Follows a source until it has all of its changes.
+    fn copy(&mut self, source: &Datacenter) {
+        self.obey(source.site().name());
+        for scope in self.site().sources().into_keys() {
+            let mut follower = Follower::new(scope, source.site().name(), Duration::ZERO);
+            let mut input = FollowInput::Woken;
+            loop {
+                input = match follower.step(self.site(), input) {
+                    FollowStep::Ask(_, Some(_)) => break,
+                    FollowStep::Ask(query, None) => FollowInput::Changes(Some(source.answer(query))),
+                    FollowStep::Store(commands) => {
+                        self.write_all(commands);
+                        FollowInput::Stored(true)
+                    }
+                    other => panic!("{other:?} with {:?}", follower.status()),
+                };
+            }
+        }
+    }
+
+    fn restore(&mut self, backup: &Datacenter) {
+        let mut bytes = Vec::new();
+        backup.view.backup_rows().for_each(|row| row.put(&mut bytes));
+        let (id, length) = (self.view.chain(), bytes.len() as u64);
+        let scope = RestoreScope::All(backup.view.index());
+        let part = BackupCommand::Part { id, offset: 0, bytes: bytes.into() };
+        let finish = BackupCommand::Finish { id, bytes: length, scope };
+        self.write_all(vec![Command::Backup(part), Command::Backup(finish)]);
+    }
+
+    fn conflicts(&self) -> Vec<ConflictKind> {
+        let of = |scope: CopyScope| {
+            Vec::from_iter(self.view.copies().conflicts(&scope).map(|(_, it)| it.kind))
+        };
+        RowFamily::ALL.into_iter().flat_map(|family| of(family.scope())).collect()
+    }
+
+    fn peer(&self) -> Peer {
+        Peer { name: self.site().name().to_owned(), standing: Ok(Standing::of(self.site()).unwrap()) }
+    }
+}
+
+/// A primary with token 1 and role 2, and a datacenter that has copied them.
+fn pair() -> (Datacenter, Datacenter) {
+    let (mut east, mut west) = (Datacenter::new("east", 1), Datacenter::new("west", 2));
+    east.create(token(1));
+    east.create(role(2, "ops"));
+    west.copy(&east);
+    (east, west)
+}
+
+fn id(number: u8) -> String {
+    Uuid::from_u128(0x100 + u128::from(number)).to_string()
+}
+
+fn token(number: u8) -> AclRow {
+    let secret = id(number + 100).as_str().into();
+    AclRow::new(&id(number), Details::Token(TokenDetails { secret, ..TokenDetails::default() }))
+}
+
+fn local_token(number: u8) -> AclRow {
+    let details = TokenDetails { is_local: true, ..token(number).token().unwrap().clone() };
+    AclRow::new(&id(number), Details::Token(details))
+}
+
+fn role(number: u8, name: &str) -> AclRow {
+    AclRow { name: name.to_owned(), ..AclRow::new(&id(number), Details::Role(Vec::new())) }
+}

@@ -1,0 +1,103 @@
+//! Who believes a promotion, when a setting counts, and what stops a takeover.
+
+use tribune_state::acl::templates::MANAGEMENT_ID;
+use tribune_state::copies::ConflictKind::Replaced;
+use tribune_state::copies::CopyCommand;
+use tribune_state::system::ServerRow;
+
+use super::*;
+use crate::site::command;
+use crate::standing::newer_claim;
+use crate::{ArrangeStep, Arranger, promotion};
+
+fn promote(datacenter: &mut Datacenter) {
+    let claim = promotion::claim(datacenter.site(), &[]);
+    datacenter.write_all(vec![promotion::take_over(datacenter.site(), claim)]);
+}
+
+/// The obstacle for a datacenter whose settings name itself.
+fn obstacle(datacenter: &mut Datacenter, peer: &Datacenter) -> Option<String> {
+    let ownership = Ownership { is_taking_over: true, ..datacenter.site().ownership() };
+    datacenter.write_all(vec![datacenter.site().arrange(ownership)]);
+    let mut arranger = Arranger::default();
+    let step = arranger.surveyed(datacenter.site(), &[peer.peer()]);
+    assert_eq!(matches!(step, ArrangeStep::CatchUp(_)), arranger.obstacle().is_none());
+    arranger.obstacle().map(str::to_owned)
+}
+
+#[test]
+fn a_promotion_is_believed_only_with_the_secret_of_a_manager() {
+    let (mut east, mut west) = pair();
+    let mut manager = token(3);
+    let Details::Token(details) = &mut manager.details else { panic!() };
+    let (kind, id, name) = (AclKind::Policy, MANAGEMENT_ID.to_owned(), String::new());
+    details.grants.push(tribune_state::acl::Grant::Link { kind, id, name });
+    east.create(manager);
+    east.settings.replication_token = Default::default();
+    let mut stranger = west.clone();
+    west.copy(&east);
+    for (candidate, is_believed) in [(&mut stranger, false), (&mut west, true)] {
+        promote(candidate);
+        assert_eq!(newer_claim(east.site(), &[candidate.peer()]).is_some(), is_believed);
+    }
+}
+
+#[test]
+fn a_new_setting_counts_once_most_servers_have_it() {
+    let mut east = Datacenter::new("east", 1);
+    for raft_id in 1..=3 {
+        east.write(Command::System(SystemCommand::PutServer(Box::new(ServerRow {
+            raft_id,
+            node_id: Uuid::from_u64_pair(1, raft_id),
+            name: format!("server-{raft_id}").as_str().into(),
+            address: format!("10.0.0.{raft_id}:8300"),
+            version: String::new(),
+            level: LEVEL_MAX,
+            boot_count: 1,
+        }))));
+    }
+    for (raft_id, expected) in [(2, "east"), (3, "west")] {
+        east.write(command(CopyCommand::Configured { raft_id, primary: "west".to_owned() }));
+        if let ArrangeStep::Write(write) = Arranger::default().step(east.site(), None, false) {
+            east.write(write);
+        }
+        assert_eq!(east.site().primary(), expected);
+    }
+}
+
+#[test]
+fn a_setting_does_not_promote_a_datacenter_with_only_some_tokens() {
+    let (east, mut west) = pair();
+    assert_eq!(obstacle(&mut west.clone(), &east), None);
+    west.settings.has_all_tokens = false;
+    assert!(obstacle(&mut west, &east).unwrap().contains("only the tokens that were used"));
+}
+
+fn with_two_changes() -> (Datacenter, Datacenter) {
+    let (mut east, mut west) = pair();
+    west.obey("west");
+    east.describe(role(2, "ops"), "east");
+    west.describe(role(2, "ops"), "west");
+    (east, west)
+}
+
+#[test]
+fn a_setting_does_not_drop_the_record_of_a_replaced_row() {
+    let (mut east, west) = with_two_changes();
+    east.copy(&west);
+    assert!(obstacle(&mut east, &west).unwrap().contains("tribune operator copies"));
+}
+
+#[test]
+fn catching_up_leaves_a_row_that_both_have_changed_for_the_other_to_name() {
+    let (mut east, mut west) = with_two_changes();
+    west.revoke(1);
+    east.obey("west");
+    let query = promotion::query(east.site(), &CopyScope::Access, "west");
+    let answer = west.answer(query.clone());
+    east.write_all(promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
+    promote(&mut east);
+    assert_eq!((east.description(AclKind::Role, 2), east.has_token(1)), ("east", false));
+    west.copy(&east);
+    assert_eq!(west.conflicts(), [Replaced]);
+}
