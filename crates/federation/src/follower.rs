@@ -298,12 +298,12 @@ impl Follower {
     }
 
     /// The source cannot send the revocation of the token that reads from it. So the copy of that
-    /// token goes if the source refuses it, unless the source has only lost it.
+    /// token goes if the source refuses it, unless the lineage shows that the source has lost it.
     fn drop_own_token(&self, site: Site<'_>, standing: &Standing) -> FollowStep {
+        let is_unrecorded = !site.view.copies().has_learned(&self.scope) && site.claim().is_none();
         let revoked = self.own_token(site).filter(|id| {
-            site.view
-                .copied_row(id)
-                .is_some_and(|it| standing.lineage.knows(id, it.version.created))
+            let token = site.view.copied_row(id);
+            is_unrecorded || token.is_some_and(|it| standing.lineage.knows(id, it.version.created))
         });
         let Some(id) = revoked else { return FollowStep::Pause(RETRY_PAUSE) };
         let mut parts = Parts::new(site, &self.scope);

@@ -162,6 +162,7 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_server_decides_on_every_request_of_an_agent() {
     let settings = AclSettings {
+        is_secondary: false,
         initial_rows: Vec::new(),
         is_enabled: true,
         denies_by_default: true,

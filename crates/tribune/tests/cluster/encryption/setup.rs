@@ -18,7 +18,7 @@ fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
     output.split_once("CONSUL_HTTP_TOKEN=").map(|(_, token)| token.trim().to_owned())
 }
 
-fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
+pub(super) fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
     folder.join(format!("out/server-{server}").replace('.', "-"))
 }
 

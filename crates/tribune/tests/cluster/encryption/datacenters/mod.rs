@@ -1,23 +1,32 @@
 //! Two datacenters with TLS, a gossip key and access control, used through a client agent.
 
 mod aliases;
+mod differences;
 mod distance;
 mod foreign_backup;
 mod gossip_keys;
 mod mesh;
+mod moves;
 mod name_conflict;
 mod operating;
 mod plain;
+mod planned_move;
+mod rows;
 
 use std::time::Instant;
 
 use rustix::process::Signal;
 use tribune_testkit::recording::dig;
 
+use self::rows::{INTENTION_CHECK, Token, intend};
 use super::*;
 
 const SECONDARY: &str = r#"primary_datacenter = "dc1"
     acl { enable_token_replication = true tokens { replication = "root" } }"#;
+
+fn is_current(copy: &Value) -> bool {
+    copy["LagMs"] == 0 && copy["Error"] == ""
+}
 
 struct Sites {
     folder: tempfile::TempDir,

@@ -23,10 +23,6 @@ dc2 to dc1
   replication: ok
 ";
 
-fn is_current(copy: &Value) -> bool {
-    copy["LagMs"] == 0
-}
-
 /// Replaces each lag with `N`: it grows while a copy fails.
 fn without_lags(output: &str) -> String {
     let parts = output.split(" s behind").map(|part| part.trim_end_matches(char::is_numeric));
@@ -129,11 +125,10 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         let words = format!("-dry-run -wait -all-datacenters {words} source");
         assert_has(&sites.command("kv push", &words).unwrap_err(), why);
     }
-    eventually(far, "root", "PUT", "/v1/kv/app/b", "a local change");
+    assert_eq!(send(far, "root", "PUT", "/v1/kv/app/b", "a local change").unwrap().status, 409);
     await_text(far, "root", "/v1/kv/app/b", r#""Yg==""#);
     await_text(far, "root", "/v1/kv/app/b?history", "copied from datacenter dc1");
-    sites.await_copy("", is_current);
-    sites.await_copy("app/", is_current);
+    ["", "mesh entries", "app/"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
     assert!(!send(far, "", "GET", "/v1/operator/datacenters", "").unwrap().text().contains("app/"));
     let tables = sites.command("operator datacenters", "").unwrap();
     let (_, copies) = tables.split_once("\n\n").expect(&tables);
@@ -142,6 +137,7 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         [
             "Datacenter  Copies               From  Lag    Error",
             "dc2         tokens and policies  dc1   0.0 s",
+            "dc2         mesh entries         dc1   0.0 s",
             "dc2         app/                 dc1   0.0 s",
         ]
     );

@@ -1,0 +1,157 @@
+//! Copies whose source is behind them, and what must reach a copy all the same.
+
+use super::*;
+use crate::push::assert_has;
+use crate::stop;
+
+fn with_keys() -> String {
+    format!(r#"{SECONDARY} kv_replication = {{ "app/" = "dc1" }}"#)
+}
+
+#[test]
+fn a_restore_of_the_primary_rolls_no_copy_back_until_an_operator_decides() {
+    let sites = Sites::start("dc2", &with_keys());
+    let (home, far) = (sites.home.http, sites.far.http);
+    let [revoked, later] = [(); 2].map(|()| Token::create(home));
+    eventually(home, "root", "PUT", "/v1/kv/app/color", "blue");
+    intend(home, "allow");
+    sites.command("snapshot save", "old.snap").unwrap();
+    revoked.delete(home);
+    intend(home, "deny");
+    eventually(home, "root", "PUT", "/v1/kv/app/color", "green");
+    await_text(far, "root", "/v1/kv/app/color?raw", "green");
+    await_text(far, "root", INTENTION_CHECK, r#""Allowed":false"#);
+    later.await_state(far, true);
+    revoked.await_state(far, false);
+
+    sites.command("snapshot restore", "old.snap").unwrap();
+    for prefix in ["", "mesh entries", "app/"] {
+        sites.await_copy(prefix, |copy| copy["Error"].as_str().unwrap().contains("1 row differs"));
+    }
+    later.delete(home);
+    later.await_state(far, false);
+    assert_eq!([revoked.works(home), revoked.works(far)], [true, false]);
+    let expected = format!(
+        "token/{}: deleted in the copy
+  dc2: (absent)
+  dc1: policy global-management
+service-intentions/db: the copy keeps its version
+  dc2: deny web
+  dc1: allow web
+key/app/color: the copy keeps its version
+  dc2: green
+  dc1: blue
+Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
+",
+        revoked.accessor
+    );
+    assert_eq!(sites.command("operator copies", "").unwrap_err(), expected);
+    assert_has(&sites.command("why datacenter", "dc2").unwrap_err(), "Broken: replication");
+    assert_has(&sites.command("operator promote", "dc2").unwrap_err(), "1 row differs");
+    let settle = r#"{"Keep":"source"}"#;
+    assert_eq!(send(far, "", "PUT", "/v1/operator/copies", settle).unwrap().status, 403);
+
+    sites.command("operator copies", "-datacenter=dc2 -keep=source key/app/color").unwrap();
+    assert_eq!(send(far, "root", "GET", "/v1/kv/app/color?raw", "").unwrap().text(), "blue");
+    assert_has(&sites.command("operator copies", "-datacenter=dc2 -keep=copy").unwrap(), "2 rows");
+    assert!(!revoked.works(home));
+    assert_has(&sites.ask("GET", INTENTION_CHECK, "").text(), r#""Allowed":false"#);
+    assert_has(&sites.command("operator copies", "").unwrap(), "No copy keeps a row");
+}
+
+#[test]
+fn a_restored_secondary_fetches_the_revocations_since_its_backup() {
+    let sites = Sites::start("dc2", &with_keys());
+    let (home, far) = (sites.home.http, sites.far.http);
+    let token = Token::create(home);
+    eventually(home, "root", "PUT", "/v1/kv/app/old", "");
+    await_text(far, "root", "/v1/kv/app/?keys", "app/old");
+    token.await_state(far, true);
+    sites.command("snapshot save", "-datacenter=dc2 far.snap").unwrap();
+    token.delete(home);
+    eventually(home, "root", "DELETE", "/v1/kv/app/old", "");
+    eventually(home, "root", "PUT", "/v1/kv/app/new", "");
+    await_text(far, "root", "/v1/kv/app/?keys", r#"["app/new"]"#);
+
+    sites.command("snapshot restore", "-datacenter=dc2 far.snap").unwrap();
+    token.await_state(far, false);
+    await_text(far, "root", "/v1/kv/app/?keys", r#"["app/new"]"#);
+    assert_has(&sites.command("operator copies", "").unwrap(), "No copy keeps a row");
+}
+
+#[test]
+fn a_first_copy_names_the_own_keys_and_later_writes_are_refused() {
+    let mut sites = Sites::start("dc2", SECONDARY);
+    eventually(sites.far.http, "root", "PUT", "/v1/kv/app/own", "mine");
+    eventually(sites.home.http, "root", "PUT", "/v1/kv/app/a", "theirs");
+    stop(sites.far);
+    let copying = sites.far_command.clone().config(r#"kv_replication = { "app/" = "dc1" }"#);
+    sites.far = copying.start().unwrap();
+    let far = sites.far.http;
+    await_text(far, "root", "/v1/kv/app/?keys", r#"["app/a","app/own"]"#);
+    sites.await_copy("app/", |copy| copy["Error"].as_str().unwrap().contains("key app/own"));
+
+    let txn = r#"[{"KV":{"Verb":"set","Key":"app/b","Value":"eA=="}}]"#;
+    for (method, path, body) in [
+        ("PUT", "/v1/kv/app/a", "x"),
+        ("PUT", "/v1/kv/app/b", "x"),
+        ("DELETE", "/v1/kv/app/a", ""),
+        ("DELETE", "/v1/kv/?recurse", ""),
+        ("PUT", "/v1/txn", txn),
+    ] {
+        let answer = send(far, "root", method, path, body).unwrap();
+        assert_eq!(answer.status, 409, "{method} {path}: {}", answer.text());
+        assert_has(&answer.text(), "dc1");
+    }
+    send(far, "root", "DELETE", "/v1/kv/app/own", "").unwrap().good().unwrap();
+    sites.await_copy("app/", is_current);
+    assert_eq!(send(far, "root", "GET", "/v1/kv/app/?keys", "").unwrap().text(), r#"["app/a"]"#);
+}
+
+#[test]
+fn a_purge_reaches_the_copies_or_names_them() {
+    let sites = Sites::start("dc2", &with_keys());
+    let (home, far) = (sites.home.http, sites.far.http);
+    // "leaked" in base64.
+    let (history, leaked) = ("/v1/kv/app/password?history", "bGVha2Vk");
+    let has_leak = || Ok(send(far, "root", "GET", history, "")?.good()?.contains(leaked));
+    let leak = || {
+        for value in ["leaked", "changed"] {
+            eventually(home, "root", "PUT", "/v1/kv/app/password", value);
+            await_text(far, "root", "/v1/kv/app/password?raw", value);
+        }
+        assert!(has_leak().unwrap());
+    };
+    leak();
+    let output = sites.command("kv purge", "app/password").unwrap();
+    assert!(!output.contains("dc2") && !has_leak().unwrap(), "{output}");
+
+    leak();
+    sites.far.process.pause().unwrap();
+    let (Ok(output) | Err(output)) = sites.command("kv purge", "app/password");
+    assert_has(&output, "dc2");
+    sites.far.process.signal(Signal::CONT).unwrap();
+    wait_until_equal("the purge", &false, has_leak).unwrap();
+}
+
+#[test]
+fn a_secondary_has_no_door_that_the_primary_cannot_close() {
+    let (own, copying) = ("own-management", "9f0c54d6-6e0b-4c2f-8a57-3d1f0b7e2a41");
+    let config = SECONDARY.replace(
+        r#"replication = "root""#,
+        &format!("replication = {copying:?} initial_management = {own:?}"),
+    );
+    let mut sites = Sites::start("dc2", &config);
+    let (home, far) = (sites.home.http, sites.far.http);
+    sites.far.process.wait_for_log("initial_management").unwrap();
+    let template = json!([{ "TemplateName": "tribune/replication" }]);
+    let token = json!({ "SecretID": copying, "TemplatedPolicies": template });
+    let token = Token::of(&eventually(home, "root", "PUT", "/v1/acl/token", &token.to_string()));
+    token.await_state(far, true);
+    assert_eq!(send(far, own, "GET", "/v1/acl/token/self", "").unwrap().status, 403);
+    assert_eq!(send(home, copying, "PUT", "/v1/kv/a", "").unwrap().status, 403);
+
+    token.delete(home);
+    token.await_state(far, false);
+    sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("ACL not found"));
+}

@@ -1,0 +1,84 @@
+//! `operator promote`, as planned and after a loss.
+
+use super::*;
+use crate::push::assert_has;
+use crate::stop;
+
+#[test]
+fn one_command_moves_the_primary_there_and_back() {
+    let mut sites = Sites::start("dc2", SECONDARY);
+    let (home, far) = (sites.home.http, sites.far.http);
+    let [first, second] = [(); 2].map(|()| Token::create(home));
+    intend(home, "allow");
+    ["", "mesh entries"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
+    sites.await_link();
+    assert_eq!(send(home, "", "PUT", "/v1/operator/promote/dc2", "").unwrap().status, 403);
+    assert_has(&sites.command("operator promote", "dc3").unwrap_err(), "dc3");
+    let plan = sites.command("operator promote", "-dry-run dc2").unwrap();
+    assert_eq!(plan, "dc2 would become the primary, instead of dc1\n");
+
+    let moved = sites.command("operator promote", "dc2").unwrap();
+    assert_eq!(moved, "dc2 is now the primary datacenter, instead of dc1\nFollowing: dc1\n");
+    first.delete(sites.client.http);
+    intend(sites.client.http, "deny");
+    assert_eq!([first.works(home), first.works(far)], [false, false]);
+    for agent in [home, far] {
+        await_text(agent, "root", INTENTION_CHECK, r#""Allowed":false"#);
+    }
+
+    // Its files still name dc1.
+    stop(sites.home);
+    sites.home = sites.home_command.start().unwrap();
+    await_text(home, "", "/v1/acl/replication", r#""Running":true,"SourceDatacenter":"dc2""#);
+    let check = || sites.command("why datacenter", "dc2").map_err(anyhow::Error::msg).map(drop);
+    wait_until("all links", check).unwrap();
+    assert_has(&sites.command("operator promote", "dc1").unwrap(), "Following: dc2");
+    second.delete(far);
+    assert_eq!([second.works(home), second.works(far)], [false, false]);
+    assert_has(&sites.command("operator promote", "dc1").unwrap(), "already the primary");
+}
+
+#[test]
+fn a_lost_primary_follows_when_it_returns_and_names_what_it_alone_had() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let [revoked, later] = [(); 2].map(|()| Token::create(sites.home.http));
+    later.await_state(sites.far.http, true);
+    sites.await_copy("mesh entries", is_current);
+    let Sites { folder, home, far, home_command, far_command, .. } = sites;
+    stop(far);
+    eventually(home.http, "root", "PUT", "/v1/acl/policy", r#"{"Name":"never-copied"}"#);
+    home.process.kill();
+    let far = far_command.start().unwrap();
+    let at = format!("-http-addr={} -token=root", far.http);
+    eventually(far.http, "root", "GET", "/v1/acl/tokens", "");
+    let moved = run(folder.path(), &format!("operator promote {at} dc2"));
+    assert_has(&moved, "dc2 is now the primary datacenter, instead of dc1");
+    revoked.delete(far.http);
+
+    let home = home_command.start().unwrap();
+    revoked.await_state(home.http, false);
+    later.delete(home.http);
+    assert_eq!([later.works(home.http), later.works(far.http)], [false, false]);
+    let copies = format!("operator copies {at} -datacenter=dc1");
+    eventually(far.http, "root", "GET", "/v1/catalog/nodes?dc=dc1", "");
+    assert_has(&try_run(folder.path(), &copies).unwrap_err(), "never-copied: only in the copy");
+    run(folder.path(), &format!("{copies} -keep=copy"));
+    send(far.http, "root", "GET", "/v1/acl/policy/name/never-copied", "").unwrap().good().unwrap();
+}
+
+#[test]
+fn a_secondary_with_only_some_tokens_is_not_promoted() {
+    let sites =
+        Sites::start("dc2", &SECONDARY.replace("replication = true", "replication = false"));
+    let unused = Token::create(sites.home.http);
+    ["", "mesh entries"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
+    sites.await_link();
+    for words in ["-dry-run dc2", "dc2"] {
+        let refused = sites.command("operator promote", words).unwrap_err();
+        assert_has(&refused, "acl.enable_token_replication is off");
+    }
+    await_text(sites.far.http, "", "/v1/acl/replication", r#""SourceDatacenter":"dc1""#);
+
+    sites.command("operator promote", "-force dc2").unwrap();
+    assert!(unused.works(sites.home.http));
+}
