@@ -131,7 +131,8 @@ impl CheckedArchive {
         cluster: &dyn Cluster,
         caller: &Caller,
     ) -> Result<RestoreReport, ClusterError> {
-        self.report.tokens = tokens::keep(cluster, caller, &mut self.acl).await?;
+        self.report.tokens =
+            tokens::keep(cluster, caller, (&mut self.acl, Index(self.report.index))).await?;
         Ok(self.report)
     }
 
@@ -156,7 +157,8 @@ impl CheckedArchive {
         }
         let send = async {
             let offset = send_parts(cluster, options, (id, 0), self.rows).await?;
-            let kept = tokens::keep(cluster, caller, &mut self.acl).await;
+            let kept =
+                tokens::keep(cluster, caller, (&mut self.acl, Index(self.report.index))).await;
             self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
             let mut rows = Vec::new();
             self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));

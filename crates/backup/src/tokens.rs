@@ -14,7 +14,7 @@ use tribune_runtime::cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_runtime::{Cluster, Local};
 use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{fingerprint, keep_needed};
-use tribune_state::{Caller, query};
+use tribune_state::{Caller, Index, query};
 use tribune_watch::Watching;
 
 /// How soon the leader learns of a new token, and a new leader of all.
@@ -74,7 +74,7 @@ async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local)
 pub(super) async fn keep(
     cluster: &dyn Cluster,
     caller: &Caller,
-    restored: &mut AclTables,
+    (restored, saved_at): (&mut AclTables, Index),
 ) -> Result<Option<TokenChanges>, ClusterError> {
     if restored.list(AclKind::Token).next().is_none() {
         return Ok(None);
@@ -93,7 +93,7 @@ pub(super) async fn keep(
         Ok(_) | Err(ClusterError::UnknownRequest) => {}
         Err(error) => return Err(error),
     }
-    Ok(Some(keep_needed(&present, restored, &in_use)))
+    Ok(Some(keep_needed(&present, (restored, saved_at), &in_use)))
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// A datacenter that takes over tries for this long to get the last changes of the others.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
+/// A server that has restarted with new settings needs this long to find the others again.
+const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub enum ArrangeStep {
@@ -46,7 +48,7 @@ pub struct Arranger {
 
 impl Arranger {
     /// `announced` is the term and the primary of the newest promotion that a running server of the
-    /// WAN pool knows. `is_pool_new` is true if a server has joined or returned since the last step.
+    /// WAN pool knows. `is_pool_new` is true if one has joined or returned since the last step.
     pub fn step(
         &mut self,
         site: Site<'_>,
@@ -96,7 +98,9 @@ impl Arranger {
 
     /// `is_complete` is false if a datacenter's changes could not be fetched or stored.
     pub fn caught_up(&mut self, site: Site<'_>, is_complete: bool) -> ArrangeStep {
-        match site.ownership().is_taking_over && (is_complete || !self.is_patient(site)) {
+        match site.ownership().is_taking_over
+            && (is_complete || !self.is_patient(site, CATCH_UP_TIME_MAX))
+        {
             true => ArrangeStep::Write(promotion::take_over(site, None)),
             false => ArrangeStep::Idle,
         }
@@ -138,8 +142,10 @@ impl Arranger {
         }
         self.taking_over_since.get_or_insert(site.now);
         // A primary that has handed over a moment ago has the last writes.
-        let lacks_source = is_promoted && answered(peers).all(|(name, _)| name != site.primary());
-        if self.obstacle.is_some() || !site.is_leader || lacks_source && self.is_patient(site) {
+        let lacks_source = answered(peers).all(|(name, _)| name != site.primary());
+        let patience = if is_promoted { CATCH_UP_TIME_MAX } else { REJOIN_TIME };
+        let waits = lacks_source && self.is_patient(site, patience);
+        if self.obstacle.is_some() || !site.is_leader || waits {
             return ArrangeStep::Idle;
         }
         let source = answered(peers).filter(|(name, _)| *name == site.primary());
@@ -154,8 +160,8 @@ impl Arranger {
         self.found.as_ref().is_some_and(|claim| supersedes(site, claim))
     }
 
-    fn is_patient(&self, site: Site<'_>) -> bool {
-        self.taking_over_since.is_some_and(|since| site.now < since + CATCH_UP_TIME_MAX)
+    fn is_patient(&self, site: Site<'_>, time: Duration) -> bool {
+        self.taking_over_since.is_some_and(|since| site.now < since + time)
     }
 }
 
@@ -189,15 +195,29 @@ fn obey_settings(site: Site<'_>) -> Option<Command> {
         return None;
     }
     if let Some(configured) = new_setting(site) {
-        let earlier = site.ownership();
-        let is_taking_over = configured == site.name() && earlier.primary != site.name();
-        let primary = if is_taking_over { earlier.primary.clone() } else { configured.to_owned() };
-        let configured = configured.to_owned();
-        return Some(site.arrange(Ownership { primary, configured, is_taking_over, ..earlier }));
+        return Some(site.arrange(with_setting(site, configured)));
     }
     let wanted = site.arrangement(site.view.copies().ownership().cloned());
     let streams = site.view.copies().streams().iter().map(|(scope, it)| (scope, &it.settings));
     (!streams.eq(&wanted.streams)).then(|| command(CopyCommand::Arrange(wanted)))
+}
+
+/// The ownership after a change of `primary_datacenter`. A file that was brought up to date after
+/// one promotion, and is read only after the next, must not undo that.
+fn with_setting(site: Site<'_>, configured: &str) -> Ownership {
+    let mut ownership = site.ownership();
+    let is_late = site.claim().is_some_and(|claim| {
+        claim.term > ownership.configured_in.saturating_add(1) && claim.former.contains(configured)
+    });
+    configured.clone_into(&mut ownership.configured);
+    ownership.configured_in = site.claim().map_or(0, |claim| claim.term);
+    if !is_late {
+        ownership.is_taking_over = configured == site.name() && ownership.primary != site.name();
+        if !ownership.is_taking_over {
+            configured.clone_into(&mut ownership.primary);
+        }
+    }
+    ownership
 }
 
 /// A former primary without a replication token must not keep changing the tokens that the new one

@@ -29,14 +29,20 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
     match stream.is_foreign {
         _ if count == 0 => None,
         true => Some(format!(
-            "{source} has lost its data, or is another cluster, so only its revocations are copied. \
-             {count} {rows}{names}. Restore it from a backup, or see `tribune operator copies`"
+            "{source} has lost its data, or is another cluster, so only its revocations are \
+             copied. {count} {rows}{names}. Restore it from a backup, or see \
+             `tribune operator copies`"
         )),
         false => Some(format!(
             "{count} {rows} from {source}{names}. All other changes arrive. Settle this with \
              `tribune operator copies`"
         )),
     }
+}
+
+/// True if a caller may read the rows that a status would name.
+pub fn may_name<'a>(rights: &Rights, ids: impl Iterator<Item = &'a RowId>) -> bool {
+    ids.take(NAMES_MAX).all(|id| need(id, Access::Read).is_none_or(|it| rights.allows(it)))
 }
 
 pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
@@ -59,6 +65,7 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                 ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, other),
                 ConflictKind::OnlyThere => ("deleted in the copy", None, other),
                 ConflictKind::Differs => ("the copy keeps its version", held.as_ref(), other),
+                ConflictKind::Replaced if held.is_none() => ("deleted by the source", other, None),
                 ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
             };
             let source_name = &stream.settings.source;

@@ -78,7 +78,7 @@ pub(crate) fn plan(
     let is_known = is_origin(site.view, scope, source, &answer.origins);
     let is_restored = answer.is_restored && !origins(site.view, scope, source).is_empty();
     if !is_known && !is_restored {
-        let own = changes.iter().filter(|change| is_own(site, change));
+        let own = changes.iter().filter(|change| is_own(change));
         let own = BTreeSet::from_iter(own.map(|change| change.id.clone()));
         if !own.is_empty() {
             return Err(CopyError::OwnRows(own));
@@ -125,19 +125,20 @@ fn changes(
     let differs = |Change { old, new, .. }: &Change| match (old, new) {
         _ if old.iter().chain(new).any(is_locked) => false,
         (Some(old), Some(new)) => !old.has_content_of(new),
+        // A leader of an earlier version keeps it, so it goes with the first copy with lineage.
+        (Some(CopiedRow::Acl(old)), None) => {
+            let initial = site.settings.initial_management.expose();
+            old.token().is_none_or(|it| it.secret.expose() != initial)
+        }
         (old, new) => old.is_some() || new.is_some(),
     };
     Ok(changes.filter(differs).collect())
 }
 
-/// True if a change loses a row of this datacenter. Both sides have the built-in rows, and the
-/// token of `initial_management` is only for the time before the first copy.
-fn is_own(site: Site<'_>, change: &Change) -> bool {
+/// True if a change loses a row of this datacenter. Both sides have the built-in rows.
+fn is_own(change: &Change) -> bool {
     match &change.old {
-        Some(CopiedRow::Acl(old)) => {
-            let initial = site.settings.initial_management.expose();
-            change.new.is_none() && old.token().is_none_or(|it| it.secret.expose() != initial)
-        }
+        Some(CopiedRow::Acl(_)) => change.new.is_none(),
         old => old.is_some(),
     }
 }

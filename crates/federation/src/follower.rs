@@ -6,16 +6,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_state::acl::AclKind;
+use tribune_state::acl::{AclKind, Resource};
 use tribune_state::copies::{
     CopyDetail, CopyQuery, CopyScope, EpochIndex, PartEnd, RowChange, RowId, SourceChanges, Stream,
 };
 use tribune_state::history::{HistoryCommand, Limits};
-use tribune_state::{Caller, Command, Index, kv};
+use tribune_state::{Caller, Command, Index, Key, Rights, kv};
 
-use crate::differences::some_names;
+use crate::differences::{may_name, some_names};
 use crate::parts::Parts;
 use crate::plan::Plan;
+use crate::standing::allows;
 use crate::{EarlierRows, Site, Standing, earlier};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -49,6 +50,18 @@ pub enum CopyError {
     NoLineage,
     #[error("this datacenter's leader does not store the copies: see its settings and its log")]
     LeaderIdle,
+}
+
+impl CopyError {
+    /// The text for a caller. It names only rows that the caller may read.
+    pub fn text(&self, rights: Option<&Rights>) -> String {
+        match self {
+            CopyError::OwnRows(ids) if !rights.is_some_and(|it| may_name(it, ids.iter())) => {
+                format!("the source datacenter lacks {} of the rows here: see the log", ids.len())
+            }
+            error => error.to_string(),
+        }
+    }
 }
 
 /// How a copy stands, as one server has seen it.
@@ -300,7 +313,7 @@ impl Follower {
     /// The source cannot send the revocation of the token that reads from it. So the copy of that
     /// token goes if the source refuses it, unless the lineage shows that the source has lost it.
     fn drop_own_token(&self, site: Site<'_>, standing: &Standing) -> FollowStep {
-        let is_unrecorded = !site.view.copies().has_learned(&self.scope) && site.claim().is_none();
+        let is_unrecorded = !site.view.copies().has_learned(&self.scope) && !site.was_primary();
         let revoked = self.own_token(site).filter(|id| {
             let token = site.view.copied_row(id);
             is_unrecorded || token.is_some_and(|it| standing.lineage.knows(id, it.version.created))
@@ -311,10 +324,12 @@ impl Follower {
         FollowStep::Store(parts.commands)
     }
 
+    /// None for one that cannot have copied anything: the refusal says nothing new about it.
     fn own_token(&self, site: Site<'_>) -> Option<RowId> {
         let row = site.view.acl().token(&site.token().expose().into())?;
         let is_copied = self.scope == CopyScope::Access && self.stream(site).is_some();
-        (is_copied && row.is_global()).then(|| RowId::acl(AclKind::Token, &row.id))
+        let may_copy = row.is_global() && allows(site, row, Resource::Acl.read(""));
+        (is_copied && may_copy).then(|| RowId::acl(AclKind::Token, &row.id))
     }
 
     fn succeed(&mut self, site: Site<'_>, index: Index) {
@@ -346,7 +361,8 @@ fn commands(site: Site<'_>, scope: &CopyScope, plan: Plan, answer: &SourceChange
     let purges = purges.map(|(target, _)| Command::History(HistoryCommand::Purge(target.clone())));
     let (purges, off) = (Vec::from_iter(purges), Limits { changes: 0, ..Limits::default() });
     let mut parts = Parts::new(site, scope);
-    for prefix in answer.history_off.iter().filter(|it| !site.view.is_history_off(&it.0)) {
+    let is_due = |prefix: &&Key| is_followed && !site.view.is_history_off(&prefix.0);
+    for prefix in answer.history_off.iter().filter(is_due) {
         parts.commands.push(Command::History(HistoryCommand::Limit(prefix.clone(), Some(off))));
     }
     let (mut changes, progress) = plan.finish(&answer.head);

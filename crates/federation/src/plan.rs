@@ -101,8 +101,7 @@ fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
 
 fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChanges) -> Kinship {
     let (copies, head) = (site.view.copies(), &answer.head);
-    let was_primary = !matches!(scope, CopyScope::Keys(_))
-        && site.claim().is_some_and(|claim| claim.former.contains(site.name()));
+    let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !earlier::origins(site.view, scope, source).is_empty();
     if head.lineage.is_related_to(&copies.seen(scope)) {

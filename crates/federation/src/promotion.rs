@@ -44,6 +44,15 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
     if site.settings.has_acl && site.lacks_tokens() {
         report.obstacles.push(lacks_tokens(site));
     }
+    for (scope, setting) in
+        [(CopyScope::Access, "acl.enabled"), (CopyScope::Entries, "connect.enabled")]
+    {
+        let mut others = answered(peers).filter(|(_, standing)| standing.primary == previous);
+        let user = others.find(|(_, standing)| standing.scopes.contains(&scope));
+        if let Some((user, _)) = user.filter(|_| site.owned_scopes().all(|own| own != scope)) {
+            report.obstacles.push(format!("{setting} is on in {user}, but off in {name}"));
+        }
+    }
     if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
         report.obstacles.push(format!("{name} has not finished its first copy from {previous}"));
     }
@@ -157,8 +166,13 @@ pub fn claim(site: Site<'_>, peers: &[Peer]) -> Option<Claim> {
 pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
     let is_taking_over = claim.primary == site.name() && !site.is_primary();
     let primary = if is_taking_over { site.primary().to_owned() } else { claim.primary.clone() };
-    let ownership =
+    let mut ownership =
         Ownership { primary, claim: Some(claim.clone()), is_taking_over, ..site.ownership() };
+    ownership.was_primary |= site.is_primary();
+    // Its settings were made after this promotion.
+    if site.claim().is_none() && claim.primary == ownership.configured {
+        ownership.configured_in = claim.term;
+    }
     supersedes(site, claim).then(|| site.arrange(ownership))
 }
 

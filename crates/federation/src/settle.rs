@@ -19,6 +19,10 @@ use crate::site::command;
 pub enum SettleError {
     #[error("no difference has the name {0:?}: see `tribune operator copies`")]
     Unknown(String),
+    #[error(
+        "the source has deleted {0}. Name it to bring it back, or settle it with -keep=source first"
+    )]
+    Deleted(String),
     #[error(transparent)]
     Denied(#[from] Denial),
 }
@@ -26,7 +30,8 @@ pub enum SettleError {
 /// The rows that a settlement names.
 ///
 /// # Errors
-/// If a name matches no conflict, or the caller may not write one of the rows.
+/// If a name matches no conflict, or the caller may not write one of the rows, or a deleted row
+/// would return without being named.
 pub fn choose(
     site: Site<'_>,
     rights: &Rights,
@@ -40,6 +45,12 @@ pub fn choose(
         let own = [format!("{kind}/{name}"), name];
         if names.is_empty() || own.iter().any(|own| names.contains(own)) {
             need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
+            let returns = settlement.keep == Side::Copy
+                && conflict.kind == ConflictKind::Replaced
+                && site.view.copied_row(id).is_none();
+            if returns && names.is_empty() {
+                return Err(SettleError::Deleted(own.into_iter().next().unwrap_or_default()));
+            }
             unknown.retain(|name| !own.contains(name));
             chosen.insert(id.clone());
         }

@@ -57,6 +57,10 @@ impl<'a> Site<'a> {
         self.view.copies().ownership()?.claim.as_ref()
     }
 
+    pub fn was_primary(self) -> bool {
+        self.view.copies().ownership().is_some_and(|it| it.was_primary)
+    }
+
     /// The token that copies. A former primary has none configured, and uses the one that the
     /// promotion names.
     pub fn token(self) -> Caller {
@@ -77,7 +81,7 @@ impl<'a> Site<'a> {
     pub fn has_own_tokens(self) -> bool {
         self.settings.replication_token.is_anonymous()
             && !self.view.has_acl_copies()
-            && self.claim().is_none()
+            && !self.was_primary()
             && !self.view.copies().streams().contains_key(&CopyScope::Access)
     }
 
@@ -104,6 +108,8 @@ impl<'a> Site<'a> {
         self.view.copies().ownership().cloned().unwrap_or_else(|| Ownership {
             primary: self.name().to_owned(),
             configured: self.name().to_owned(),
+            configured_in: 0,
+            was_primary: false,
             claim: None,
             is_taking_over: false,
         })
@@ -116,15 +122,14 @@ impl<'a> Site<'a> {
         let keys = self.settings.key_sources.iter();
         let keys = keys.map(|(prefix, it)| (CopyScope::Keys(prefix.clone()), stream(it, false)));
         let mut streams = BTreeMap::from_iter(keys);
-        if let Some(Ownership { primary, claim, .. }) = &ownership
+        if let Some(Ownership { primary, was_primary, .. }) = &ownership
             && primary != self.name()
         {
             // A former primary has all tokens, and must not drop them.
-            let was_primary = claim.as_ref().is_some_and(|it| it.former.contains(self.name()));
             let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
-                if !is_access || claim.is_some() || !self.has_own_tokens() {
+                if !is_access || *was_primary || !self.has_own_tokens() {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
                 }
             }

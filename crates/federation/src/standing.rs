@@ -22,6 +22,8 @@ pub struct Standing {
     /// The writes of tokens, policies and entries that it has seen.
     pub lineage: Lineage,
     pub has_all_tokens: bool,
+    /// What its settings let a primary own.
+    pub scopes: Vec<CopyScope>,
     /// True if it has copied from its primary, and has no row that differs.
     pub is_in_step: bool,
 }
@@ -52,6 +54,7 @@ impl Standing {
             claim: site.claim().cloned(),
             lineage: lineage(site),
             has_all_tokens: site.is_primary() || !site.lacks_tokens(),
+            scopes: site.owned_scopes().collect(),
             is_in_step: site.owned_scopes().all(is_in_step),
         })
     }
@@ -144,7 +147,7 @@ fn is_secret(row: &AclRow) -> bool {
 }
 
 /// Only the rules about access control are compiled, since a promotion visits every token.
-fn allows(site: Site<'_>, token: &AclRow, need: Need<'_>) -> bool {
+pub(crate) fn allows(site: Site<'_>, token: &AclRow, need: Need<'_>) -> bool {
     let mut policies = site.view.acl().rules_of(token, site.name(), false).policies;
     policies.retain(|policy| policy.rules.iter().any(|rule| rule.resource == Resource::Acl));
     !policies.is_empty()

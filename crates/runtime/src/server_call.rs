@@ -110,7 +110,7 @@ pub enum CopyCall {
     TokenFingerprint,
     /// Names the datacenters whose copies of these keys lack this one's last purge.
     Unreached(Key),
-    /// Waits a moment until its copies of these keys have a write of that source. It needs no token.
+    /// Waits a moment until its copies of these keys have that source's write. It needs no token.
     AwaitWrite {
         source: String,
         keys: Key,

@@ -292,16 +292,16 @@ impl View {
     }
 
     pub fn copied_row(&self, id: &RowId) -> Option<VersionedRow> {
-        id.row(&self.tables).map(|row| self.copies().with_version(row))
+        copies::find_row(&self.tables, id).map(|row| self.copies().with_version(row))
     }
 
     pub fn copied_rows<'a>(&'a self, scope: &'a CopyScope) -> impl Iterator<Item = VersionedRow> {
-        scope.rows(&self.tables).map(|row| self.copies().with_version(row))
+        copies::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
     }
 
     /// A copy of keys that has seen this write has all purges and limits of their history.
     pub fn last_erasure(&self) -> copies::EpochIndex {
-        self.copies().own_write(RowFamily::Keys, self.journal.turned)
+        self.copies().own_write(RowFamily::Keys, self.copies().erased_at)
     }
 
     /// True if the history keeps no old values of this key.

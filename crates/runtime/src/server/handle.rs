@@ -6,36 +6,30 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::Either;
 use tokio::sync::{oneshot, watch};
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{
     Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
-    Wakeup, check_datacenter, current_view,
+    Wakeup, check_datacenter,
 };
 use tribune_replica::{Input, Role};
 use tribune_state::stamp::Origin;
 use tribune_state::system::{LeaveReason, SystemCommand};
-use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
+use tribune_state::{Caller, Command, Outcome, Query, Source, View};
 
 use super::access;
-use super::copies::writes::{self, WriteSender};
-use super::copies::{self, lookup};
 use super::jobs::{JobSender, ReplicaJob, Responder};
 use super::shared::Shared;
 use crate::clock::whole_ms;
 use crate::cluster::{
-    Cluster, ClusterError, ClusterLimits, ClusterStatus, Consistency, Contact, Memory, MemoryUse,
-    NoMemory, Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
+    Cluster as _, ClusterError, ClusterLimits, ClusterStatus, Contact, MemoryUse, Pending, Read,
+    Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use crate::entropy::random_u64;
-use crate::export::Export;
 use crate::federation::Federation;
-use crate::feed::Feeds;
-use crate::login::{Authenticator, Login, LoginOutcome};
+use crate::login::Authenticator;
 use crate::metrics::server::RequestMetrics;
-use crate::server_call::{CallOutcome, ServerCall};
 use crate::shared::SharedAnswer;
 
 /// A server that stops waits no longer than this for another one to lead.
@@ -145,16 +139,20 @@ impl Server {
         answer.await.unwrap_or(Err(ClusterError::Stopping))
     }
 
-    async fn ask_inner(&self, query: Query, read: Read) -> Result<Arc<SharedAnswer>, ClusterError> {
+    /// Refuses a read for another datacenter, or above the limits of the configuration.
+    pub(super) fn admit_read(&self, read: &Read) -> Result<(), ClusterError> {
         check_datacenter(read.datacenter.as_deref(), &self.profile.datacenter)?;
-        if read.source != Source::Agent {
-            self.check_rate(false, &read.caller, read.client)?;
+        match read.source {
+            Source::Agent => Ok(()),
+            _ => self.check_rate(false, &read.caller, read.client),
         }
-        if lookup::concerns(self, &query, &read.caller)
-            && let Some(primary) = Box::pin(lookup::prepare(self, &query, &read)).await?
-        {
-            return primary.ask(query, Read { source: Source::Agent, ..read }).await;
-        }
+    }
+
+    pub(super) async fn ask_here(
+        &self,
+        query: Query,
+        read: Read,
+    ) -> Result<Arc<SharedAnswer>, ClusterError> {
         let shared = &*self.shared;
         let priority = Priority::of_read(&query, &read);
         self.jobs.admit(priority)?;
@@ -205,20 +203,6 @@ impl Server {
         }
     }
 
-    /// A client agent may send a write again with the same origin.
-    pub(super) fn write(
-        &self,
-        command: Command,
-        write: Write,
-        origin: Option<Origin>,
-        sender: WriteSender,
-    ) -> impl Future<Output = Result<Outcome, ClusterError>> {
-        match writes::needs_route(self, &command, &write.caller) {
-            true => Either::Left(Box::pin(writes::write(self, command, write, origin, sender))),
-            false => Either::Right(self.write_here(command, write, origin)),
-        }
-    }
-
     /// Queues a write at once, so that the future is small: it does not hold the command.
     pub(super) fn write_here(
         &self,
@@ -253,7 +237,7 @@ impl Server {
         })
     }
 
-    async fn signal_inner(
+    pub(super) async fn signal_here(
         &self,
         signal: Signal,
         caller: Caller,
@@ -265,9 +249,6 @@ impl Server {
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
         let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
-        if let Ok(SignalOutcome::Tokens(tokens)) = &mut outcome {
-            tokens.extend(Box::pin(copies::calls::replication_tokens(self, &caller)).await);
-        }
         if let Ok(reports @ (SignalOutcome::Reports(..) | SignalOutcome::Traffic(_))) = &mut outcome
         {
             access::filter_reports(self, caller, reports).await?;
@@ -279,7 +260,7 @@ impl Server {
     }
 
     /// Counts a request, and its error if it fails.
-    async fn count<T>(
+    pub(super) async fn count<T>(
         &self,
         request: impl Future<Output = Result<T, ClusterError>>,
     ) -> Result<T, ClusterError> {
@@ -372,62 +353,6 @@ impl Server {
         let until = self.shared.now() + self.shared.leader_wait;
         let has_leader = self.await_role(until, |role| role.leader != 0).await?;
         if has_leader { Ok(()) } else { Err(ClusterError::NoLeader) }
-    }
-}
-
-impl Cluster for Server {
-    fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
-        Box::pin(self.write(command, write, None, WriteSender::Client))
-    }
-
-    fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
-        Box::pin(async move {
-            self.metrics.query.incr();
-            let transaction_began = matches!(query, Query::Txn(_)).then(|| self.shared.now());
-            let answer = self.count(self.ask_inner(query, read)).await;
-            if let Some(began) = transaction_began {
-                self.metrics.txn_read.record_time(self.shared.now().saturating_sub(began));
-            }
-            answer
-        })
-    }
-
-    fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome> {
-        Box::pin(self.count(self.signal_inner(signal, caller)))
-    }
-
-    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
-        Box::pin(access::rights(self, caller, consistency))
-    }
-
-    fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
-        Box::pin(async {
-            let authenticator = self.shared.authenticator.get();
-            authenticator.ok_or(ClusterError::UnknownRequest)?.login(self, login).await
-        })
-    }
-
-    fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
-        Box::pin(super::calls::call(self, call, caller))
-    }
-
-    fn feeds(&self) -> Feeds {
-        self.shared.feeds.clone()
-    }
-
-    fn export(&self, read: Read) -> PendingResult<'_, Export> {
-        Box::pin(super::exports::begin(self, read))
-    }
-
-    fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
-        let rights = |view: Arc<View>| {
-            let rights = self.shared.acl().rights(&view, caller, || self.shared.wall_ms());
-            Some((view, rights.ok()?))
-        };
-        match current_view(&*self.shared).and_then(rights) {
-            Some(memory) => Arc::new(memory),
-            None => Arc::new(NoMemory),
-        }
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! The HTTP API and DNS use the handle through [`crate::Cluster`].
 
-mod accepted_agents;
 mod access;
 mod calls;
 mod client_agents;
@@ -21,6 +20,7 @@ pub mod mesh;
 mod meter;
 mod new_log;
 pub mod recovery;
+mod requests;
 mod shared;
 mod start;
 #[cfg(test)]
@@ -28,8 +28,8 @@ pub(crate) mod tests;
 mod tunnel;
 mod turns;
 
-pub use self::accepted_agents::ClientConnections;
 pub use self::calls::{BackupRequest, CallSettings, node_accessor, trends_of};
+pub use self::client_agents::accepted::ClientConnections;
 pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};
 pub use self::failure::ServerFailure;
 pub use self::handle::Server;

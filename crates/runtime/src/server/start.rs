@@ -18,7 +18,7 @@ use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::{AutopilotSettings, ServerRow};
 use tribune_storage::{Disk, LogWriter, OpenError, RecoveredLog, Wal, WalOptions};
 
-use super::accepted_agents::ClientConnections;
+use super::client_agents::accepted::ClientConnections;
 use super::disk_thread::DiskThread;
 use super::driver::{Driver, Requests};
 use super::failure::ServerFailure;

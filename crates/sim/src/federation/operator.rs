@@ -95,7 +95,7 @@ pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bo
     };
     let (present, mut tokens) = (world.datacenters[place].view.acl(), saved.acl().clone());
     let in_use = BTreeSet::from([fingerprint(rows::management_token(0).expose())]);
-    keep_needed(present, &mut tokens, &in_use);
+    keep_needed(present, (&mut tokens, saved.index()), &in_use);
     let others = saved.backup_rows().filter(|row| match row {
         Row::Lineage(_) => has_lineage,
         row => !matches!(row, Row::Acl(_)),

@@ -67,7 +67,7 @@ impl AclRow {
         if let Details::Token(token) = &self.details { Some(token) } else { None }
     }
 
-    /// True for the rows that the primary owns. Auth methods and their rules belong to a datacenter.
+    /// True for the rows that the primary owns. Auth methods and their rules are local.
     pub fn is_global(&self) -> bool {
         self.token().map_or(self.kind() <= AclKind::Role, |token| !token.is_local)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tribune_api::operator::backup::TokenChanges;
 
+use crate::Index;
 use crate::acl::templates::{MANAGEMENT_ID, NODE, READ_ONLY_ID};
 use crate::acl::{
     ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Resource, Rule, digest,
@@ -28,10 +29,11 @@ pub fn fingerprint(secret: &str) -> u64 {
     u64::from_be_bytes(digest(&secret).first_chunk().copied().unwrap_or_default())
 }
 
-/// `in_use` has the fingerprints of the caller's token, and of the tokens that agents have.
+/// `in_use` has the fingerprints of the caller's token, and of the tokens that agents have. The
+/// kept rows count as written after `saved_at`, so that copies do not take them for deleted ones.
 pub fn keep_needed(
     present: &AclTables,
-    restored: &mut AclTables,
+    (restored, saved_at): (&mut AclTables, Index),
     in_use: &BTreeSet<u64>,
 ) -> TokenChanges {
     let mut changes = TokenChanges::default();
@@ -56,7 +58,7 @@ pub fn keep_needed(
         let usable = same_token(restored, row).filter(|old| does_the_job(old)).cloned();
         if is_needed && !usable.as_ref().is_some_and(|old| covers((restored, old), (present, row)))
         {
-            keep(present, restored, row, usable.as_deref());
+            keep(present, (restored, saved_at), row, usable.as_deref());
             changes.kept.push(label(row));
         }
     }
@@ -121,28 +123,40 @@ fn covers((restored, old): (&AclTables, &AclRow), (present, row): (&AclTables, &
 
 /// The token gets the grants of its roles directly, since the backup's roles may differ. It also
 /// has the grants of `old`, its version in the backup.
-fn keep(present: &AclTables, restored: &mut AclTables, row: &AclRow, old: Option<&AclRow>) {
+fn keep(
+    present: &AclTables,
+    (restored, saved_at): (&mut AclTables, Index),
+    row: &AclRow,
+    old: Option<&AclRow>,
+) {
     let grants = present.all_grants(row).filter_map(|grant| match grant {
         Grant::Link { kind: AclKind::Policy, .. } => {
-            let id = keep_policy(restored, present.linked(grant)?);
+            let id = keep_policy(restored, written_after(present.linked(grant)?, saved_at));
             Some(Grant::Link { kind: AclKind::Policy, id, name: String::new() })
         }
         Grant::Link { .. } => None,
         other => Some(other.clone()),
     });
     let grants = grants.chain(old.into_iter().flat_map(AclRow::grants).cloned());
-    let (grants, mut kept) = (BTreeSet::from_iter(grants), row.clone());
+    let (grants, mut kept) = (BTreeSet::from_iter(grants), written_after(row, saved_at));
     if let Details::Token(token) = &mut kept.details {
         token.grants = grants.into_iter().collect();
     }
     if let Some(old) = same_token(restored, row) {
-        kept.id.clone_from(&old.id);
+        (kept.id, kept.create_index) = (old.id.clone(), old.create_index);
     }
     restored.put(Arc::new(kept));
 }
 
+/// The indexes of another cluster's row may be lower.
+fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
+    let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
+    let (create_index, modify_index) = (after(row.create_index), after(row.modify_index));
+    AclRow { create_index, modify_index, ..row.clone() }
+}
+
 /// Returns the id of a policy with the same rules: the backup's, or else a copy.
-fn keep_policy(restored: &mut AclTables, policy: &AclRow) -> String {
+fn keep_policy(restored: &mut AclTables, mut policy: AclRow) -> String {
     let rivals =
         [restored.get(AclKind::Policy, &policy.id), restored.named(AclKind::Policy, &policy.name)];
     let is_built_in = [MANAGEMENT_ID, READ_ONLY_ID].contains(&policy.id.as_str());
@@ -151,14 +165,13 @@ fn keep_policy(restored: &mut AclTables, policy: &AclRow) -> String {
     {
         return same.id.clone();
     }
-    let mut copy = policy.clone();
     if rivals.iter().any(Option::is_some) {
-        let hash = digest(policy).first_chunk().copied().unwrap_or_default();
-        copy.id = uuid::Builder::from_custom_bytes(hash).into_uuid().to_string();
-        copy.name = format!("{:.100}{KEPT}{:.8}", policy.name, copy.id);
+        let hash = digest(&policy).first_chunk().copied().unwrap_or_default();
+        policy.id = uuid::Builder::from_custom_bytes(hash).into_uuid().to_string();
+        policy.name = format!("{:.100}{KEPT}{:.8}", policy.name, policy.id);
     }
-    let id = copy.id.clone();
-    restored.put(Arc::new(copy));
+    let id = policy.id.clone();
+    restored.put(Arc::new(policy));
     id
 }
 
@@ -199,7 +212,9 @@ mod tests {
         ]);
         let in_use = BTreeSet::from([fingerprint("sync")]);
         let mut restored = tables(&[("agent", Key), ("revoked", Key), ("root", Acl)]);
-        let changes = keep_needed(&present, &mut restored, &in_use);
+        let changes = keep_needed(&present, (&mut restored, Index(50)), &in_use);
+        let created = |name: &str| restored.token(&name.into()).unwrap().create_index;
+        assert_eq!([created("agent"), created("sync")], [Index(0), Index(51)]);
         let names = [changes.kept, changes.removed, changes.added].map(|all| all.join(" "));
         assert_eq!(names, ["agent sync", "admin other", "revoked"]);
         assert!(may_write(&restored, restored.token(&"agent".into()).unwrap(), Node));
@@ -208,7 +223,7 @@ mod tests {
             present.named(AclKind::Policy, "agent")
         );
 
-        let changes = keep_needed(&present, &mut tables(&[("stranger", Acl)]), &in_use);
+        let changes = keep_needed(&present, (&mut tables(&[("stranger", Acl)]), Index(0)), &in_use);
         assert_eq!(changes.kept, ["admin", "agent", "root", "sync"]);
     }
 
@@ -216,7 +231,8 @@ mod tests {
     fn a_token_in_use_keeps_what_it_gained_and_gets_back_what_it_lost() {
         let [present, mut restored] =
             [Resource::Service, Resource::Key].map(|it| tables(&[(NEW_NODE_POLICY, it)]));
-        assert_eq!(keep_needed(&present, &mut restored, &BTreeSet::new()).kept, [NEW_NODE_POLICY]);
+        let changes = keep_needed(&present, (&mut restored, Index(0)), &BTreeSet::new());
+        assert_eq!(changes.kept, [NEW_NODE_POLICY]);
         let token = restored.token(&NEW_NODE_POLICY.into()).unwrap();
         assert!(
             [Resource::Service, Resource::Key].iter().all(|it| may_write(&restored, token, *it))

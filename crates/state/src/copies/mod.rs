@@ -8,27 +8,32 @@
 
 mod backup;
 mod change_log;
+mod find;
 mod guard;
 mod lineage;
 mod ownership;
+mod query;
 mod read;
 mod records;
+mod restore;
 mod rows;
 mod tables;
 mod track;
 mod write;
 
 pub use self::backup::LineageRow;
-pub(crate) use self::backup::{load_row, recover, restore, rows as backup_rows};
+pub(crate) use self::backup::{load_row, rows as backup_rows};
+pub(crate) use self::find::{find_row, find_rows};
 pub(crate) use self::guard::refusal;
 pub use self::guard::refuse_copied_keys;
 pub use self::lineage::{EpochIndex, Knowledge, Lineage, RowVersion};
 pub use self::ownership::{Claim, Ownership, Voucher};
-pub use self::read::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};
+pub use self::query::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};
 pub(crate) use self::read::{answer, may_ask};
 pub(crate) use self::records::{CopyRecord, load_record, records};
+pub(crate) use self::restore::{recover, restore};
 pub use self::rows::{CopiedRow, CopyScope, RowFamily, RowId, VersionedRow};
-pub use self::tables::{Conflict, ConflictKind, CopyTables, Stream, StreamSettings};
+pub use self::tables::{Conflict, ConflictKind, CopyTables, RowChange, Stream, StreamSettings};
 pub(crate) use self::track::track;
-pub use self::write::{Arrangement, CopyCommand, CopyProgress, PartEnd, PlanPart, RowChange};
+pub use self::write::{Arrangement, CopyCommand, CopyProgress, PartEnd, PlanPart};
 pub(crate) use self::write::{admit, apply};

@@ -14,6 +14,10 @@ pub struct Ownership {
     /// The `primary_datacenter` that was last obeyed. Only a change of it is an order, so a file
     /// that is outdated after a promotion does no harm.
     pub configured: String,
+    /// The term of the last promotion at that time.
+    pub configured_in: u64,
+    /// True if it has given the rows up in a promotion. A new cluster with its name has not.
+    pub was_primary: bool,
     /// The last promotion that it has heard of.
     pub claim: Option<Claim>,
     /// True while it collects the last changes of the others, before it becomes the primary.

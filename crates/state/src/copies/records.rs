@@ -20,6 +20,7 @@ pub(crate) enum CopyRecord {
     Staged(CopyScope, RowChange),
     Purge(Target, Index),
     Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
+    Erased(Index),
 }
 
 /// None until the level has risen: earlier versions do not know these records.
@@ -45,7 +46,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
     let all = lineage.chain(logs).chain(conflicts).chain(streams).chain(staged).chain(purges);
-    all.chain([ownership]).filter(|_| tables.has_begun())
+    all.chain([ownership, CopyRecord::Erased(tables.erased_at)]).filter(|_| tables.has_begun())
 }
 
 pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
@@ -62,6 +63,7 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
             tables.staged.entry(scope).or_default().push_back(change)
         }
         CopyRecord::Purge(target, index) => drop(tables.purges.insert(target, index)),
+        CopyRecord::Erased(index) => tables.erased_at = index,
         CopyRecord::Ownership { ownership, configured, index } => {
             (tables.ownership, tables.configured) = (ownership, configured);
             tables.arranged_at = index;

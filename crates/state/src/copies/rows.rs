@@ -9,7 +9,6 @@ use super::RowVersion;
 use crate::acl::{AclKind, AclRow};
 use crate::config_entry::{EntryKey, EntryRow};
 use crate::kv::KvRow;
-use crate::store::Tables;
 use crate::{Index, Key};
 
 /// Rows that a restore replaces together, so that they share their epochs.
@@ -74,27 +73,6 @@ impl CopyScope {
         // Of two scopes that overlap, the narrower one sorts last.
         overlaps.then(|| self.max(other).clone())
     }
-
-    pub(crate) fn rows<'a>(
-        &'a self,
-        tables: &'a Tables,
-    ) -> Box<dyn Iterator<Item = CopiedRow> + 'a> {
-        match self {
-            CopyScope::Access | CopyScope::Policies => {
-                let global = tables.acl.all().filter(|row| row.is_global());
-                let has_tokens = *self == CopyScope::Access;
-                let wanted = global.filter(move |row| has_tokens || row.token().is_none());
-                Box::new(wanted.cloned().map(CopiedRow::Acl))
-            }
-            CopyScope::Entries => {
-                let entries = tables.connect.mesh.entries.list("");
-                Box::new(entries.into_iter().cloned().map(CopiedRow::Entry))
-            }
-            CopyScope::Keys(prefix) => {
-                Box::new(tables.kv.under(prefix).cloned().map(CopiedRow::Key))
-            }
-        }
-    }
 }
 
 /// Names one row. Variants are appended, never reordered.
@@ -116,19 +94,6 @@ impl RowId {
             RowId::Acl(..) => RowFamily::Access,
             RowId::Entry(_) => RowFamily::Entries,
             RowId::Key(_) => RowFamily::Keys,
-        }
-    }
-
-    /// A local token counts as absent.
-    pub(crate) fn row(&self, tables: &Tables) -> Option<CopiedRow> {
-        match self {
-            RowId::Acl(kind, id) => {
-                tables.acl.get(*kind, id).filter(|row| row.is_global()).cloned().map(CopiedRow::Acl)
-            }
-            RowId::Entry(key) => {
-                tables.connect.mesh.entries.get(&key.kind, &key.name).cloned().map(CopiedRow::Entry)
-            }
-            RowId::Key(key) => tables.kv.get(key).cloned().map(CopiedRow::Key),
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::change_log::ChangeLog;
 use super::lineage::Epochs;
 use super::{
-    CopiedRow, CopyScope, EpochIndex, Lineage, Ownership, RowChange, RowFamily, RowId, RowVersion,
+    CopiedRow, CopyScope, EpochIndex, Lineage, Ownership, RowFamily, RowId, RowVersion,
     VersionedRow,
 };
 use crate::Index;
@@ -29,6 +29,8 @@ pub struct CopyTables {
     pub(super) staged: BTreeMap<CopyScope, Queue<RowChange>>,
     /// The last purges of the history, which the copies repeat.
     pub(super) purges: Table<Target, Index>,
+    /// The last purge or limit of the history.
+    pub(crate) erased_at: Index,
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` of each server, by Raft id, if it is not the one last obeyed.
     pub(super) configured: BTreeMap<u64, String>,
@@ -117,6 +119,18 @@ pub enum ConflictKind {
     Differs,
     /// Both have changed it, and the source's change may revoke something, so it is in effect.
     Replaced,
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RowChange {
+    /// Without a version, the row becomes this datacenter's own.
+    Put(CopiedRow, Option<RowVersion>),
+    Delete(RowId),
+    /// The row here already has the content of this version.
+    Confirm(RowId, RowVersion),
+    /// Records a conflict, or its end.
+    Conflict(RowId, Option<Conflict>),
 }
 
 impl CopyTables {

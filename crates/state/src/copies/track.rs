@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{CopyCommand, CopyTables, RowFamily, RowId};
+use super::{CopyCommand, CopyTables, RowFamily, RowId, find_row};
 use crate::acl::AclCommand;
 use crate::history::{HistoryCommand, Target};
 use crate::level::LEVEL_COPIES;
@@ -23,13 +23,16 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     {
         add_purge(Arc::make_mut(&mut writer.tables.copies), target, writer.index);
     }
+    if matches!(command, Command::History(command) if command.forgets_values()) {
+        Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
+    }
     // A stream keeps its own books, and each datacenter removes expired tokens by itself.
     let is_silent = match command {
         Command::Copies(command) => !matches!(**command, CopyCommand::Adopt { .. }),
         command => matches!(command, Command::Acl(AclCommand::RemoveExpired)),
     };
     for id in changed_rows(writer, command) {
-        let is_gone = id.row(writer.tables).is_none();
+        let is_gone = find_row(writer.tables, &id).is_none();
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
             tables.versions.remove(&id);

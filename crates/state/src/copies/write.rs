@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Conflict, CopiedRow, CopyScope, CopyTables, EpochIndex, Lineage, Ownership, RowFamily, RowId,
-    RowVersion, Stream, StreamSettings, VersionedRow,
+    CopiedRow, CopyScope, CopyTables, EpochIndex, Lineage, Ownership, RowChange, RowFamily, RowId,
+    Stream, StreamSettings, VersionedRow, find_row,
 };
 use crate::acl::{self, Access, AclKind, CopyChange, Denial, Resource};
 use crate::config_entry::{self, EntryCommand, kind};
@@ -63,18 +63,6 @@ pub enum PartEnd {
     /// They take effect. If no part follows, the stream compares all rows.
     Apply,
     Finish(CopyProgress),
-}
-
-/// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RowChange {
-    /// Without a version, the row becomes this datacenter's own.
-    Put(CopiedRow, Option<RowVersion>),
-    Delete(RowId),
-    /// The row here already has the content of this version.
-    Confirm(RowId, RowVersion),
-    /// Records a conflict, or its end.
-    Conflict(RowId, Option<Conflict>),
 }
 
 /// What a stream knows once it has stored an answer of its source.
@@ -299,7 +287,7 @@ fn put(writer: &mut Writer<'_>, row: &CopiedRow) {
 
 fn delete(writer: &mut Writer<'_>, id: &RowId) {
     match id {
-        _ if id.row(writer.tables).is_none() => {}
+        _ if find_row(writer.tables, id).is_none() => {}
         RowId::Acl(kind, id) => acl::copy(writer, &CopyChange::Delete(*kind, id.clone())),
         RowId::Entry(key) => {
             write_entries(writer, EntryCommand { delete: vec![key.clone()], ..Default::default() })

@@ -56,7 +56,7 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let status = match api.cluster.call(ServerCall::Replication, Caller::Anonymous).await {
+    let status = match api.cluster.call(ServerCall::Replication, call.caller.clone()).await {
         Ok(CallOutcome::Replication(status)) => status,
         // A server of an earlier version copies nothing.
         Ok(_) | Err(ClusterError::UnknownRequest) => ReplicationStatus::default(),

@@ -5,13 +5,14 @@
 //! from the name of the node, so that a name is given only once.
 
 mod execute;
+mod settings;
 mod trends;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ring::digest;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tribune_gossip::KeyAction;
 use tribune_state::acl::{
     Access, AclCommand, AclKind, AclQuery, AclRow, Details, Grant, Resource, TokenDetails, is_uuid,
@@ -22,19 +23,17 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
-use super::copies::{self, CopiesState, SiteNow};
-use super::datacenters::{self, DatacenterState, Home, links};
+pub use self::settings::{BackupRequest, CallSettings};
+use super::copies::{self, SiteNow};
+use super::datacenters::{self, Home, links};
 use super::{Server, access, mesh};
 use crate::clock::wall_ms;
 use crate::cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
-use crate::federation::Federation;
-use crate::gossip::keys::{self, PoolKeys};
-use crate::gossip::{EVENT_BYTES_MAX, PoolHandle};
+use crate::gossip::{EVENT_BYTES_MAX, keys};
 use crate::metrics::Trends;
-use crate::rpc::PortAccess;
 use crate::server_call::{CallOutcome, KeyringRequest, ServerCall};
 use crate::task::BoxFuture;
-use crate::tls::built_in::{self, CertificateRequest, Lifetimes};
+use crate::tls::built_in::{self, CertificateRequest};
 use crate::tls::signatures::{self, Note, ServerKeys};
 
 /// Why a server refuses a client agent, for the logs of both.
@@ -54,35 +53,6 @@ const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
 
 /// Shorter than the time after which a client agent doubts its server.
 const BACKUP_WAIT: Duration = Duration::from_millis(400);
-
-/// What a server needs for calls.
-#[derive(Clone, Debug, Default)]
-pub struct CallSettings {
-    pub lan_keys: Option<PoolKeys>,
-    pub wan_keys: Option<PoolKeys>,
-    pub lan: Option<PoolHandle>,
-    /// The pool of all servers, and the way to their ports.
-    pub wan: Option<(PoolHandle, Arc<PortAccess>)>,
-    /// The way to other datacenters. It is made after the server, and holds it.
-    pub federation: OnceLock<Weak<Federation>>,
-    pub lifetimes: Lifetimes,
-    pub copies: Arc<CopiesState>,
-    pub datacenters: Arc<DatacenterState>,
-    pub mesh: Arc<mesh::MeshState>,
-    pub trends: Arc<Trends>,
-    /// None if the server stores nothing.
-    pub backups: Option<mpsc::Sender<BackupRequest>>,
-}
-
-impl CallSettings {
-    /// None until the agent has started, and once it stops.
-    pub(super) fn federation(&self) -> Option<Arc<Federation>> {
-        self.federation.get()?.upgrade()
-    }
-}
-
-/// [`ServerCall::SaveBackup`], for the task that writes the file.
-pub type BackupRequest = (u64, Server, oneshot::Sender<CallOutcome>);
 
 pub(super) async fn call(
     server: &Server,
@@ -112,7 +82,10 @@ pub(super) async fn call(
             let error = datacenters::remove(&home, &name).await.err();
             Ok(error.map_or(CallOutcome::Done, |why| CallOutcome::Failed(why.to_string())))
         }
-        ServerCall::Replication => Ok(CallOutcome::Replication(copies::status::of_tokens(server))),
+        ServerCall::Replication => {
+            let status = copies::status::of_tokens(server, rights.await.ok().as_ref());
+            Ok(CallOutcome::Replication(status))
+        }
         ServerCall::Copies(call) => Box::pin(copies::calls::call(server, *call, caller)).await,
         ServerCall::Datacenters => Ok(CallOutcome::Datacenters(match &settings.wan {
             Some((pool, _)) => pool.datacenters().await,

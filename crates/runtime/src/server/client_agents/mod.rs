@@ -5,6 +5,7 @@
 //! Invariant: too many requests are refused, never left unread. So an agent always learns the
 //! status, whatever it and the others do.
 
+pub(super) mod accepted;
 mod frames;
 mod memory;
 mod streams;
@@ -332,7 +333,9 @@ impl Answering {
     ) -> Result<Outcome, ClusterError> {
         self.agent.admit(Priority::of_write(&command, write.source))?;
         let server = self.agent.server.clone();
-        let write = async move { server.write(command, write, Some(origin), sender).await };
+        let write = async move {
+            super::requests::write(&server, command, write, Some(origin), sender).await
+        };
         until_done(write, memory).await
     }
 

@@ -9,22 +9,22 @@ mod earlier;
 mod erasure;
 mod follow;
 pub(super) mod lookup;
+mod shared;
 pub(super) mod status;
 pub(super) mod writes;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 pub use tribune_federation::Settings;
-use tribune_federation::{Arranger, CopyError, CopyStatus, Site};
+use tribune_federation::{CopyError, Site};
 use tribune_replica::requests::ServerAccess as _;
-use tribune_state::copies::{CopyScope, RowId};
+use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::{Command, Outcome, View};
 
+use self::shared::lock;
+pub use self::shared::{Announcement, CopiesState};
 use super::Server;
 use crate::client_agent::ClientAgent;
 use crate::cluster::{ClusterError, Write, WriteNote};
@@ -40,71 +40,6 @@ const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
 /// A request waits this long for the primary to confirm its token, and a write for its copy.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
-/// So many unknown tokens are looked up at once. Further ones are refused.
-const LOOKUPS_MAX: usize = 256;
-
-#[derive(Debug)]
-pub struct CopiesState {
-    settings: ArcSwap<Settings>,
-    /// Wakes the task that arranges the copies.
-    changed: Notify,
-    arranger: Mutex<Arranger>,
-    statuses: Mutex<BTreeMap<CopyScope, CopyStatus>>,
-    announcement: watch::Sender<Announcement>,
-    lookups: Semaphore,
-}
-
-/// What a server tells the WAN pool about the primary.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Announcement {
-    /// None without access control.
-    pub primary: Option<String>,
-    /// `TERM/DATACENTER`; none before the first promotion.
-    pub promotion: Option<String>,
-}
-
-impl CopiesState {
-    pub fn new(settings: Settings) -> CopiesState {
-        let primary = settings.has_acl.then(|| settings.primary.clone());
-        CopiesState {
-            settings: ArcSwap::from_pointee(settings),
-            changed: Notify::new(),
-            arranger: Mutex::default(),
-            statuses: Mutex::default(),
-            announcement: watch::Sender::new(Announcement { primary, promotion: None }),
-            lookups: Semaphore::new(LOOKUPS_MAX),
-        }
-    }
-
-    pub fn set_settings(&self, settings: Settings) {
-        self.settings.store(Arc::new(settings));
-        self.changed.notify_one();
-    }
-
-    pub fn announcement(&self) -> watch::Receiver<Announcement> {
-        self.announcement.subscribe()
-    }
-
-    pub(super) fn status(&self, scope: &CopyScope) -> Option<CopyStatus> {
-        lock(&self.statuses).get(scope).cloned()
-    }
-
-    /// True for a row that its source never had.
-    pub(super) fn is_own(&self, view: &View, id: &RowId) -> bool {
-        let names_it = |status: &CopyStatus| matches!(&status.error, Some(CopyError::OwnRows(rows)) if rows.contains(id));
-        view.copies().is_only_here(id) || lock(&self.statuses).values().any(names_it)
-    }
-}
-
-impl Default for CopiesState {
-    fn default() -> CopiesState {
-        CopiesState::new(Settings::default())
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 pub fn state(server: &Server) -> &CopiesState {
     &server.profile.calls.copies
@@ -167,6 +102,29 @@ pub(super) async fn await_owner(server: &Server, until: Instant) {
     while is_moving() && Instant::now() < until {
         sleep(REQUEST_POLL_INTERVAL).await;
     }
+}
+
+/// True if the copies of the primary's rows have all that it has now.
+pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
+    let now = SiteNow::of(server);
+    let (site, token) = (now.site(), now.site().token());
+    for scope in site.owned_scopes() {
+        let after = site.view.copies().streams().get(&scope).and_then(|stream| stream.cursor);
+        let is_current = match after {
+            Some(_) => {
+                let query = CopyQuery { scope, after, detail: CopyDetail::Position };
+                let answer = follow::changes(server, site.primary(), query, &token, None).await?;
+                answer.is_some_and(|answer| !answer.has_news)
+            }
+            // The mesh can do without the tokens' first copy.
+            None if scope == CopyScope::Access => true,
+            None => state(server).status(&scope).is_some_and(|it| it.behind_since.is_none()),
+        };
+        if !is_current {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Writes here, in order. False if the condition of a command did not hold.

@@ -23,11 +23,16 @@ struct Condition {
     failure: Option<String>,
 }
 
-fn condition(server: &Server, now: &SiteNow, scope: &CopyScope, source: &str) -> Condition {
+fn condition(
+    server: &Server,
+    now: &SiteNow,
+    (scope, source): (&CopyScope, &str),
+    rights: Option<&Rights>,
+) -> Condition {
     let status = state(server).status(scope).filter(|status| status.source == source);
     // A follower that has not started has checked nothing.
     let since = status.as_ref().map_or(Some(now.now), |status| status.behind_since);
-    let error = status.and_then(|status| status.error).map(|why| why.to_string());
+    let error = status.and_then(|status| status.error).map(|why| why.text(rights));
     let of_primary = || match scope {
         CopyScope::Keys(_) => None,
         _ => lock(&state(server).arranger).obstacle().map(str::to_owned),
@@ -38,6 +43,11 @@ fn condition(server: &Server, now: &SiteNow, scope: &CopyScope, source: &str) ->
         lag: since.map(|since| now.now.saturating_sub(since)),
         failure: of_primary().or(error).or_else(of_roots),
     }
+}
+
+fn summary(now: &SiteNow, scope: &CopyScope, rights: Option<&Rights>) -> Option<String> {
+    let ids = now.view.copies().conflicts(scope).map(|(id, _)| id);
+    differences::summary(&now.view, scope, rights.is_some_and(|it| differences::may_name(it, ids)))
 }
 
 /// The `Prefix` of a copy in a report.
@@ -77,10 +87,8 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
             }
             _ => {}
         }
-        let Condition { lag, failure } = condition(server, &now, &scope, &source);
-        let shows_names = is_operator || scope == CopyScope::Access;
-        let problems =
-            failure.into_iter().chain(differences::summary(&now.view, &scope, shows_names));
+        let Condition { lag, failure } = condition(server, &now, (&scope, &source), rights);
+        let problems = failure.into_iter().chain(summary(&now, &scope, rights));
         let (lag_ms, error) = (lag.map_or(0, |lag| whole_ms(lag).max(1)), Vec::from_iter(problems));
         replication.push(Replication { prefix, source, lag_ms, error: error.join("; ") });
     }
@@ -98,7 +106,7 @@ pub fn primary(now: &SiteNow) -> Option<String> {
 }
 
 /// Rows that differ leave it running, because all others are copied.
-pub fn of_tokens(server: &Server) -> ReplicationStatus {
+pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus {
     let (now, scope) = (SiteNow::of(server), CopyScope::Access);
     let site = now.site();
     if site.is_primary() {
@@ -112,11 +120,11 @@ pub fn of_tokens(server: &Server) -> ReplicationStatus {
     shown.token_index = if has_all_tokens { status.index.0 } else { 0 };
     shown.last_success_ms = status.last_success_ms;
     if let Some((at_ms, why)) = status.last_error {
-        (shown.last_error_ms, shown.error) = (at_ms, why.to_string());
+        (shown.last_error_ms, shown.error) = (at_ms, why.text(rights));
     }
-    let differences = differences::summary(&now.view, &scope, true);
+    let differences = summary(&now, &scope, rights);
     let is_foreign = now.view.copies().streams().get(&scope).is_some_and(|it| it.is_foreign);
-    let failure = condition(server, &now, &scope, &status.source).failure;
+    let failure = condition(server, &now, (&scope, &status.source), rights).failure;
     match failure.or(differences.clone().filter(|_| is_foreign)) {
         Some(why) => {
             shown.last_error_ms = shown.last_error_ms.max(shown.last_success_ms);
@@ -135,7 +143,7 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     registry.compute(move |gauges| {
         let now = SiteNow::of(&server);
         for (scope, source) in now.site().sources() {
-            let Condition { lag, failure } = condition(&server, &now, &scope, &source);
+            let Condition { lag, failure } = condition(&server, &now, (&scope, &source), None);
             let labels = vec![("copy".into(), subject(&scope)), ("source".into(), source)];
             let mut put =
                 |name, value| gauges.push(ComputedGauge { name, labels: labels.clone(), value });

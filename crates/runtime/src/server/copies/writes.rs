@@ -54,8 +54,8 @@ pub async fn write(
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
             _ => {
                 return Ok(refused(format!(
-                    "the datacenters disagree about which is the primary, and {primary:?} was named \
-                     last: see `tribune operator datacenters`"
+                    "the datacenters disagree about which is the primary, and {primary:?} was \
+                     named last: see `tribune operator datacenters`"
                 )));
             }
         }

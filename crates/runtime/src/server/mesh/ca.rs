@@ -207,10 +207,11 @@ pub(super) async fn sign_leaf(
         return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());
     }
     let now = server.site();
-    let was_primary = now.site().claim().is_some_and(|it| it.former.contains(now.site().name()));
     let certificate = match &view.mesh_ca().primary {
         Some(trust) => trust.chain.first(),
-        None => Some(&own.root_cert).filter(|_| now.site().is_primary() || was_primary),
+        None => {
+            Some(&own.root_cert).filter(|_| now.site().is_primary() || now.site().was_primary())
+        }
     };
     let Some((certificate, root)) = certificate.zip(trust.active()) else {
         let why = server.mesh().last_root_error();

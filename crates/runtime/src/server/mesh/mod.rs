@@ -4,8 +4,9 @@
 pub(super) mod ca;
 mod pass_on;
 pub mod roots;
+mod state;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -14,12 +15,12 @@ use tribune_state::acl::Resource;
 use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
+pub use self::state::{MeshSettings, MeshState};
 use super::copies::{MOVE_WAIT_MAX, SiteNow};
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write};
 use crate::entropy::random_u64;
 use crate::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
 use crate::task::{BoxFuture, spawn_blocking};
-use crate::tls::built_in::Lifetimes;
 
 /// A write waits this long for other writes of entries.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -27,8 +28,6 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 const MOVE_PAUSE: Duration = Duration::from_millis(100);
 /// After a write of another server came first, it pauses for up to so many milliseconds.
 const CONFLICT_PAUSE_MS_MAX: u64 = 20;
-/// The status shows an error with the roots after this time. The leader stores them meanwhile.
-const ROOT_ERROR_DELAY: Duration = Duration::from_secs(3);
 /// What follows its name when a secondary refuses a call for the primary. Servers compare it.
 const NOT_PRIMARY: &str = " is not the primary datacenter";
 
@@ -44,48 +43,6 @@ pub(super) trait MeshHost: Cluster {
     /// Waits while it is unclear which datacenter is the primary.
     fn await_owner(&self, until: Instant) -> BoxFuture<'_, ()>;
     fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>>;
-}
-
-#[derive(Debug, Default)]
-pub struct MeshSettings {
-    pub is_enabled: bool,
-    pub denies_by_default: bool,
-    pub datacenter: String,
-    pub lifetimes: Lifetimes,
-}
-
-#[derive(Debug, Default)]
-pub struct MeshState {
-    settings: MeshSettings,
-    writing: tokio::sync::Mutex<()>,
-    /// The time by which the recent signatures would be done at the configured rate.
-    signing_until: Mutex<Option<Instant>>,
-    /// Since when and why this server lacks the primary's roots.
-    root_error: Mutex<Option<(Instant, String)>>,
-}
-
-impl MeshState {
-    pub fn new(settings: MeshSettings) -> MeshState {
-        MeshState { settings, ..MeshState::default() }
-    }
-
-    /// Why the roots are not the primary's, if that has lasted.
-    pub(super) fn root_error(&self) -> Option<String> {
-        let (since, why) = self.last_root_error()?;
-        (since.elapsed() >= ROOT_ERROR_DELAY).then_some(why)
-    }
-
-    fn last_root_error(&self) -> Option<(Instant, String)> {
-        self.root_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Returns since when there has been an error.
-    fn set_root_error(&self, why: Option<String>) -> Option<Instant> {
-        let mut error = self.root_error.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = error.as_ref().map_or_else(Instant::now, |(since, _)| *since);
-        *error = why.map(|why| (since, why));
-        error.as_ref().map(|_| since)
-    }
 }
 
 #[derive(Debug, thiserror::Error, derive_more::From)]

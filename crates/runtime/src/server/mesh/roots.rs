@@ -107,7 +107,7 @@ async fn wanted(
 ) -> Result<Option<Trust>, MeshError> {
     let now = SiteNow::of(server);
     let view = now.site().view;
-    check_origin(server, view, theirs)?;
+    check_origin(server, view, theirs).await?;
     let leaf_life = ca::settings(server, view).lifetimes.leaf;
     let kept = kept_chain(view, theirs, leaf_life)?;
     let kept = kept.map(|chain| Trust { roots: theirs.roots.clone(), chain });
@@ -134,21 +134,23 @@ async fn wanted(
 }
 
 /// Intentions come first, since proxies serve once they have certificates. Another trust domain
-/// ends all calls between datacenters, so it waits until the entries show that it is meant.
-fn check_origin(server: &Server, view: &View, theirs: &Trust) -> Result<(), MeshError> {
+/// ends all calls between datacenters, so it waits until the copies show that it is meant.
+async fn check_origin(server: &Server, view: &View, theirs: &Trust) -> Result<(), MeshError> {
     let domain = |trust: &Trust| trust.active().map(|root| mesh::trust_domain(&root.root_cert));
-    let (scope, held) = (CopyScope::Entries, view.mesh_ca().primary.as_ref());
-    let is_current =
-        copies::state(server).status(&scope).is_some_and(|it| it.behind_since.is_none());
-    let has_differences = view.copies().conflicts(&scope).next().is_some();
-    match held {
-        _ if domain(&view.trust()) == domain(theirs) => Ok(()),
-        _ if !is_current => Err("the primary's configuration entries are not copied yet".into()),
-        Some(_) if has_differences => {
-            Err("the primary has another trust domain, so this datacenter keeps its roots".into())
-        }
-        _ => Ok(()),
+    let has_roots = view.mesh_ca().primary.is_some();
+    if has_roots && domain(&view.trust()) == domain(theirs) {
+        return Ok(());
     }
+    if !copies::is_current(server).await? {
+        return Err("the primary's configuration entries are not copied yet".into());
+    }
+    let differs = |scope| server.view().copies().conflicts(&scope).next().is_some();
+    if has_roots && (differs(CopyScope::Entries) || differs(CopyScope::Access)) {
+        return Err(
+            "the primary has another trust domain, so this datacenter keeps its roots".into()
+        );
+    }
+    Ok(())
 }
 
 /// The chain with which this datacenter may go on signing; none if it needs a new certificate.

@@ -36,8 +36,8 @@ fn a_restore_of_the_primary_rolls_no_copy_back_until_an_operator_decides() {
   dc2: (absent)
   dc1: policy global-management
 service-intentions/db: the copy keeps its version
-  dc2: deny web
-  dc1: allow web
+  dc2: web => db (deny)
+  dc1: web => db (allow)
 key/app/color: the copy keeps its version
   dc2: green
   dc1: blue
@@ -48,6 +48,12 @@ Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
     assert_eq!(sites.command("operator copies", "").unwrap_err(), expected);
     assert_has(&sites.command("why datacenter", "dc2").unwrap_err(), "Broken: replication");
     assert_has(&sites.command("operator promote", "dc2").unwrap_err(), "1 row differs");
+    for (token, is_named) in [("", false), ("root", true)] {
+        for path in ["/v1/acl/replication", "/v1/operator/datacenters"] {
+            let status = send(far, token, "GET", path, "").unwrap().text();
+            assert_eq!(status.contains(&revoked.accessor), is_named, "{status}");
+        }
+    }
     let settle = r#"{"Keep":"source"}"#;
     assert_eq!(send(far, "", "PUT", "/v1/operator/copies", settle).unwrap().status, 403);
 
@@ -123,12 +129,12 @@ fn a_purge_reaches_the_copies_or_names_them() {
         assert!(has_leak().unwrap());
     };
     leak();
-    let output = sites.command("kv purge", "app/password").unwrap();
+    let output = sites.command("kv purge", "-yes app/password").unwrap();
     assert!(!output.contains("dc2") && !has_leak().unwrap(), "{output}");
 
     leak();
     sites.far.process.pause().unwrap();
-    let (Ok(output) | Err(output)) = sites.command("kv purge", "app/password");
+    let (Ok(output) | Err(output)) = sites.command("kv purge", "-yes app/password");
     assert_has(&output, "dc2");
     sites.far.process.signal(Signal::CONT).unwrap();
     wait_until_equal("the purge", &false, has_leak).unwrap();

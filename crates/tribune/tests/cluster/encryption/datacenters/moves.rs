@@ -82,3 +82,29 @@ fn a_secondary_with_only_some_tokens_is_not_promoted() {
     sites.command("operator promote", "-force dc2").unwrap();
     assert!(unused.works(sites.home.http));
 }
+
+#[test]
+fn an_old_primary_without_its_data_becomes_an_ordinary_secondary() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let token = Token::create(sites.home.http);
+    ["", "mesh entries"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
+    sites.await_link();
+    sites.command("operator promote", "dc2").unwrap();
+    let Sites { folder, home, far, home_command, .. } = sites;
+    home.process.kill();
+    std::fs::remove_dir_all(folder.path().join("home")).unwrap();
+    let home = home_command.config(&SECONDARY.replace("dc1", "dc2")).start().unwrap();
+    token.await_state(home.http, true);
+    token.delete(far.http);
+    token.await_state(home.http, false);
+    await_text(home.http, "root", "/v1/operator/copies", r#""Count":0"#);
+}
+
+#[test]
+fn a_secondary_without_the_mesh_is_not_promoted() {
+    let sites = Sites::start("dc2", &format!("{SECONDARY} connect {{ enabled = false }}"));
+    sites.await_copy("", is_current);
+    sites.await_link();
+    let refused = sites.command("operator promote", "dc2").unwrap_err();
+    assert_has(&refused, "connect.enabled is on in dc1, but off in dc2");
+}

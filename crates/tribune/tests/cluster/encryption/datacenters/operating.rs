@@ -145,12 +145,15 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
 
     // A token that sees no keys must not look like a source without any.
     eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":""}"#);
-    for prefix in ["", "app/"] {
+    for prefix in ["", "mesh entries", "app/"] {
         sites.await_copy(prefix, |copy| copy["Error"].as_str().is_some_and(|why| !why.is_empty()));
     }
     eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
     let broken = "  replication: broken
     tokens and policies, N s behind: acl.tokens.replication is not set
+    mesh entries, N s behind: the source datacenter refuses acl.tokens.replication: Permission \
+     denied: anonymous token lacks permission 'operator:write'. The anonymous token is used \
+     implicitly when a request does not specify a token.
     app/, N s behind: the source datacenter refuses acl.tokens.replication: Permission denied: \
      anonymous token lacks permission 'key:read' on \"app/\". The anonymous token is used \
      implicitly when a request does not specify a token.
@@ -169,7 +172,7 @@ Broken: replication from dc2 to dc1
     let home = home_command.start().unwrap();
     eventually(home.http, "root", "PUT", "/v1/kv/app/new", "");
     let far = far_command.start().unwrap();
-    await_text(far.http, "root", "/v1/operator/datacenters", "lacks 1 of the keys");
+    await_text(far.http, "root", "/v1/operator/datacenters", "has lost its data");
     send(far.http, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
 }
 
@@ -179,10 +182,11 @@ fn a_circle_of_copies_is_refused_and_loses_no_key() {
         |prefix, source| format!(r#"{SECONDARY} kv_replication = {{ "{prefix}" = "{source}" }}"#);
     let Sites { folder: _folder, home, far, home_command, .. } =
         Sites::start("dc2", &copy("app/", "dc1"));
+    eventually(home.http, "root", "PUT", "/v1/kv/app/part/a", "");
     stop(home);
     let home = home_command.config(&copy("app/part/", "dc2")).start().unwrap();
-    eventually(home.http, "root", "PUT", "/v1/kv/app/part/a", "");
-    await_text(far.http, "root", "/v1/operator/datacenters", "dc2 copies these keys from this one");
+    await_text(far.http, "root", "/v1/operator/datacenters", "copies these keys from this one");
+    assert_eq!(send(home.http, "root", "PUT", "/v1/kv/app/part/b", "").unwrap().status, 409);
     send(home.http, "root", "GET", "/v1/kv/app/part/a", "").unwrap().good().unwrap();
 }
 

@@ -12,11 +12,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_state::ids::is_same_datacenter;
 
-use super::calls::AgentRefusal;
-use super::client_agents::{AGENTS_MAX, AgentsMemory, serve_agent};
-use super::{Server, calls, tunnel};
+use super::{AGENTS_MAX, AgentsMemory, serve_agent};
 use crate::rpc::agent_message::{self, Greeting, Hop, Welcome};
 use crate::rpc::{ClientConnection, FirstMessage, ReportedAddresses, Session, frame};
+use crate::server::calls::AgentRefusal;
+use crate::server::{Server, calls, tunnel};
 use crate::task::{Task, boxed};
 use crate::tls::{PeerRole, built_in};
 
@@ -25,7 +25,7 @@ const REMOTE_AGENTS_MAX: usize = 4096;
 
 /// The connections of client agents that were accepted.
 #[derive(Debug)]
-pub struct ClientConnections(pub(super) mpsc::Receiver<ClientConnection>);
+pub struct ClientConnections(pub(in crate::server) mpsc::Receiver<ClientConnection>);
 
 impl ClientConnections {
     /// Serves the client agents until `shutdown`.

@@ -1,0 +1,35 @@
+//! Finds the rows that datacenters copy in their tables. A local token counts as absent.
+
+use super::{CopiedRow, CopyScope, RowId};
+use crate::store::Tables;
+
+pub(crate) fn find_rows<'a>(
+    tables: &'a Tables,
+    scope: &'a CopyScope,
+) -> Box<dyn Iterator<Item = CopiedRow> + 'a> {
+    match scope {
+        CopyScope::Access | CopyScope::Policies => {
+            let global = tables.acl.all().filter(|row| row.is_global());
+            let has_tokens = *scope == CopyScope::Access;
+            let wanted = global.filter(move |row| has_tokens || row.token().is_none());
+            Box::new(wanted.cloned().map(CopiedRow::Acl))
+        }
+        CopyScope::Entries => {
+            let entries = tables.connect.mesh.entries.list("");
+            Box::new(entries.into_iter().cloned().map(CopiedRow::Entry))
+        }
+        CopyScope::Keys(prefix) => Box::new(tables.kv.under(prefix).cloned().map(CopiedRow::Key)),
+    }
+}
+
+pub(crate) fn find_row(tables: &Tables, id: &RowId) -> Option<CopiedRow> {
+    match id {
+        RowId::Acl(kind, id) => {
+            tables.acl.get(*kind, id).filter(|row| row.is_global()).cloned().map(CopiedRow::Acl)
+        }
+        RowId::Entry(key) => {
+            tables.connect.mesh.entries.get(&key.kind, &key.name).cloned().map(CopiedRow::Entry)
+        }
+        RowId::Key(key) => tables.kv.get(key).cloned().map(CopiedRow::Key),
+    }
+}

@@ -1,0 +1,81 @@
+//! What a copy asks its source, and the answer.
+
+use serde::{Deserialize, Serialize};
+
+use super::{CopyScope, EpochIndex, Lineage, RowId, VersionedRow};
+use crate::history::Target;
+use crate::{Key, Topic};
+
+/// Without lineage, the keys below this prefix hold the id of the cluster that each copy is from.
+pub const KEY_ORIGINS: &str = "tribune/kv-replication/";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CopyQuery {
+    pub scope: CopyScope,
+    /// The position of the last answer that the copy has stored.
+    pub after: Option<EpochIndex>,
+    pub detail: CopyDetail,
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum CopyDetail {
+    /// No rows: only whether there are news.
+    Position,
+    Changes,
+    /// All rows, if there are any news.
+    All,
+    /// The token of the caller.
+    OwnToken,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceHead {
+    pub position: EpochIndex,
+    pub lineage: Lineage,
+    /// The epochs in which it has written. Each but the first began with a restore or a recovery.
+    pub epochs: Vec<u64>,
+    /// What identified this source to earlier versions.
+    pub origins: Vec<String>,
+    /// The datacenters from which it copies some of these rows, directly or not.
+    pub upstream: Vec<String>,
+}
+
+impl SourceHead {
+    pub fn is_restored(&self) -> bool {
+        self.epochs.len() > 1
+    }
+
+    /// True if the source has made this write itself.
+    pub fn is_own(&self, write: EpochIndex) -> bool {
+        self.epochs.contains(&write.epoch)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceChanges {
+    pub head: SourceHead,
+    /// False if the copy is current.
+    pub has_news: bool,
+    /// True if the rows were not asked for.
+    pub is_only_position: bool,
+    /// True if the source has no other rows than these.
+    pub is_complete: bool,
+    pub rows: Vec<VersionedRow>,
+    /// Recent deletions, also of rows that only a copy had.
+    pub deleted: Vec<(RowId, EpochIndex)>,
+    pub purges: Vec<(Target, EpochIndex)>,
+    /// The prefixes without a history.
+    pub history_off: Vec<Key>,
+}
+
+impl CopyQuery {
+    pub(crate) fn topics(&self) -> Vec<Topic> {
+        match &self.scope {
+            CopyScope::Keys(prefix) => {
+                vec![Topic::KvPrefix(prefix.clone()), Topic::FeedJournal, Topic::Copies]
+            }
+            _ => vec![Topic::Copies],
+        }
+    }
+}
