@@ -6,13 +6,16 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tribune_state::Caller;
 use tribune_state::acl::{AclKind, AclRow, Authorizer, Grant, Need, Resource};
-use tribune_state::copies::{Claim, CopyScope, Lineage};
+use tribune_state::copies::{Claim, CopyScope, Lineage, RowId};
 
 use crate::Site;
 
 /// A claim has vouchers for this many tokens.
 const VOUCHERS_MAX: usize = 256;
+/// A standing tells of this many deleted tokens. For earlier ones, a copy relies on the lineage.
+const REVOKED_MAX: usize = 64;
 
 /// Its fields never change: servers exchange it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +25,12 @@ pub struct Standing {
     /// The writes of tokens, policies and entries that it has seen.
     pub lineage: Lineage,
     pub has_all_tokens: bool,
+    /// What its settings let a primary own.
+    pub scopes: Vec<CopyScope>,
     /// True if it has copied from its primary, and has no row that differs.
     pub is_in_step: bool,
+    /// Digests of the accessors of the last tokens that it has deleted.
+    pub revoked: Vec<[u8; 32]>,
 }
 
 /// Another datacenter, as it has answered.
@@ -52,14 +59,24 @@ impl Standing {
             claim: site.claim().cloned(),
             lineage: lineage(site),
             has_all_tokens: site.is_primary() || !site.lacks_tokens(),
+            scopes: site.owned_scopes().collect(),
             is_in_step: site.owned_scopes().all(is_in_step),
+            revoked: copies.revoked().take(REVOKED_MAX).map(digest).collect(),
         })
+    }
+
+    pub(crate) fn has_revoked(&self, token: &RowId) -> bool {
+        self.revoked.contains(&digest(token))
     }
 
     /// True if it belongs to the federation of a site.
     pub fn is_related_to(&self, site: Site<'_>) -> bool {
         self.lineage.is_related_to(&lineage(site))
     }
+}
+
+fn digest(token: &RowId) -> [u8; 32] {
+    Caller::from(token.to_string().as_str()).digest()
 }
 
 fn lineage(site: Site<'_>) -> Lineage {
@@ -144,7 +161,7 @@ fn is_secret(row: &AclRow) -> bool {
 }
 
 /// Only the rules about access control are compiled, since a promotion visits every token.
-fn allows(site: Site<'_>, token: &AclRow, need: Need<'_>) -> bool {
+pub(crate) fn allows(site: Site<'_>, token: &AclRow, need: Need<'_>) -> bool {
     let mut policies = site.view.acl().rules_of(token, site.name(), false).policies;
     policies.retain(|policy| policy.rules.iter().any(|rule| rule.resource == Resource::Acl));
     !policies.is_empty()

@@ -146,8 +146,7 @@ impl Comparison<'_> {
         }
         let is_trusted = self.trusts(theirs.version.changed);
         let created = theirs.version.created;
-        let was_held = self.seen_by_copy.knows(id, created)
-            || self.copies.was_revoked(id);
+        let was_held = self.seen_by_copy.knows(id, created) || self.copies.was_revoked(id);
         // A change of a row that was deleted here must not bring it back.
         let was_deleted =
             copy.is_none() && !matches!(id, RowId::Key(_)) && (was_held || !self.trusts(created));

@@ -10,7 +10,7 @@ use tribune_state::Rights;
 use crate::identity::ServiceIdentity;
 use crate::intention::{Policy, rules};
 use crate::request::{Request, path};
-use crate::write::{EntryWrite, WriteError, next_copy, plan};
+use crate::write::{EntryWrite, WriteError, plan};
 use crate::{EntryTables, Fields, entry};
 
 fn write(entries: &mut EntryTables, sent: &Value) -> Result<(), WriteError> {
@@ -116,8 +116,6 @@ fn splitters_multiply_and_cannot_form_a_circle() {
     assert!(
         write(&mut entries, &split("c", "a")).unwrap_err().to_string().contains("c -> a -> b -> c")
     );
-    assert_eq!(next_copy(&entries, &with_http()).unwrap().delete.len(), 2);
-    assert_eq!(next_copy(&entries, &entries), None);
 }
 
 /// Whether it allows, a prefix, a method, and the value of a header.

@@ -4,7 +4,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use tribune_federation::{ArrangeStep, Arranger, FollowInput, FollowStep, Follower, Settings, Site};
+use tribune_federation::{
+    ArrangeStep, Arranger, FollowInput, FollowStep, Follower, Settings, Site,
+};
 use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, TokenDetails};
 use tribune_state::copies::{Arrangement, CopyCommand, CopyScope, Ownership};
 use tribune_state::level::LEVEL_MAX;
@@ -57,8 +59,13 @@ impl Pair {
             ..Settings::default()
         };
         let follower = Follower::new(CopyScope::Access, &primary, Duration::ZERO);
-        let ownership =
-            Ownership { configured: primary.clone(), primary, claim: None, is_taking_over: false };
+        let ownership = Ownership {
+            configured: primary.clone(),
+            primary,
+            configured_in: 0,
+            claim: None,
+            is_taking_over: false,
+        };
         let checked_at = copy.view().copies().arranged_at();
         let start = Arrangement { checked_at, ownership: Some(ownership), streams: [].into() };
         write(&mut copy, Command::Copies(CopyCommand::Arrange(start).into()));

@@ -37,13 +37,19 @@ fn copy(copy: &mut Datacenter, source: &Datacenter) -> Result<(), CopyError> {
 }
 
 /// Returns the number of keys afterwards, or of those that stand in the way.
-fn copy_keys(copy: &mut Datacenter, keys: &str, cluster: &str, is_restored: bool) -> Result<usize, usize> {
+fn copy_keys(
+    copy: &mut Datacenter,
+    keys: &str,
+    cluster: &str,
+    is_restored: bool,
+) -> Result<usize, usize> {
     let row = |key| {
         let key = format!("a/{key}");
         KvRow::new(Tenancy::default(), key.as_bytes(), b"", 0, Lock::default(), Index(1))
     };
     let rows = keys.split_whitespace().map(|key| CopiedRow::Key(row(key).into())).collect();
-    let rows = EarlierRows { rows, origins: vec![cluster.to_owned()], is_restored, index: Index(1) };
+    let rows =
+        EarlierRows { rows, origins: vec![cluster.to_owned()], is_restored, index: Index(1) };
     match store(copy, &CopyScope::Keys("a/".into()), &rows) {
         Ok(()) => Ok(copy.view.kv().under(&"a/".into()).count()),
         Err(CopyError::OwnRows(own)) => Err(own.len()),
@@ -135,7 +141,11 @@ fn only_the_cluster_that_had_the_keys_or_a_restored_one_deletes_them() {
         ("a", "three", true, Ok(1)),
         ("", "three", false, Ok(0)),
     ] {
-        assert_eq!(copy_keys(&mut west, keys, cluster, is_restored), expected, "{keys} of {cluster}");
+        assert_eq!(
+            copy_keys(&mut west, keys, cluster, is_restored),
+            expected,
+            "{keys} of {cluster}"
+        );
     }
 }
 

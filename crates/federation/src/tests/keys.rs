@@ -26,7 +26,10 @@ fn a_first_copy_keeps_own_keys_and_only_those_can_be_deleted() {
     west.set("app/both", "west");
     west.set("app/own", "west");
     west.copy(&east);
-    assert_eq!((value(&west, "app/both").unwrap(), west.conflicts()), (&b"west"[..], vec![Differs, OnlyHere]));
+    assert_eq!(
+        (value(&west, "app/both").unwrap(), west.conflicts()),
+        (&b"west"[..], vec![Differs, OnlyHere])
+    );
 
     let is_refused = |outcome| matches!(outcome, Outcome::Refused(Refusal::Conflict(_)));
     assert!(is_refused(west.set("app/new", "")));
@@ -78,6 +81,9 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
     for (part, is_stored, is_visible) in
         [(&last, false, false), (&first, true, false), (&last, true, true), (&first, false, true)]
     {
-        assert_eq!((west.write(part.clone()), has_key(&west)), (Outcome::Flag(is_stored), is_visible));
+        assert_eq!(
+            (west.write(part.clone()), has_key(&west)),
+            (Outcome::Flag(is_stored), is_visible)
+        );
     }
 }

@@ -46,7 +46,8 @@ impl Datacenter {
             replication_token: "replication".into(),
             ..Settings::default()
         };
-        let mut new = Datacenter { settings, store: Store::default(), view: Store::default().view() };
+        let mut new =
+            Datacenter { settings, store: Store::default(), view: Store::default().view() };
         new.write(Command::System(SystemCommand::ClusterId(Uuid::from_u64_pair(1, cluster))));
         new.write(Command::System(SystemCommand::Level(level)));
         for command in AclCommand::missing(&AclTables::default(), &AclSettings::default(), "") {
@@ -57,7 +58,15 @@ impl Datacenter {
 
     fn site(&self) -> Site<'_> {
         let (settings, view, random) = (&self.settings, &self.view, self.view.chain());
-        Site { settings, view, raft_id: 1, is_leader: true, now: Duration::ZERO, wall_ms: 1, random }
+        Site {
+            settings,
+            view,
+            raft_id: 1,
+            is_leader: true,
+            now: Duration::ZERO,
+            wall_ms: 1,
+            random,
+        }
     }
 
     fn write(&mut self, command: Command) -> Outcome {
@@ -129,7 +138,9 @@ impl Datacenter {
             loop {
                 input = match follower.step(self.site(), input) {
                     FollowStep::Ask(_, Some(_)) => break,
-                    FollowStep::Ask(query, None) => FollowInput::Changes(Some(source.answer(query))),
+                    FollowStep::Ask(query, None) => {
+                        FollowInput::Changes(Some(source.answer(query)))
+                    }
                     FollowStep::Store(commands) => {
                         self.write_all(commands);
                         FollowInput::Stored(true)
@@ -158,7 +169,10 @@ impl Datacenter {
     }
 
     fn peer(&self) -> Peer {
-        Peer { name: self.site().name().to_owned(), standing: Ok(Standing::of(self.site()).unwrap()) }
+        Peer {
+            name: self.site().name().to_owned(),
+            standing: Ok(Standing::of(self.site()).unwrap()),
+        }
     }
 }
 

@@ -4,29 +4,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::rows::{Deletion, IntentionId};
+use crate::Outcome;
 use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
 use crate::store::Writer;
-use crate::{Index, Outcome};
 
 /// A copy that was cut off during more deletions only names the oldest as a difference.
 const DELETIONS_MAX: usize = 1024;
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct IntentionId {
-    pub entry: EntryKey,
-    pub caller: String,
-    pub peer: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Deletion {
-    pub index: Index,
-    /// False if it was copied.
-    pub is_own: bool,
-}
 
 /// Applies a write of entries, and notes the intentions that it deletes.
 pub(crate) fn write_entries(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{self, LineageRow};
-use super::intentions::Deletion;
+use super::rows::Deletion;
 use super::{
     Conflict, CopyScope, CopyTables, IntentionId, Ownership, RowChange, RowFamily, RowId, Stream,
 };
@@ -25,6 +25,7 @@ pub(crate) enum CopyRecord {
     Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
     DeletedIntention(IntentionId, Deletion),
     Revoked(RowId, Index),
+    Erased(Index),
 }
 
 /// None until the level has risen: earlier versions do not know these records.
@@ -54,7 +55,8 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
     let all = lineage.chain(logs).chain(conflicts).chain(streams).chain(staged).chain(purges);
-    all.chain(deleted).chain(revoked).chain([ownership]).filter(|_| tables.has_begun())
+    let all = all.chain(deleted).chain(revoked);
+    all.chain([ownership, CopyRecord::Erased(tables.erased_at)]).filter(|_| tables.has_begun())
 }
 
 pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
@@ -73,6 +75,7 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
         CopyRecord::Purge(target, index) => drop(tables.purges.insert(target, index)),
         CopyRecord::DeletedIntention(id, it) => drop(tables.deleted_intentions.insert(id, it)),
         CopyRecord::Revoked(id, index) => drop(tables.revoked.add(id, index)),
+        CopyRecord::Erased(index) => tables.erased_at = index,
         CopyRecord::Ownership { ownership, configured, index } => {
             (tables.ownership, tables.configured) = (ownership, configured);
             tables.arranged_at = index;

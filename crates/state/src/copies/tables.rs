@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::change_log::{ChangeLog, RecentRows};
-use super::intentions::Deletion;
 use super::lineage::Epochs;
+use super::rows::Deletion;
 use super::{
-    CopiedRow, CopyScope, EpochIndex, IntentionId, Lineage, Ownership, RowChange, RowFamily, RowId,
+    CopiedRow, CopyScope, EpochIndex, IntentionId, Lineage, Ownership, RowFamily, RowId,
     RowVersion, VersionedRow,
 };
 use crate::Index;
@@ -32,6 +32,8 @@ pub struct CopyTables {
     pub(super) purges: Table<Target, Index>,
     pub(super) revoked: RecentRows,
     pub(super) deleted_intentions: Table<IntentionId, Deletion>,
+    /// The last purge or limit of the history.
+    pub(crate) erased_at: Index,
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` of each server, by Raft id, if it is not the one last obeyed.
     pub(super) configured: BTreeMap<u64, String>,
@@ -120,6 +122,19 @@ pub enum ConflictKind {
     Differs,
     /// Both have changed it, and the source's change may revoke something, so it is in effect.
     Replaced,
+}
+
+/// Variants are appended, never reordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RowChange {
+    Put(CopiedRow, RowVersion),
+    /// The row becomes a change of this version that this datacenter has made.
+    Merge(CopiedRow, RowVersion),
+    Delete(RowId),
+    /// The row here already has the content of this version.
+    Confirm(RowId, RowVersion),
+    /// Records a conflict, or its end.
+    Conflict(RowId, Option<Conflict>),
 }
 
 impl CopyTables {
@@ -226,6 +241,11 @@ impl CopyTables {
     /// with another version, from a backup without lineage or a datacenter with only some tokens.
     pub fn was_revoked(&self, id: &RowId) -> bool {
         self.revoked.has(id)
+    }
+
+    /// The tokens that were deleted here, the last one first.
+    pub fn revoked(&self) -> impl Iterator<Item = &RowId> {
+        self.revoked.after(Index(0)).map(|(_, id)| id)
     }
 
     pub(super) fn forget_conflicts(&mut self, scope: &CopyScope) {

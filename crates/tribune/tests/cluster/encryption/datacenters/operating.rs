@@ -23,10 +23,6 @@ dc2 to dc1
   replication: ok
 ";
 
-fn is_current(copy: &Value) -> bool {
-    copy["LagMs"] == 0
-}
-
 /// Replaces each lag with `N`: it grows while a copy fails.
 fn without_lags(output: &str) -> String {
     let parts = output.split(" s behind").map(|part| part.trim_end_matches(char::is_numeric));
@@ -129,11 +125,10 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         let words = format!("-dry-run -wait -all-datacenters {words} source");
         assert_has(&sites.command("kv push", &words).unwrap_err(), why);
     }
-    eventually(far, "root", "PUT", "/v1/kv/app/b", "a local change");
+    assert_eq!(send(far, "root", "PUT", "/v1/kv/app/b", "a local change").unwrap().status, 409);
     await_text(far, "root", "/v1/kv/app/b", r#""Yg==""#);
     await_text(far, "root", "/v1/kv/app/b?history", "copied from datacenter dc1");
-    sites.await_copy("", is_current);
-    sites.await_copy("app/", is_current);
+    ["", "mesh entries", "app/"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
     assert!(!send(far, "", "GET", "/v1/operator/datacenters", "").unwrap().text().contains("app/"));
     let tables = sites.command("operator datacenters", "").unwrap();
     let (_, copies) = tables.split_once("\n\n").expect(&tables);
@@ -142,6 +137,7 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         [
             "Datacenter  Copies               From  Lag    Error",
             "dc2         tokens and policies  dc1   0.0 s",
+            "dc2         mesh entries         dc1   0.0 s",
             "dc2         app/                 dc1   0.0 s",
         ]
     );
@@ -149,12 +145,15 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
 
     // A token that sees no keys must not look like a source without any.
     eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":""}"#);
-    for prefix in ["", "app/"] {
+    for prefix in ["", "mesh entries", "app/"] {
         sites.await_copy(prefix, |copy| copy["Error"].as_str().is_some_and(|why| !why.is_empty()));
     }
     eventually(sites.home.http, "root", "PUT", "/v1/kv/app/c", "");
     let broken = "  replication: broken
     tokens and policies, N s behind: acl.tokens.replication is not set
+    mesh entries, N s behind: the source datacenter refuses acl.tokens.replication: Permission \
+     denied: anonymous token lacks permission 'operator:write'. The anonymous token is used \
+     implicitly when a request does not specify a token.
     app/, N s behind: the source datacenter refuses acl.tokens.replication: Permission denied: \
      anonymous token lacks permission 'key:read' on \"app/\". The anonymous token is used \
      implicitly when a request does not specify a token.
@@ -173,7 +172,7 @@ Broken: replication from dc2 to dc1
     let home = home_command.start().unwrap();
     eventually(home.http, "root", "PUT", "/v1/kv/app/new", "");
     let far = far_command.start().unwrap();
-    await_text(far.http, "root", "/v1/operator/datacenters", "lacks 1 of the keys");
+    await_text(far.http, "root", "/v1/operator/datacenters", "has lost its data");
     send(far.http, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
 }
 
@@ -183,10 +182,11 @@ fn a_circle_of_copies_is_refused_and_loses_no_key() {
         |prefix, source| format!(r#"{SECONDARY} kv_replication = {{ "{prefix}" = "{source}" }}"#);
     let Sites { folder: _folder, home, far, home_command, .. } =
         Sites::start("dc2", &copy("app/", "dc1"));
+    eventually(home.http, "root", "PUT", "/v1/kv/app/part/a", "");
     stop(home);
     let home = home_command.config(&copy("app/part/", "dc2")).start().unwrap();
-    eventually(home.http, "root", "PUT", "/v1/kv/app/part/a", "");
-    await_text(far.http, "root", "/v1/operator/datacenters", "dc2 copies these keys from this one");
+    await_text(far.http, "root", "/v1/operator/datacenters", "copies these keys from this one");
+    assert_eq!(send(home.http, "root", "PUT", "/v1/kv/app/part/b", "").unwrap().status, 409);
     send(home.http, "root", "GET", "/v1/kv/app/part/a", "").unwrap().good().unwrap();
 }
 
