@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_api::operator::copies::{Settlement, Side};
+use tribune_api::operator::copies::{Difference, Settlement, Side};
+use tribune_federation::settle::SettleError;
 use tribune_federation::{Settings, differences, settle};
 use tribune_state::acl::{AclCommand, AclSettings, AclTables};
 use tribune_state::backup::tokens::{fingerprint, keep_needed};
@@ -170,9 +171,15 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
         if world.rng.chance(if is_final { 300 } else { 500 }) { Side::Copy } else { Side::Source };
     let all = differences::list(&world.datacenters[place].view, &Rights::All, &|_| true).rows;
     let one = world.rng.pick(&all).filter(|_| !is_final && world.rng.chance(300));
-    let names = Vec::from_iter(one.map(|row| format!("{}/{}", row.kind, row.name)));
-    let chosen =
-        world.ask(process, |site| settle::choose(site, &Rights::All, &Settlement { keep, names }));
+    let name = |row: &Difference| format!("{}/{}", row.kind, row.name);
+    let chosen = world.ask(process, |site| {
+        let choose = |names| settle::choose(site, &Rights::All, &Settlement { keep, names });
+        match choose(Vec::from_iter(one.map(name))) {
+            // A deleted row returns only if it is named.
+            Err(SettleError::Deleted(_)) => choose(all.iter().map(name).collect()),
+            chosen => chosen,
+        }
+    });
     hold("a difference can be settled", chosen.is_ok(), || format!("{chosen:?}"))?;
     let chosen = chosen.unwrap_or_default();
     for (scope, source) in world.datacenters[place].lead().sources() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest};
 use tribune_federation::{Standing, promotion};
 use tribune_state::acl::{Denial, may_ask};
-use tribune_state::copies::{Claim, CopyQuery, SourceChanges};
+use tribune_state::copies::{Claim, CopyDetail, CopyQuery, SourceChanges};
 use tribune_state::kv::KvCommand;
 use tribune_state::stamp::Origin;
 use tribune_state::{Body, Caller, Command, Event, Index, Outcome, Query, Topic, watch};
@@ -147,7 +147,10 @@ fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
         }
         Err(denial) => {
             let process = world.any_server(place);
-            clients::look_up(world, process, caller.clone(), 0)?;
+            // Two datacenters that follow each other would pass a lookup back and forth.
+            if !matches!(&*call, Call::Copies(query, ..) if query.detail == CopyDetail::OwnToken) {
+                clients::look_up(world, process, caller.clone(), 0)?;
+            }
             Reply::Denied(denial)
         }
     };
