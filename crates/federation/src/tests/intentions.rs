@@ -1,4 +1,4 @@
-//! The merges of an entry of intentions. "+a" allows the caller a, "-a" denies it, and "a" deletes it.
+//! The merges of an entry of intentions. "+a" allows caller a, "-a" denies it, and "a" deletes it.
 
 use serde_json::json;
 use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};

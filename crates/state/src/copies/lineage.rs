@@ -24,8 +24,8 @@ pub struct RowVersion {
     /// A token that was deleted and created again is another token.
     pub created: EpochIndex,
     pub changed: EpochIndex,
-    /// Zero, until a copy keeps the row instead of a write of its source. Then it is a random number,
-    /// which later versions inherit: they lack that write, although their lineage has it.
+    /// Zero, until a copy keeps the row instead of a write of its source. Then it is a random
+    /// number, which later versions inherit: they lack that write, although their lineage has it.
     pub branch: u64,
 }
 
