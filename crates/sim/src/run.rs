@@ -47,9 +47,7 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
         }
         WorldName::Feed => finish(feed::world::World::new(seed, scale), seed, print_from),
         WorldName::Push => finish(push::world::World::new(seed, scale), seed, print_from),
-        WorldName::Federation => {
-            finish(federation::world::World::new(seed, scale), seed, print_from)
-        }
+        WorldName::Federation => finish(federation::setup::world(seed, scale), seed, print_from),
         WorldName::Agent => {
             let setup = agent::setup::Setup::new(seed, scale);
             finish(agent::world::World::new(setup), seed, print_from)

@@ -63,6 +63,7 @@ impl Pair {
             configured: primary.clone(),
             primary,
             configured_in: 0,
+            was_primary: false,
             claim: None,
             is_taking_over: false,
         };

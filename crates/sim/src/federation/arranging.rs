@@ -5,10 +5,10 @@ use std::time::Duration;
 use tribune_federation::{ArrangeStep, Arranger, Peer, Silence, Site, promotion};
 use tribune_state::copies::CopyScope;
 
+use super::calls::{Call, Reply};
 use super::datacenter::{NAMES, Process, place_of};
 use super::ledger::Cause;
 use super::network;
-use super::serving::{Call, Reply};
 use super::world::World;
 use crate::simulated::Simulated as _;
 use crate::violation::RuleResult;

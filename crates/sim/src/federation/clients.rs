@@ -14,12 +14,12 @@ use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Key, Outcome, Refusal, Rights};
 
+use super::calls::{Call, Reply, Sender, Write};
 use super::datacenter::{NAMES, Process, place_of};
 use super::ledger::Cause;
 use super::link::SERVER_WAIT;
 use super::network::{self, LINKS};
 use super::rows::{self, COPIED};
-use super::serving::{Call, Reply, Sender};
 use super::world::World;
 use crate::simulated::Simulated as _;
 use crate::violation::{RuleResult, Violation, hold};
@@ -27,12 +27,6 @@ use crate::violation::{RuleResult, Violation, hold};
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const ROWS_OF_KIND_MAX: usize = 5;
 const LOOKUPS_MAX: usize = 3;
-
-#[derive(Clone, Debug)]
-pub enum Write {
-    Command(Command),
-    Entry(EntryWrite),
-}
 
 pub fn operate(world: &mut World) -> RuleResult {
     if world.now() > world.scale.duration {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribune_federation::{Arranger, Settings, Site};
+use tribune_federation::{Arranger, Follower, Settings, Site};
 use tribune_state::acl::{AclSettings, Denial, Resolver};
 use tribune_state::copies::CopyScope;
 use tribune_state::stamp::Origin;
@@ -11,9 +11,8 @@ use tribune_state::{
     AppliedEntry, Caller, Command, Entry, LogIndex, Restore, Rights, Stamp, Store, View,
 };
 
-use super::following::RunningFollower;
+use super::calls::ParkedRead;
 use super::rows::{self, COPIED};
-use super::serving::ParkedRead;
 use crate::rng::Rng;
 use crate::violation::{RuleResult, Violation, hold};
 
@@ -187,6 +186,24 @@ impl Datacenter {
         self.restart_with(store, now);
         Ok(())
     }
+}
+
+pub struct RunningFollower {
+    pub follower: Follower,
+    /// If its status is good, the copy has what its source had at this time.
+    pub current_as_of: Duration,
+    /// Identifies the step under way, so that the end of an earlier one is ignored.
+    pub step: u64,
+    pub wait: Wait,
+}
+
+/// Whether a change of the server ends a step.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Wait {
+    Busy,
+    Pause,
+    /// With the number of its call.
+    Read(usize),
 }
 
 /// The state machines of one server.

@@ -5,31 +5,13 @@ use std::time::Duration;
 use tribune_federation::{CopyError, FollowInput, FollowStep, Follower};
 use tribune_state::copies::CopyScope;
 
-use super::datacenter::{Process, place_of};
+use super::calls::{Call, Reply};
+use super::datacenter::{Process, RunningFollower, Wait, place_of};
 use super::ledger::Cause;
 use super::network;
-use super::serving::{Call, Reply};
 use super::world::World;
 use crate::simulated::Simulated as _;
 use crate::violation::{RuleResult, hold};
-
-pub struct RunningFollower {
-    pub follower: Follower,
-    /// If its status is good, the copy has what its source had at this time.
-    pub current_as_of: Duration,
-    /// Identifies the step under way, so that the end of an earlier one is ignored.
-    step: u64,
-    wait: Wait,
-}
-
-/// Whether a change of the server ends a step.
-#[derive(Clone, Copy, PartialEq)]
-enum Wait {
-    Busy,
-    Pause,
-    /// With the number of its call.
-    Read(usize),
-}
 
 /// One step of one follower.
 #[derive(Clone)]

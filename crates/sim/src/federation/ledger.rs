@@ -118,6 +118,10 @@ impl Ledger {
             let content = |view: &View| view.copied_row(&id).map(|it| cells(&it.row));
             let [old, new] = [before, after].map(|view| content(view).unwrap_or_default());
             let is_named = [before, after].iter().any(|it| it.copies().conflict(&id).is_some());
+            let mut scopes = before.copies().streams().keys().filter(|scope| scope.has(&id));
+            let is_copied = scopes.any(|scope| before.copies().guarded(scope).is_some());
+            let is_local = entry.cause == Cause::Client && is_copied && !is_named && old != new;
+            hold("a write goes to the owner", !is_local, || format!("{id} in {}", NAMES[place]))?;
             for cell in BTreeSet::from_iter(old.keys().chain(new.keys())) {
                 let serial = new.get(cell).copied();
                 if old.get(cell).copied() != serial {

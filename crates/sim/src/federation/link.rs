@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, SentRequest, ServerRequests};
 
-use super::serving::{Call, Reply};
+use super::calls::{Call, Reply};
 use crate::rng::Rng;
 
 /// The default of `performance.rpc_hold_timeout`.

@@ -5,16 +5,20 @@
 //! The log of each is always committed: the other worlds test consensus.
 
 mod arranging;
+mod calls;
 mod clients;
 mod datacenter;
+mod faults;
 mod following;
 mod ledger;
 mod link;
 mod nemesis;
 mod network;
 mod operator;
+mod promises;
 mod promoting;
 mod rows;
 mod rules;
 mod serving;
+pub mod setup;
 pub mod world;

@@ -1,16 +1,16 @@
 //! The faults: broken links, lost servers and data, and what an operator does in a bad week.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_state::Command;
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::{Command, Store};
 
-use super::clients::{self, Write};
+use super::calls::Write;
 use super::datacenter::{NAMES, place_of};
+use super::faults::{FAULTS, Fault};
 use super::network::{self, LINKS};
 use super::world::World;
-use super::{operator, promoting};
+use super::{clients, operator, promoting};
 use crate::simulated::Simulated as _;
 use crate::violation::RuleResult;
 
@@ -18,62 +18,6 @@ const FAULT_INTERVAL: Duration = Duration::from_secs(3);
 const FAULT_TIME_MAX: Duration = Duration::from_secs(20);
 /// Some rules hold only after a time without faults.
 const CALM_TIME: Duration = Duration::from_secs(30);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    LinkLost,
-    OneWayLink,
-    SlowLink,
-    ConnectionReset,
-    DatacenterLost,
-    NewLeader,
-    ServerRestart,
-    DatacenterRestart,
-    Promotion,
-    ForcedPromotion,
-    PromotionAfterLoss,
-    PrimaryConfigured,
-    OwnBackup,
-    OtherBackup,
-    BackupWithoutLineage,
-    Wipe,
-    Recovery,
-    TokenReplicationToggled,
-    ReplicationTokenDeleted,
-    Settlement,
-}
-
-const FAULTS: [(Fault, &str); 20] = [
-    (Fault::LinkLost, "link lost"),
-    (Fault::OneWayLink, "one-way link"),
-    (Fault::SlowLink, "slow link"),
-    (Fault::ConnectionReset, "connection reset"),
-    (Fault::DatacenterLost, "datacenter lost"),
-    (Fault::NewLeader, "new leader"),
-    (Fault::ServerRestart, "server restarted"),
-    (Fault::DatacenterRestart, "datacenter restarted"),
-    (Fault::Promotion, "promotion"),
-    (Fault::ForcedPromotion, "promotion: forced"),
-    (Fault::PromotionAfterLoss, "promotion: after a loss"),
-    (Fault::PrimaryConfigured, "promotion: by configuration"),
-    (Fault::OwnBackup, "restore"),
-    (Fault::OtherBackup, "restore: of another datacenter"),
-    (Fault::BackupWithoutLineage, "restore: without lineage"),
-    (Fault::Wipe, "datacenter without data"),
-    (Fault::Recovery, "recovery from one server"),
-    (Fault::TokenReplicationToggled, "token replication toggled"),
-    (Fault::ReplicationTokenDeleted, "replication token deleted"),
-    (Fault::Settlement, "settlement"),
-];
-
-/// The faults of one world, and what they need.
-#[derive(Default)]
-pub struct Nemesis {
-    /// Each seed leaves out some faults.
-    absent: BTreeSet<Fault>,
-    /// Earlier states of each datacenter, for backups and recoveries.
-    pub earlier: [Vec<Store>; 3],
-}
 
 pub fn set_up(world: &mut World) -> RuleResult {
     let absent = FAULTS.iter().map(|(fault, _)| *fault).filter(|_| world.rng.chance(400));

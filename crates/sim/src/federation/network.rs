@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use tribune_agent_core::client_agent::{ConnectionId, Failure, RequestKind, ServerEffect, Ticket};
 
+use super::calls::{Call, Reply, Sender};
 use super::link::{Link, Packet, SERVER_WAIT};
-use super::serving::{self, Call, Reply, Sender};
 use super::world::World;
 use crate::rng::Rng;
 use crate::simulated::Simulated as _;
@@ -170,7 +170,7 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
         Packet::AskStatus(number) => send(world, link, connection, Packet::Status(number)),
         Packet::Request(request, call) => {
             let (to, number) = (*to, number_in(&request.body));
-            serving::serve(world, to, Sender::new(link, connection, number, &request), call)?;
+            (world.actors.serve)(world, to, Sender::new(link, connection, number, &request), call)?;
         }
         _ if !open.contains(&connection) => {}
         Packet::Accept => requests.connected(now, connection),

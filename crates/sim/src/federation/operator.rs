@@ -16,13 +16,12 @@ use tribune_state::system::{ServerRow, SystemCommand};
 use tribune_state::{Command, Outcome, Rights, Store};
 use uuid::Uuid;
 
-use super::clients::{self, Write};
+use super::calls::{Call, Reply, Write};
 use super::datacenter::{NAMES, Process, place_of, raft_id};
 use super::ledger::Cause;
 use super::network::{self, RECOVERY_TIME};
-use super::serving::{Call, Reply};
 use super::world::World;
-use super::{promoting, rows, rules};
+use super::{clients, promoting, rows, rules};
 use crate::simulated::Simulated as _;
 use crate::violation::{RuleResult, hold};
 

@@ -6,10 +6,10 @@ use tribune_state::copies::{Claim, CopyScope};
 use tribune_state::{Outcome, Rights};
 
 use super::arranging::{catch_up, reads_of, survey};
+use super::calls::{Call, Reply};
 use super::datacenter::{Process, place_of};
 use super::ledger::Cause;
 use super::network;
-use super::serving::{Call, Reply};
 use super::world::World;
 use crate::violation::RuleResult;
 

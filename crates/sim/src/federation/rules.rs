@@ -9,6 +9,7 @@ use tribune_state::copies::{Claim, CopyScope, RowFamily, RowId};
 use super::datacenter::{NAMES, place_of};
 use super::ledger::Cause;
 use super::network::RECOVERY_TIME;
+use super::promises::Handover;
 use super::rows::{self, COPIED, Cell};
 use super::serving;
 use super::world::World;
@@ -21,49 +22,6 @@ const COPY_TIME_MAX: Duration = Duration::from_secs(3);
 
 const ONE_OWNER: &str = "a planned promotion never has two owners";
 const REVOCATION: &str = "a revocation holds wherever the link is up";
-
-/// What the rules must remember.
-#[derive(Default)]
-pub struct Promises {
-    /// The datacenter that has applied each plain write, while it still knows that.
-    plain_writes: BTreeMap<usize, Option<usize>>,
-    /// The last promotion, if it was planned and not forced.
-    pub planned: Option<Claim>,
-    handover: Option<Handover>,
-    /// The last time at which the source of each copy did not accept its token.
-    denied_at: BTreeMap<(usize, CopyScope), Duration>,
-    /// The replication token that an operator has deleted in each datacenter's primary.
-    pub revoked_tokens: [Option<(usize, String, Duration)>; 3],
-}
-
-/// The primary has given its rows up.
-struct Handover {
-    from: usize,
-    claim: Claim,
-    at: Duration,
-    writes: BTreeMap<Cell, u64>,
-}
-
-impl Promises {
-    /// False if the datacenter has applied it before.
-    pub fn note_plain_write(&mut self, place: usize, number: usize) -> bool {
-        self.plain_writes.insert(number, Some(place)).flatten().is_none()
-    }
-
-    pub fn has_plain_write(&self, number: usize) -> bool {
-        self.plain_writes.contains_key(&number)
-    }
-
-    /// A datacenter has lost some or all of its log.
-    pub fn forget(&mut self, place: usize) {
-        self.plain_writes.values_mut().for_each(|known| _ = known.take_if(|it| *it == place));
-    }
-
-    /// An operator has changed the data or the settings of a datacenter.
-    pub fn interrupt(&mut self) {
-        (self.planned, self.handover, self.revoked_tokens) = (None, None, Default::default());
-    }
-}
 
 pub fn note_handover(world: &mut World, from: usize, claim: &Claim) {
     if world.datacenters[from].lead().claim() == Some(claim)

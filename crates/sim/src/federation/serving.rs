@@ -4,83 +4,21 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest};
 use tribune_federation::{Standing, promotion};
-use tribune_state::acl::{Denial, may_ask};
-use tribune_state::copies::{Claim, CopyDetail, CopyQuery, SourceChanges};
+use tribune_state::acl::may_ask;
+use tribune_state::copies::CopyDetail;
 use tribune_state::kv::KvCommand;
-use tribune_state::stamp::Origin;
-use tribune_state::{Body, Caller, Command, Event, Index, Outcome, Query, Topic, watch};
+use tribune_state::{Body, Command, Event, Outcome, Query, Topic, watch};
 
-use super::clients::{self, Write};
+use super::calls::{Call, ParkedRead, Reply, Sender};
 use super::ledger::Cause;
 use super::world::World;
-use super::{network, rules};
+use super::{clients, network, rules};
 use crate::push::model::kv_set;
 use crate::simulated::Simulated as _;
 use crate::violation::{RuleResult, Violation, hold};
 
 const READ_WAIT_MAX: Duration = Duration::from_secs(30);
-
-pub enum Call {
-    /// A write of a key that no datacenter copies.
-    PlainWrite,
-    /// A write of the primary's rows.
-    Forward(Write),
-    /// The rows that an operator has chosen to keep.
-    Adopt(Command),
-    HandOver(Claim),
-    Copies(CopyQuery, Caller, Option<Index>),
-    Standing,
-}
-
-impl Call {
-    pub fn kind(&self) -> RequestKind {
-        match self {
-            Call::PlainWrite | Call::Forward(_) | Call::Adopt(_) => RequestKind::Write,
-            Call::Copies(.., Some(_)) => RequestKind::Wait,
-            Call::Copies(..) | Call::Standing | Call::HandOver(_) => RequestKind::Read,
-        }
-    }
-
-    /// True if the other datacenter may hold it back.
-    pub fn may_wait(&self) -> bool {
-        matches!(self, Call::Forward(_) | Call::Copies(.., Some(_)))
-    }
-}
-
-pub enum Reply {
-    Written(Outcome),
-    /// With the time of the state that they are from.
-    Changes(Option<Box<SourceChanges>>, Duration),
-    Denied(Denial),
-    Standing(Option<Standing>),
-}
-
-/// Where an answer goes.
-#[derive(Clone, Copy)]
-pub struct Sender {
-    pub link: usize,
-    pub connection: ConnectionId,
-    /// The number of the call.
-    pub number: usize,
-    pub origin: Origin,
-}
-
-impl Sender {
-    pub fn new(link: usize, connection: ConnectionId, number: usize, sent: &SentRequest) -> Sender {
-        let origin =
-            Origin { process: link as u64, sequence: sent.number, answered: sent.answered };
-        Sender { link, connection, number, origin }
-    }
-}
-
-pub struct ParkedRead {
-    sender: Sender,
-    call: Rc<Call>,
-    topics: Vec<Topic>,
-    ends_at: Duration,
-}
 
 pub fn serve(world: &mut World, place: usize, sender: Sender, call: Rc<Call>) -> RuleResult {
     let process = world.any_server(place);

@@ -2,19 +2,20 @@
 //! differs, and the datacenters must be equal.
 
 use std::fmt::Arguments;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_federation::Site;
 use tribune_state::stamp::Origin;
-use tribune_state::{Command, Outcome};
+use tribune_state::{Command, Event, Outcome};
 
+use super::calls::{Call, Sender};
 use super::datacenter::{Datacenter, NAMES, Process};
+use super::faults::Nemesis;
 use super::ledger::{Applied, Cause, Ledger};
-use super::nemesis::Nemesis;
-use super::network::{self, Network};
+use super::network::Network;
+use super::promises::Promises;
 use super::rows::Brief;
-use super::rules::Promises;
-use super::{arranging, clients, following, nemesis, operator, rules, serving};
 use crate::queue::Queue;
 use crate::rng::{Rng, Stream};
 use crate::simulated::Simulated;
@@ -29,7 +30,19 @@ const COMMIT_TIME_MAX: Duration = Duration::from_millis(8);
 /// What happens next.
 pub type Action = Box<dyn FnOnce(&mut World) -> RuleResult>;
 
+/// The code that acts on a world. It calls the world, which calls it back only through these.
+pub(super) struct Actors {
+    pub start: fn(&mut World) -> RuleResult,
+    pub serve: fn(&mut World, usize, Sender, Rc<Call>) -> RuleResult,
+    /// A datacenter's arrangement has changed.
+    pub arranged: fn(&mut World, usize) -> RuleResult,
+    pub wake: fn(&mut World, usize, &[Event]) -> RuleResult,
+    /// A server sees its datacenter's new state.
+    pub review: fn(&mut World, Process) -> RuleResult,
+}
+
 pub struct World {
+    pub(super) actors: Actors,
     pub(super) scale: Scale,
     pub(super) rng: Rng,
     pub(super) datacenters: [Datacenter; 3],
@@ -44,9 +57,10 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, scale: Scale) -> World {
+    pub(super) fn new(seed: u64, scale: Scale, actors: Actors) -> World {
         let mut rng = Rng::new(seed, Stream::Clients);
         World {
+            actors,
             scale,
             datacenters: [0, 1, 2].map(|place| Datacenter::new(place, &mut rng)),
             network: Network::new(&mut rng),
@@ -119,10 +133,10 @@ impl World {
         let entry = Applied { command: &command, events: &applied.events, cause };
         self.ledger.observe(now, place, [&before, after], entry)?;
         if after.copies().arranged_at() != before.copies().arranged_at() {
-            rules::check_handover(self, place)?;
+            (self.actors.arranged)(self, place)?;
             self.datacenters[place].disturbed_at = now;
         }
-        serving::wake(self, place, &applied.events)?;
+        (self.actors.wake)(self, place, &applied.events)?;
         if !self.datacenters[place].view.copies().streams().is_empty() || cause != Cause::Client {
             self.look(place);
         }
@@ -159,8 +173,7 @@ impl World {
             world.datacenters[place].is_looking = false;
             (0..world.datacenters[place].servers.len()).try_for_each(|server| {
                 let process = world.datacenters[place].process(server);
-                following::review(world, process)?;
-                arranging::review(world, process)
+                (world.actors.review)(world, process)
             })
         });
     }
@@ -168,12 +181,7 @@ impl World {
 
 impl Simulated for World {
     fn run(&mut self) -> RuleResult {
-        network::connect(self)?;
-        nemesis::set_up(self)?;
-        self.after(Duration::ZERO, clients::operate);
-        self.after(Duration::from_secs(2), nemesis::strike);
-        self.after(Duration::from_secs(1), rules::audit);
-        self.after(self.scale.duration, operator::end_faults);
+        (self.actors.start)(self)?;
         while !self.is_over
             && let Some(action) = self.queue.pop()
         {
