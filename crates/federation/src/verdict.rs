@@ -79,9 +79,10 @@ impl Comparison<'_> {
             branch != 0 && copy.is_some_and(|copy| copy.version.branch != branch)
         };
         match source {
-            AtSource::Present(theirs) if was_skipped(theirs) => self.for_write(pair, theirs),
+            AtSource::Present(theirs) => {
+                self.for_write(pair, theirs, is_known && !was_skipped(theirs))
+            }
             _ if is_known => Verdict::Follow,
-            AtSource::Present(theirs) => self.for_write(pair, theirs),
             AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {
                 // An id names one row, so whoever deletes it means this one.
                 RowId::Acl(..) => Verdict::Follow,
@@ -114,8 +115,8 @@ impl Comparison<'_> {
         }
     }
 
-    fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow) -> Verdict {
-        let verdict = self.for_whole_row(pair, theirs);
+    fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
+        let verdict = if is_later { Verdict::Follow } else { self.for_whole_row(pair, theirs) };
         let (copy, Some(source)) = (intentions(pair.copy), intentions(Some(theirs))) else {
             return verdict;
         };
@@ -131,7 +132,7 @@ impl Comparison<'_> {
         };
         let there = |caller: &str, peer: &str| self.deleted_intentions.contains(&id(caller, peer));
         let here = |caller: &str, peer: &str| {
-            !self.is_continued
+            (is_later || !self.is_continued)
                 && self.copies.has_unseen_deletion(&id(caller, peer), self.seen_by_source)
         };
         let rest = merged.and_then(|merged| merge::without_deleted(merged, Some(source), &there));
