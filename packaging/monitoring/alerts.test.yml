@@ -195,6 +195,23 @@ tests:
               summary: west does not copy app/ from east.
               runbook_url: docs/user/platforms/monitoring.md#tribunecopybehind
 
+  - name: TribunePrimaryDisputed ignores a move and fires for a split
+    interval: 1m
+    input_series:
+      - series: consul_copies_primary_disputed{job="west", instance="s1"}
+        values: 1x2 0x6 1x10
+    alert_rule_test:
+      - alertname: TribunePrimaryDisputed
+        eval_time: 14m
+        exp_alerts: []
+      - alertname: TribunePrimaryDisputed
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: west}
+            exp_annotations:
+              summary: west and another datacenter name different primaries.
+              runbook_url: docs/user/platforms/monitoring.md#tribuneprimarydisputed
+
   - name: TribuneCopyDiffers fires until the differences are settled
     interval: 1m
     input_series:

@@ -99,6 +99,15 @@ groups:
           summary: "{{ $labels.job }} does not copy {{ $labels.copy }} from {{ $labels.source }}."
           runbook_url: docs/user/platforms/monitoring.md#tribunecopybehind
 
+      - alert: TribunePrimaryDisputed
+        expr: max by (job) (consul_copies_primary_disputed) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} and another datacenter name different primaries."
+          runbook_url: docs/user/platforms/monitoring.md#tribuneprimarydisputed
+
       - alert: TribuneCopyDiffers
         expr: min by (job, copy, source) (consul_copies_differences) > 0
         for: 2m

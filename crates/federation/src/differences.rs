@@ -65,7 +65,12 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                 ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, other),
                 ConflictKind::OnlyThere => ("deleted in the copy", None, other),
                 ConflictKind::Differs => ("the copy keeps its version", held.as_ref(), other),
-                ConflictKind::Replaced if held.is_none() => ("deleted by the source", other, None),
+                ConflictKind::Replaced if held.is_none() => match other {
+                    Some(CopiedRow::Acl(row)) if view.acl().rival(row).is_some() => {
+                        ("another has its name in the source", other, None)
+                    }
+                    _ => ("deleted by the source", other, None),
+                },
                 ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
             };
             let source_name = &stream.settings.source;
@@ -138,8 +143,16 @@ fn content(tables: &AclTables, row: &CopiedRow) -> String {
 }
 
 fn access_content(tables: &AclTables, row: &AclRow) -> String {
+    let quoted = |text: &String| (!text.is_empty()).then(|| format!("{text:?}"));
+    let title = Vec::from_iter([&row.name, &row.description].into_iter().filter_map(quoted));
+    let with_title = |what: &str| match title.is_empty() {
+        true => what.to_owned(),
+        false => format!("{} with {what}", title.join(" ")),
+    };
     if let Details::Policy(policy) = &row.details {
-        return policy.text.trim().to_owned();
+        let places = policy.datacenters.join(", ");
+        let places = if places.is_empty() { places } else { format!(", in {places}") };
+        return with_title(policy.text.trim()) + &places;
     }
     let grant = |grant: &Grant| match (grant, grant.template()) {
         (Grant::Link { kind, id, .. }, _) => {
@@ -150,9 +163,5 @@ fn access_content(tables: &AclTables, row: &AclRow) -> String {
         }
     };
     let grants = Vec::from_iter(row.grants().iter().map(grant)).join(", ");
-    let grants = if grants.is_empty() { "no permissions" } else { grants.trim_end() };
-    match row.description.as_str() {
-        "" => grants.to_owned(),
-        description => format!("{description:?} with {grants}"),
-    }
+    with_title(if grants.is_empty() { "no permissions" } else { grants.trim_end() })
 }

@@ -28,6 +28,11 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 pub enum CopyError {
     #[error("acl.tokens.replication is not set")]
     NoToken,
+    #[error(
+        "it has copied with the new primary's replication token, which is gone: set \
+         acl.tokens.replication"
+    )]
+    NoBorrowedToken,
     #[error("acl.tokens.replication needs acl:write to copy tokens")]
     HiddenSecrets,
     #[error("the source datacenter refuses acl.tokens.replication: {0}")]
@@ -195,6 +200,11 @@ impl Follower {
     }
 
     fn ask(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
+        let has_borrowed = site.was_primary() && site.claim().is_some_and(|it| it.token.is_some());
+        if has_borrowed && site.token().is_anonymous() && !matches!(self.scope, CopyScope::Keys(_))
+        {
+            return Err(CopyError::NoBorrowedToken);
+        }
         if self.scope == CopyScope::Access && site.token().is_anonymous() {
             return Err(CopyError::NoToken);
         }

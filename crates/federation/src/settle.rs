@@ -2,9 +2,12 @@
 //! copy's.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tribune_api::operator::copies::{Settlement, Side};
-use tribune_state::acl::{Access, AclKind, Denial, Resource};
+use tribune_mesh::EntryRow;
+use tribune_mesh::write::check_graph;
+use tribune_state::acl::{Access, AclKind, AclRow, Denial, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, PartEnd, RowChange, RowId,
 };
@@ -20,9 +23,12 @@ pub enum SettleError {
     #[error("no difference has the name {0:?}: see `tribune operator copies`")]
     Unknown(String),
     #[error(
-        "the source has deleted {0}. Name it to bring it back, or settle it with -keep=source first"
+        "the source has deleted {0}, or given its name to another. Name it to bring it back, or \
+         settle it with -keep=source first"
     )]
     Deleted(String),
+    #[error("{0} does not fit the other entries of the source: {1}")]
+    Invalid(RowId, String),
     #[error(transparent)]
     Denied(#[from] Denial),
 }
@@ -62,10 +68,12 @@ pub fn choose(
 pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
     let mut rows = Vec::from_iter(conflicts(site, scope, chosen).map(|(id, conflict)| {
         let kept = match conflict.kind {
-            ConflictKind::Replaced => conflict.other.clone(),
-            _ => site.view.copied_row(id),
+            ConflictKind::Replaced => {
+                conflict.other.as_ref().map(|other| with_free_name(site, &other.row, chosen))
+            }
+            _ => site.view.copied_row(id).map(|held| held.row),
         };
-        (id.clone(), kept.map(|kept| kept.row))
+        (id.clone(), kept)
     }));
     // A name must be free before it is taken, and the operator's own token must last to the end.
     rows.sort_by_key(|(id, row)| match (id, row) {
@@ -79,6 +87,40 @@ pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -
         command(CopyCommand::Adopt { put: put.collect(), delete })
     };
     batches(rows).into_iter().map(adopt).collect()
+}
+
+/// A policy or role that has lost its name returns under another, so that its tokens work again.
+fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> CopiedRow {
+    let CopiedRow::Acl(lost) = row else { return row.clone() };
+    let rival = site.view.acl().rival(lost).filter(|_| lost.token().is_none());
+    if rival.is_none_or(|rival| chosen.contains(&RowId::acl(rival.kind(), &rival.id))) {
+        return row.clone();
+    }
+    let name = format!("{:.100}-kept-{:.8}", lost.name, lost.id);
+    CopiedRow::Acl(Arc::new(AclRow { name, ..AclRow::clone(lost) }))
+}
+
+/// Checks the entries as the source will have them once it has taken the chosen rows.
+///
+/// # Errors
+/// If an ordinary write of one of them would be refused.
+pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
+    let (mut entries, mut adopted) = (site.view.entries().clone(), Vec::new());
+    for (id, conflict) in site.view.copies().conflicts(&CopyScope::Entries) {
+        let RowId::Entry(key) = id else { continue };
+        let is_other_kept = chosen.contains(id) == (conflict.kind == ConflictKind::Replaced);
+        if is_other_kept {
+            entries.remove(key);
+            if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|it| &it.row) {
+                entries.put(EntryRow::clone(row));
+            }
+        }
+        adopted.extend(chosen.contains(id).then_some((id, key)));
+    }
+    adopted.into_iter().try_for_each(|(id, key)| {
+        let checked = check_graph(&entries, site.primary(), &key.kind, &key.name);
+        checked.map_err(|why| SettleError::Invalid(id.clone(), why))
+    })
 }
 
 /// The writes for the copy. If its own rows are kept, they come after those for the source, and

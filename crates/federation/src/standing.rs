@@ -102,8 +102,13 @@ pub(crate) fn newer_claim<'a>(site: Site<'_>, peers: &'a [Peer]) -> Option<&'a C
 }
 
 pub(crate) fn supersedes(site: Site<'_>, claim: &Claim) -> bool {
+    // Two promotions that knew nothing of each other have replaced the same primary.
+    let is_rival =
+        |known: &Claim| known.primary == site.primary() && !known.former.is_disjoint(&claim.former);
     site.claim().is_none_or(|known| rank(claim) > rank(known))
-        && (claim.primary == site.primary() || claim.former.contains(site.primary()))
+        && (claim.primary == site.primary()
+            || claim.former.contains(site.primary())
+            || site.claim().is_some_and(is_rival))
 }
 
 /// Of two promotions at the same time, all datacenters choose the same.

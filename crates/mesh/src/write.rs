@@ -34,6 +34,19 @@ pub enum EntryWrite {
 }
 
 impl EntryWrite {
+    /// The entry whose index it checks, and that index.
+    pub fn condition(&mut self) -> Option<(EntryKey, &mut u64)> {
+        match self {
+            EntryWrite::Put { json, cas: Some(cas) } => {
+                Some((entry::decode(&serde_json::from_str(json.expose()).ok()?).ok()?.key(), cas))
+            }
+            EntryWrite::Delete { kind, name, cas: Some(cas) } => {
+                Some((EntryKey::new(kind, name), cas))
+            }
+            _ => None,
+        }
+    }
+
     pub fn only_deletes(&self) -> bool {
         matches!(self, EntryWrite::Delete { .. } | EntryWrite::Intention(IntentionWrite::Delete, _))
     }
@@ -150,7 +163,10 @@ fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCo
 }
 
 /// Checks all that depends on the entry that has changed.
-fn check_graph(
+///
+/// # Errors
+/// If a chain, a gateway or an intention breaks.
+pub fn check_graph(
     entries: &EntryTables,
     datacenter: &str,
     changed: &str,

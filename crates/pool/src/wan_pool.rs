@@ -230,8 +230,8 @@ async fn warn_of_primaries(gossip: &Gossip) {
         if named.len() > 1 && named != known {
             tracing::warn!(
                 primaries = Vec::from_iter(named.clone()).join(", "),
-                "there are several primary datacenters, and the tokens of one do not work in the \
-                 others: set the same primary_datacenter on all servers"
+                "there are several primary datacenters, or they name each other: set the same \
+                 primary_datacenter on all servers, or choose one with `tribune operator promote`"
             );
         }
         known = named;

@@ -29,10 +29,13 @@ pub async fn promote(
     caller: Caller,
 ) -> Result<Result<Promotion, String>, ClusterError> {
     let call = ServerCall::Copies(Box::new(CopyCall::Promote(options)));
-    let mut report = match federation.cluster(name).await?.call(call, caller).await? {
-        CallOutcome::Copies(CopyOutcome::Promotion(report)) => *report,
-        CallOutcome::Failed(why) => return Ok(Err(why)),
-        _ => return Err(ClusterError::UnknownRequest),
+    let mut report = match federation.cluster(name).await?.call(call, caller).await {
+        Ok(CallOutcome::Copies(CopyOutcome::Promotion(report))) => *report,
+        Ok(CallOutcome::Failed(why)) => return Ok(Err(why)),
+        Ok(_) | Err(ClusterError::UnknownRequest) => {
+            return Ok(Err(format!("{name} runs an earlier version: upgrade it first")));
+        }
+        Err(error) => return Err(error),
     };
     if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
         return Ok(Ok(report));

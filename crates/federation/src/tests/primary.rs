@@ -6,6 +6,7 @@ use tribune_state::copies::CopyCommand;
 use tribune_state::system::ServerRow;
 
 use super::*;
+use crate::arranger::with_setting;
 use crate::site::command;
 use crate::standing::newer_claim;
 use crate::{ArrangeStep, Arranger, promotion};
@@ -100,4 +101,45 @@ fn catching_up_leaves_a_row_that_both_have_changed_for_the_other_to_name() {
     assert_eq!((east.description(AclKind::Role, 2), east.has_token(1)), ("east", false));
     west.copy(&east);
     assert_eq!(west.conflicts(), [Replaced]);
+}
+
+fn follow_claim_of(datacenter: &mut Datacenter, other: &Datacenter) {
+    let follow = promotion::follow(datacenter.site(), other.site().claim().unwrap());
+    datacenter.write_all(Vec::from_iter(follow));
+}
+
+#[test]
+fn of_two_promotions_in_a_split_one_follows_the_other() {
+    let (east, mut west) = pair();
+    let mut north = Datacenter::new("north", 3);
+    north.copy(&east);
+    promote(&mut west);
+    promote(&mut north);
+    follow_claim_of(&mut west, &north);
+    follow_claim_of(&mut north, &west);
+    assert_eq!([west.site().primary(), north.site().primary()], ["west"; 2]);
+}
+
+#[test]
+fn a_promotion_leaves_a_secondary_its_own_tokens() {
+    let (_, mut west) = pair();
+    let mut north = Datacenter::new("north", 3);
+    north.settings.replication_token = Default::default();
+    north.obey("east");
+    promote(&mut west);
+    follow_claim_of(&mut north, &west);
+    assert_eq!((north.site().primary(), north.site().has_own_tokens()), ("west", true));
+}
+
+#[test]
+fn a_setting_that_is_read_after_the_next_promotion_does_not_undo_it() {
+    let (mut east, mut west) = pair();
+    promote(&mut west);
+    follow_claim_of(&mut east, &west);
+    let mut at_once = east.clone();
+    promote(&mut east);
+    assert_eq!(with_setting(east.site(), "west").primary, "east");
+    let ownership = with_setting(at_once.site(), "west");
+    at_once.write_all(vec![at_once.site().arrange(ownership)]);
+    assert!(with_setting(at_once.site(), "east").is_taking_over);
 }

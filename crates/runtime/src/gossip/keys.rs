@@ -112,7 +112,7 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
     let (mut messages, mut keys) = (BTreeMap::new(), BTreeMap::<_, (usize, usize)>::new());
     for (node, answer) in answers {
         let (count, why) = match answer {
-            None => (&mut silent, "no answer; it may have an earlier version".to_owned()),
+            None => (&mut silent, "no answer; it is down, or has an earlier version".to_owned()),
             Some(KeyAnswer { failure: Some(why), .. }) => (&mut failed, why),
             Some(KeyAnswer { keys: own_keys, primary_key, .. }) => {
                 for key in own_keys.into_iter().take(2 * KEYS_MAX) {

@@ -1,7 +1,7 @@
 //! The writes of copying. Each names the state that it was planned for, so any server may send it,
 //! and one that arrives late changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -267,10 +267,14 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
         }
     }
     ids.iter().for_each(|id| delete(writer, id));
+    // A row that comes later gives its name up, so two can swap theirs.
+    let mut later = BTreeSet::from_iter(rows.iter().map(CopiedRow::id));
     for row in rows {
+        later.remove(&row.id());
         if let CopiedRow::Acl(row) = row
             && row.kind() != AclKind::Token
-            && writer.tables.acl.rival(row).is_some()
+            && let Some(rival) = writer.tables.acl.rival(row)
+            && !later.contains(&RowId::acl(rival.kind(), &rival.id))
         {
             let (noun, name) = (row.kind().noun(), &row.name);
             return Err(Refusal::Conflict(format!(

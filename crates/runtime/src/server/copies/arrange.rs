@@ -95,7 +95,12 @@ pub(super) async fn catch_up(server: &Server, peer: &str) -> bool {
     for why in all.iter().filter_map(|result| result.as_ref().err()) {
         tracing::warn!(source = peer, why, "cannot fetch the last changes before taking over");
     }
-    all.iter().all(Result::is_ok)
+    // Without the roots, it would begin another trust domain.
+    let now = SiteNow::of(server);
+    let site = now.site();
+    let has_roots =
+        !site.settings.has_mesh || site.was_primary() || site.view.mesh_ca().primary.is_some();
+    has_roots && all.iter().all(Result::is_ok)
 }
 
 async fn catch_up_scope(server: &Server, peer: &str, scope: CopyScope) -> Result<(), String> {
@@ -134,7 +139,7 @@ fn wan(server: &Server) -> Option<&crate::gossip::PoolHandle> {
     server.profile.calls.wan.as_ref().map(|(pool, _)| pool)
 }
 
-fn other_members(server: &Server) -> Vec<Member> {
+pub(super) fn other_members(server: &Server) -> Vec<Member> {
     wan(server).map(|pool| pool.members_outside(&server.profile.datacenter)).unwrap_or_default()
 }
 

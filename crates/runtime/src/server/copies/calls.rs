@@ -120,6 +120,9 @@ async fn settle(
         SettleError::Denied(why) => CallError::from(why),
         why => why.to_string().into(),
     })?;
+    if settlement.keep == Side::Copy {
+        settle::check_entries(now.site(), &chosen).map_err(|why| why.to_string())?;
+    }
     let settled = list(server, rights, &|id| chosen.contains(id));
     for (scope, stream) in now.view.copies().streams() {
         let source = &stream.settings.source;

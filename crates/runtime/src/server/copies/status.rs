@@ -1,14 +1,17 @@
 //! One status for every kind of copy, for the reports, `/v1/acl/replication` and the metrics.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_api::operator::datacenter::{DatacenterReport, MESH_ENTRIES, Replication};
 use tribune_federation::differences;
+use tribune_gossip::MemberStatus;
+use tribune_replica::agents::PRIMARY;
 use tribune_state::Rights;
 use tribune_state::acl::Resource;
 use tribune_state::copies::CopyScope;
 
-use super::{SiteNow, lock, state};
+use super::{SiteNow, arrange, lock, state};
 use crate::clock::whole_ms;
 use crate::cluster::ClusterStatus as _;
 use crate::metrics::{ComputedGauge, Registry, count_as_f64};
@@ -142,6 +145,14 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     let server = server.clone();
     registry.compute(move |gauges| {
         let now = SiteNow::of(&server);
+        let others = arrange::other_members(&server);
+        let living = others.iter().filter(|member| member.status == MemberStatus::Alive);
+        let named = BTreeSet::from_iter(living.filter_map(|member| member.tags.get(PRIMARY)));
+        if now.settings.has_acl && !named.is_empty() {
+            let is_disputed = named.iter().any(|name| *name != now.site().primary());
+            let (labels, value) = (Vec::new(), is_disputed.into());
+            gauges.push(ComputedGauge { name: "copies.primary_disputed", labels, value });
+        }
         for (scope, source) in now.site().sources() {
             let Condition { lag, failure } = condition(&server, &now, (&scope, &source), None);
             let labels = vec![("copy".into(), subject(&scope)), ("source".into(), source)];

@@ -78,6 +78,13 @@ async fn attempt(
         lookup::look_up(server, &write.caller).await;
         server.write_here(command.clone(), write.clone(), origin).await
     };
+    // A write that was applied before a move must not be applied again by the new primary.
+    let done = || origin.and_then(|origin| server.view().result_of(&origin));
+    if let Some(outcome) = (route == Route::Primary).then(done).flatten()
+        && !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_)))
+    {
+        return Ok(outcome);
+    }
     match route {
         Route::Refuse(outcome) => Ok(outcome),
         Route::Here => here().await,

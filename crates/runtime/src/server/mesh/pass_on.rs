@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_federation::route::{EntryRoute, entry_route};
 use tribune_mesh::write::EntryWrite;
-use tribune_state::Caller;
-use tribune_state::config_entry::EntryKey;
+use tribune_state::config_entry::{EntryKey, EntryQuery};
+use tribune_state::{Caller, query};
 
 use super::{MeshError, MeshHost, ask_primary, store};
-use crate::cluster::{ClusterError, Consistency};
+use crate::cluster::{ClusterError, Consistency, Read};
 use crate::server::copies::COPY_WAIT_MAX;
 use crate::server_call::{MeshCall, MeshOutcome};
 
@@ -53,8 +53,11 @@ async fn send(
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
     let (before, primary) = (server.state(), server.site().site().primary().to_owned());
-    let outcome = match ask_primary(server, &primary, MeshCall::Write(write.clone()), caller).await
-    {
+    let ask = async {
+        let write = with_index_of(server, &primary, write.clone(), &caller).await?;
+        ask_primary(server, &primary, MeshCall::Write(write), caller.clone()).await
+    };
+    let outcome = match ask.await {
         Err(MeshError::Cluster(why)) if !matches!(why, ClusterError::Denied(_)) => {
             return Err(MeshError::Unreachable(primary, why));
         }
@@ -70,4 +73,23 @@ async fn send(
         sleep(COPY_POLL_INTERVAL).await;
     }
     Ok(outcome)
+}
+
+/// Each datacenter has indexes of its own. A `cas` that holds here gets the primary's index, if the
+/// entry is the same there.
+async fn with_index_of(
+    server: &dyn MeshHost,
+    primary: &str,
+    mut write: EntryWrite,
+    caller: &Caller,
+) -> Result<EntryWrite, MeshError> {
+    let Some((EntryKey { kind, name }, cas)) = write.condition() else { return Ok(write) };
+    let view = server.state();
+    if let Some(held) = view.entries().get(&kind, &name).filter(|it| it.modify_index.0 == *cas) {
+        let query = query::entries(EntryQuery::Get { kind, name });
+        let theirs = server.link(primary).await?.read(query, Read::of(caller)).await?;
+        let same = theirs.first().filter(|theirs| theirs.json == held.json);
+        *cas = same.map_or(u64::MAX, |theirs| theirs.modify_index.0);
+    }
+    Ok(write)
 }

@@ -125,11 +125,19 @@ async fn wanted(
     let request = mesh::signing_request(ca::active(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    match ask_primary(server, source, call, token.clone()).await? {
-        MeshOutcome::Signed { pem, trust, .. } => {
+    let is_new_primary = view.copies().ownership().is_some_and(|it| it.is_taking_over)
+        && view.mesh_ca().primary.is_none()
+        && !now.site().was_primary();
+    match ask_primary(server, source, call, token.clone()).await {
+        Ok(MeshOutcome::Signed { pem, trust, .. }) => {
             Ok(Some(Trust { chain: chain_below(pem, &trust), roots: trust.roots }))
         }
-        _ => Err(ClusterError::UnknownRequest.into()),
+        Ok(_) => Err(ClusterError::UnknownRequest.into()),
+        // A promoted datacenter has lost its data. Nobody can sign, but the trust domain stays.
+        Err(MeshError::NotPrimary(_)) if is_new_primary => {
+            Ok(Some(Trust { chain: Vec::new(), roots: theirs.roots.clone() }))
+        }
+        Err(why) => Err(why),
     }
 }
 

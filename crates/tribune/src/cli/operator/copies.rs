@@ -72,10 +72,9 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settled = console.wait(raw::send(&client, "PUT", COPIES_ROUTE, "", &body), failure)?;
     let settled: Differences = decode(settled, failure)?;
     if settled.count == 0 {
-        return Err(Failure::text(format!(
-            "Nothing differs in {}. Use -datacenter to name the datacenter of the copy",
-            settled.datacenter
-        )));
+        let hint = ". Use -datacenter to name the datacenter of the copy";
+        let hint = if flags.given("datacenter").is_some() { "" } else { hint };
+        return Err(Failure::text(format!("Nothing differs in {}{hint}", settled.datacenter)));
     }
     let kept = if keep == Side::Copy { "The source has taken" } else { "The copy has dropped" };
     show(console, as_json, &settled, |settled| {
@@ -118,7 +117,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    let code = if all.is_empty() { 1 } else { 2 };
+    let code = if all.iter().any(|differences| differences.count > 0) { 2 } else { 1 };
     Err(Failure { code, ..Failure::text(errors.join("\n")) })
 }
 

@@ -89,9 +89,12 @@ fn tables(all: &[DatacenterStatus]) -> String {
     let head = |names: &[&str]| vec![Vec::from_iter(names.iter().map(ToString::to_string))];
     let mut rows = head(&["Datacenter", "Servers", "RTT", "Primary", "State"]);
     let mut copies = head(&["Datacenter", "Copies", "From", "Lag", "Error"]);
+    let primaries = all.iter().filter_map(|it| Some(&it.report.as_ref()?.primary));
+    let is_disputed = BTreeSet::from_iter(primaries.filter(|name| !name.is_empty())).len() > 1;
     for DatacenterStatus { name, servers, alive_servers, round_trip_ms, error, report } in all {
         let state = match report {
             Some(report) if !report.has_leader => "no leader",
+            Some(report) if is_disputed && !report.primary.is_empty() => "the primary is disputed",
             Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
             Some(_) => "see its copies",
             None => error,
@@ -99,7 +102,7 @@ fn tables(all: &[DatacenterStatus]) -> String {
         let primary = report.as_ref().map(|it| it.primary.clone()).filter(|it| !it.is_empty());
         rows.push(vec![
             name.clone(),
-            format!("{alive_servers}/{servers}"),
+            if *servers == 0 { "-".to_owned() } else { format!("{alive_servers}/{servers}") },
             round_trip_ms.map_or("-".to_owned(), |time| format!("{time:.1} ms")),
             primary.unwrap_or("-".to_owned()),
             state.to_owned(),

@@ -107,11 +107,16 @@ pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryCh
     if change.has_old_servers {
         text += &format!(
             "Servers that you add use the primary datacenter {name}. In the directories of the \
-             others, change primary_datacenter and retry_join_wan yourself.\n"
+             existing servers, change primary_datacenter and retry_join_wan yourself.\n"
         );
     }
     if let Some(primary) = plan.primary.as_ref().filter(|_| change.has_new_token) {
         if change.has_old_servers {
+            text += &format!(
+                "Also add this to them:\n  acl {{ enable_token_replication = true tokens {{ \
+                 replication = \"{}\" }} }}\n",
+                primary.replication_token
+            );
             text += &format!(
                 "New client agents now get local tokens. For DNS to reach other datacenters, add \
                  this to clients/agent.hcl:\n  acl {{ tokens {{ dns = \"{}\" }} }}\n",

@@ -69,7 +69,8 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         }
         _ => json!({}),
     };
-    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot", "/rotate", "/datacenter/"].into_iter().any(has) {
+    let of_operators = ["/rotate", "/datacenter/", "/operator/copies", "/promote/"];
+    if ["/v1/kv", "/v1/dry-run/", "/v1/snapshot"].into_iter().chain(of_operators).any(has) {
         // These refuse parameters that they do not know.
         return (format!("{pattern}{rest}?pretty"), body);
     }

@@ -247,7 +247,9 @@ fn a_second_datacenter_finds_the_services_of_the_first_and_can_become_the_primar
     let demote = "setup -out=out -primary=../west/out";
     assert!(try_run(&east, demote).unwrap_err().contains("directory of a secondary"));
     run(&west, "setup -out=out -primary=out");
-    assert!(run(&east, &format!("{demote} -servers={}", ip(3))).contains("-secret="));
+    let advice = run(&east, &format!("{demote} -servers={}", ip(3)));
+    let secret = advice.split_once("-secret=").unwrap().1.trim();
+    assert!(advice.contains(&format!("replication = {secret:?}")), "{advice}");
     let config = std::fs::read_to_string(folder_of(&east, ip(3)).join("agent.hcl")).unwrap();
     assert!(config.contains(r#"primary_datacenter = "west""#), "{config}");
 }

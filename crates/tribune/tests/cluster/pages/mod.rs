@@ -38,6 +38,8 @@ pages! {
     configuration_nodes "configuration/nodes"
     configuration_push "configuration/push"
     datacenters "datacenters/README": "needs curl and dig"
+    datacenters_copies "datacenters/copies"
+    datacenters_primary "datacenters/primary"
     datacenters_prepared_queries "datacenters/prepared-queries": "needs curl and dig"
     durable_server "durable-server"
     finding_services "finding-services": "needs curl and dig"

@@ -161,3 +161,57 @@ fn a_secondary_has_no_door_that_the_primary_cannot_close() {
     token.await_state(far, false);
     sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("ACL not found"));
 }
+
+#[test]
+fn settling_keeps_policies_that_swap_or_lose_their_names_and_breaks_no_chain() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let (home, far) = (sites.home.http, sites.far.http);
+    let write = |path: &str, body: Value| eventually(home, "root", "PUT", path, &body.to_string());
+    let name = |id: &str, name| write(&format!("/v1/acl/policy{id}"), json!({ "Name": name }));
+    let redirect = |from, to| {
+        let entry =
+            json!({ "Kind": "service-resolver", "Name": from, "Redirect": { "Service": to } });
+        write("/v1/config", entry)
+    };
+    let [a, b] = ["a", "b"].map(|it| format!("/{}", name("", it)["ID"].as_str().unwrap()));
+    sites.command("snapshot save", "old.snap").unwrap();
+    for (id, new) in [(&*a, "spare"), (&b, "a"), (&a, "b"), ("", "web")] {
+        name(id, new);
+    }
+    redirect("two", "one");
+    await_text(far, "root", "/v1/config/service-resolver", "two");
+    await_text(far, "root", "/v1/acl/policies", r#""Name":"web""#);
+    sites.command("snapshot restore", "old.snap").unwrap();
+    await_text(far, "root", "/v1/operator/copies", r#""Count":4"#);
+    name("", "web");
+    redirect("one", "two");
+    await_text(far, "root", "/v1/operator/copies", "another has its name");
+    await_text(far, "root", "/v1/config/service-resolver/one", "Redirect");
+
+    let keep =
+        |rows| sites.command("operator copies", &format!("-datacenter=dc2 -keep=copy {rows}"));
+    assert_has(&keep("").unwrap_err(), "policy/web, or given its name");
+    assert_has(&keep("service-resolver/two").unwrap_err(), "circular");
+    keep("policy/a policy/b policy/web").unwrap();
+    assert_eq!(eventually(home, "root", "GET", &format!("/v1/acl/policy{a}"), "")["Name"], "b");
+    await_text(far, "root", "/v1/acl/policies", "web-kept-");
+    await_text(far, "root", "/v1/operator/copies", r#""Count":1"#);
+}
+
+#[test]
+fn a_check_and_set_through_a_secondary_takes_the_index_that_was_read_there() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let far = sites.far.http;
+    let entry =
+        |protocol| json!({ "Kind": "service-defaults", "Name": "db", "Protocol": protocol });
+    sites.await_copy("mesh entries", is_current);
+    eventually(far, "root", "PUT", "/v1/config", &entry("tcp").to_string());
+    let index =
+        &eventually(far, "root", "GET", "/v1/config/service-defaults/db", "")["ModifyIndex"];
+    let path = format!("/v1/config?cas={index}");
+    assert_eq!(eventually(far, "root", "PUT", &path, &entry("http").to_string()), true);
+    assert_eq!(
+        eventually(sites.home.http, "root", "GET", "/v1/config/service-defaults/db", "")["Protocol"],
+        "http"
+    );
+}

@@ -108,3 +108,25 @@ fn a_secondary_without_the_mesh_is_not_promoted() {
     let refused = sites.command("operator promote", "dc2").unwrap_err();
     assert_has(&refused, "connect.enabled is on in dc1, but off in dc2");
 }
+
+#[test]
+fn a_promoted_datacenter_that_loses_its_data_keeps_the_tokens_and_the_trust_domain() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let token = Token::create(sites.home.http);
+    let roots = |agent: &Agent| eventually(agent.http, "root", "GET", "/v1/connect/ca/roots", "");
+    let domain = roots(&sites.home)["TrustDomain"].clone();
+    await_text(sites.far.http, "root", "/v1/connect/ca/roots", domain.as_str().unwrap());
+    ["", "mesh entries"].iter().for_each(|prefix| sites.await_copy(prefix, is_current));
+    sites.await_link();
+    sites.command("operator promote", "dc2").unwrap();
+    await_text(sites.home.http, "root", "/v1/acl/replication", r#""Running":true"#);
+    let Sites { folder, home, far, far_command, .. } = sites;
+    far.process.kill();
+    std::fs::remove_dir_all(folder.path().join("far")).unwrap();
+    let far = far_command.start().unwrap();
+    token.await_state(far.http, true);
+    eventually(far.http, "root", "GET", "/v1/agent/connect/ca/leaf/db", "");
+    let active = roots(&far)["ActiveRootID"].clone();
+    wait_until_equal("the new root", &active, || Ok(roots(&home)["ActiveRootID"].clone())).unwrap();
+    assert_eq!([&roots(&home)["TrustDomain"], &roots(&far)["TrustDomain"]], [&domain; 2]);
+}

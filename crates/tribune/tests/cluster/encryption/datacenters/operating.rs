@@ -230,7 +230,9 @@ fn a_second_primary_is_reported_and_only_a_dead_datacenter_is_removed() {
     sites.home.process.wait_for_log("there are several primary datacenters").unwrap();
     let broken = "primary:     broken
     the primary of dc1 is dc1, and that of dc2 is dc2: set the same primary_datacenter and \
-     acl.enabled on all servers";
+     acl.enabled on all servers, or choose one with `tribune operator promote`";
+    assert_has(&sites.command("operator datacenters", "").unwrap(), "the primary is disputed");
+    await_text(sites.home.http, "root", "/v1/agent/metrics", r#"primary_disputed","Value":1"#);
     let links = ALL_LINKS_WORK
         .replace("primary:     ok", broken)
         .replace("replication: ok", "replication: not used");
