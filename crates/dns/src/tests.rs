@@ -301,7 +301,7 @@ fn answer_alone(
         let needs = match respond(request, transport, &source, &mut shuffler.clone(), None).1 {
             Response::Silence => return None,
             Response::Answer(bytes) => return Some(bytes),
-            Response::Missing(missing) => missing.needs,
+            Response::Missing(missing) => Vec::from_iter(missing.needs),
             other => panic!("nobody to ask: {other:?}"),
         };
         let fetched = &mut source.fetched;

@@ -124,9 +124,7 @@ fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChang
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !earlier::origins(site.view, scope, source).is_empty();
-    if head.lineage.is_related_to(&copies.seen(scope)) {
-        Kinship::Related
-    } else if is_first && !was_copied {
+    if head.lineage.is_related_to(&copies.seen(scope)) || is_first && !was_copied {
         Kinship::Related
     } else if head.is_restored() {
         Kinship::RestoredFromElsewhere(head.position.epoch)

@@ -110,10 +110,7 @@ impl View {
                 Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
                 None => (self.index(), too_costly),
             },
-            Query::History(query) => (
-                self.index(),
-                Body::History(history::answer(tables, &self.journal, self.index(), query, filter)),
-            ),
+            Query::History(query) => (self.index(), self.past(query, filter)),
             Query::Push(query) => {
                 let (index, rows) = push::answer(tables, query, filter);
                 (index, Body::Push(rows))
@@ -124,14 +121,15 @@ impl View {
             }
             Query::Entries(query) => config_entry::answer(tables, query, filter),
             Query::Trust => (tables.connect.index, Body::Trust(self.trust())),
-            Query::Copies(query) => {
-                let (index, changes) = copies::answer(self, query, rights);
-                (index, Body::Copies(changes))
-            }
+            Query::Copies(query) => copies::answer(self, query, rights),
             Query::SignOnMethods => {
                 (tables.acl.index(), Body::SignOnMethods(tables.acl.sign_on_methods()))
             }
         }
+    }
+
+    fn past(&self, query: &history::HistoryQuery, filter: &RowFilter<'_>) -> Body {
+        Body::History(history::answer(&self.tables, &self.journal, self.index(), query, filter))
     }
 
     fn txn(

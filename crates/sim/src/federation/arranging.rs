@@ -9,12 +9,9 @@ use super::calls::{Call, Reply};
 use super::datacenter::{NAMES, Process, place_of};
 use super::ledger::Cause;
 use super::network;
-use super::world::World;
+use super::world::{Then, World};
 use crate::simulated::Simulated as _;
 use crate::violation::RuleResult;
-
-/// What a server does with the result of several calls.
-pub type Then<T> = Box<dyn FnOnce(&mut World, T) -> RuleResult>;
 
 pub fn review(world: &mut World, process: Process) -> RuleResult {
     let (now, place) = (world.now(), process.datacenter);

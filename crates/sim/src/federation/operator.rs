@@ -243,17 +243,17 @@ fn repair(world: &mut World, round: usize) -> RuleResult {
     let primaries = world.datacenters.each_ref().map(|own| place_of(own.lead().primary()));
     let primary = (0..NAMES.len()).find(|place| primaries[*place] == *place).unwrap_or_default();
     create_replication_tokens(world, primary)?;
-    for place in 0..NAMES.len() {
+    for (place, &followed) in primaries.iter().enumerate() {
         let own = &world.datacenters[place];
         let settings = own.lead().settings;
-        let is_stray = primaries[place] != primary && round % 4 == 2;
+        let is_stray = followed != primary && round % 4 == 2;
         let has_token = world.datacenters[primary].rights(&own.lead().token()).is_ok();
         let lacks_token = place != primary && (own.lead().token().is_anonymous() || !has_token);
         let is_mixed = own.servers.iter().any(|server| server.settings != *settings);
         if is_stray || is_mixed || lacks_token && settings.replication_token.is_anonymous() {
             // Only a change of the setting is an order.
             let is_unchanged = is_stray && settings.primary == NAMES[primary];
-            name_primary(world, place, if is_unchanged { primaries[place] } else { primary }, true);
+            name_primary(world, place, if is_unchanged { followed } else { primary }, true);
         }
     }
     match primaries == [primary; 3] {

@@ -27,6 +27,8 @@ use crate::workload::Scale;
 /// Beyond this, a write of a server has been committed.
 const COMMIT_TIME_MAX: Duration = Duration::from_millis(8);
 
+/// What a server does with a result.
+pub type Then<T> = Box<dyn FnOnce(&mut World, T) -> RuleResult>;
 /// What happens next.
 pub type Action = Box<dyn FnOnce(&mut World) -> RuleResult>;
 
@@ -148,7 +150,7 @@ impl World {
         &mut self,
         process: Process,
         (mut commands, cause): (Vec<Command>, Cause),
-        done: Box<dyn FnOnce(&mut World, bool) -> RuleResult>,
+        done: Then<bool>,
     ) {
         let delay = self.commit_time();
         self.resume(process, delay, move |world| {

@@ -12,7 +12,7 @@ use crate::config_entry::{self, EntryQuery};
 use crate::feed::{FeedTopic, Position, Row};
 use crate::history::Target;
 use crate::secret::HIDDEN;
-use crate::{Index, Rights, View};
+use crate::{Body, Index, Rights, View};
 
 pub(crate) fn may_ask(rights: &Rights, query: &CopyQuery) -> Result<(), Denial> {
     match &query.scope {
@@ -25,14 +25,10 @@ pub(crate) fn may_ask(rights: &Rights, query: &CopyQuery) -> Result<(), Denial> 
 
 /// No changes if this cluster does not record lineage yet. The index is above that of the copy's
 /// position if there are news, even in another epoch.
-pub(crate) fn answer(
-    view: &View,
-    query: &CopyQuery,
-    rights: &Rights,
-) -> (Index, Option<Box<SourceChanges>>) {
+pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index, Body) {
     let waits_on = query.after.map_or(Index(0), |after| after.index);
     if !view.copies().has_begun() {
-        return (Index(waits_on.0.saturating_add(1)), None);
+        return (Index(waits_on.0.saturating_add(1)), Body::Copies(None));
     }
     let head = head(view, &query.scope);
     let after = query.after.filter(|after| after.epoch == head.position.epoch);
@@ -70,7 +66,7 @@ pub(crate) fn answer(
     if query.detail != CopyDetail::OwnToken && !rights.allows(Resource::Acl.write("")) {
         changes.rows.iter_mut().for_each(|it| hide_secret(&mut it.row));
     }
-    (index, Some(changes.into()))
+    (index, Body::Copies(Some(changes.into())))
 }
 
 fn head(view: &View, scope: &CopyScope) -> SourceHead {

@@ -155,7 +155,7 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
         }
         for (scope, source) in now.site().sources() {
             let Condition { lag, failure } = condition(&server, &now, (&scope, &source), None);
-            let labels = vec![("copy".into(), subject(&scope)), ("source".into(), source)];
+            let labels = vec![("copy", subject(&scope)), ("source", source)];
             let mut put =
                 |name, value| gauges.push(ComputedGauge { name, labels: labels.clone(), value });
             put("copies.lag", lag.unwrap_or_default().as_secs_f64());

@@ -210,6 +210,7 @@ fn a_check_and_set_through_a_secondary_takes_the_index_that_was_read_there() {
         &eventually(far, "root", "GET", "/v1/config/service-defaults/db", "")["ModifyIndex"];
     let path = format!("/v1/config?cas={index}");
     assert_eq!(eventually(far, "root", "PUT", &path, &entry("http").to_string()), true);
+    assert_eq!(eventually(far, "root", "PUT", &path, &entry("grpc").to_string()), false);
     assert_eq!(
         eventually(sites.home.http, "root", "GET", "/v1/config/service-defaults/db", "")["Protocol"],
         "http"

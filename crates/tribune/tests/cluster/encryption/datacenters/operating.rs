@@ -163,17 +163,20 @@ Broken: replication from dc2 to dc1
     assert_eq!(without_lags(&why), ALL_LINKS_WORK.replace("  replication: ok\n", broken));
     let output = sites.command("kv push", "-yes -wait -timeout=1s -all-datacenters app/ source");
     assert_has(&output.unwrap_err(), "app/c is not copied");
+    keeps_its_keys_when_the_source_loses_its_data(sites);
+}
 
-    // The source loses its data while the copy's server is down.
+/// That happens while the copy's server is down.
+fn keeps_its_keys_when_the_source_loses_its_data(sites: Sites) {
     let Sites { folder, home, far, home_command, far_command, .. } = sites;
     home.process.kill();
     stop(far);
-    std::fs::remove_dir_all(folder.path().join("home")).unwrap();
-    let home = home_command.start().unwrap();
+    std::fs::remove_dir_all(folder.path().join("home")).expect("its data");
+    let home = home_command.start().expect("an agent");
     eventually(home.http, "root", "PUT", "/v1/kv/app/new", "");
-    let far = far_command.start().unwrap();
+    let far = far_command.start().expect("an agent");
     await_text(far.http, "root", "/v1/operator/datacenters", "has lost its data");
-    send(far.http, "root", "GET", "/v1/kv/app/b", "").unwrap().good().unwrap();
+    send(far.http, "root", "GET", "/v1/kv/app/b", "").and_then(|it| it.good()).expect("the key");
 }
 
 #[test]
