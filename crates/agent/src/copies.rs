@@ -9,7 +9,7 @@ use tribune_runtime::server::Server;
 use tribune_runtime::server::copies::{self, Settings};
 
 pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
-    let RuntimeConfig { node, security, .. } = config;
+    let (node, security) = (&config.node, &config.security);
     let others = node.kv_replication.iter().filter(|(_, source)| **source != node.datacenter);
     Settings {
         datacenter: node.datacenter.clone(),

@@ -238,8 +238,8 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         (false, true) => out.result(Link::Primary, LinkState::Ok, ""),
         (_, false) => {
             let Direction { from, to } = out;
-            let advice = "set the same primary_datacenter and acl.enabled on all servers, or choose one \
-                          with `tribune operator promote`";
+            let advice = "set the same primary_datacenter and acl.enabled on all servers, or \
+                          choose one with `tribune operator promote`";
             let why =
                 format!("the primary of {from} is {here}, and that of {to} is {there}: {advice}");
             out.result(Link::Primary, LinkState::Broken, why)

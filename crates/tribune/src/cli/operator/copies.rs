@@ -13,7 +13,7 @@ use crate::cli::base::{Command, Console, Failure, Flag, Parsed, Run};
 
 pub(crate) const COPIES: Command = Command {
     name: "operator copies",
-    synopsis: "Shows and settles where copies differ from their source",
+    synopsis: "Shows and settles the differences of copies",
     arguments: "[options] [NAME...]",
     help: "
 After a restore or a promotion, a datacenter may have tokens, entries or keys

@@ -211,8 +211,6 @@ fn a_check_and_set_through_a_secondary_takes_the_index_that_was_read_there() {
     let path = format!("/v1/config?cas={index}");
     assert_eq!(eventually(far, "root", "PUT", &path, &entry("http").to_string()), true);
     assert_eq!(eventually(far, "root", "PUT", &path, &entry("grpc").to_string()), false);
-    assert_eq!(
-        eventually(sites.home.http, "root", "GET", "/v1/config/service-defaults/db", "")["Protocol"],
-        "http"
-    );
+    let stored = eventually(sites.home.http, "root", "GET", "/v1/config/service-defaults/db", "");
+    assert_eq!(stored["Protocol"], "http");
 }

@@ -21,6 +21,7 @@ fn on_terminal(folder: &Path, line: &str, typed: &str) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "needs script"]
 fn a_restore_warns_of_the_backup_of_a_running_datacenter_and_asks_on_a_terminal() {
     let (sites, east) = PlainSites::start();
     let west = sites.west("west-1").start().unwrap();
