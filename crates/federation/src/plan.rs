@@ -75,16 +75,26 @@ impl Plan {
         (changes.chain(ended.into_iter().map(change)).collect(), progress)
     }
 
-    /// Leaves out the source's rows that would replace a token, policy or role which it never had.
+    /// Leaves out the changes that would replace a version which the source never had. Only a
+    /// deleted token, policy or role goes all the same.
     pub fn spare_own_rows(&mut self, site: Site<'_>) {
-        let is_replaced = |row: &AclRow| {
-            let conflict = self.conflicts.get(&RowId::acl(row.kind(), &row.id));
-            matches!(conflict, Some(Some(Conflict { kind: ConflictKind::Replaced, .. })))
+        let is_replaced = |id: &RowId| {
+            let conflict = self.conflicts.get(id).and_then(Option::as_ref);
+            conflict.is_some_and(|conflict| conflict.kind == ConflictKind::Replaced)
+        };
+        let displaces_row = |row: &CopiedRow| {
+            let CopiedRow::Acl(row) = row else { return false };
+            let rival = site.view.acl().rival(row);
+            rival.is_some_and(|rival| is_replaced(&RowId::acl(rival.kind(), &rival.id)))
         };
         let count = self.rows.len();
-        self.rows.retain(|change| {
-            let RowChange::Put(CopiedRow::Acl(row), _) = change else { return true };
-            !is_replaced(row) && !site.view.acl().rival(row).is_some_and(|rival| is_replaced(rival))
+        self.rows.retain(|change| match change {
+            RowChange::Put(row, _) => !is_replaced(&row.id()) && !displaces_row(row),
+            RowChange::Merge(..) => false,
+            RowChange::Delete(id @ RowId::Entry(_)) => {
+                self.conflicts.get(id).is_none_or(Option::is_none)
+            }
+            _ => true,
         });
         self.skips_writes |= self.rows.len() < count;
     }

@@ -79,7 +79,7 @@ impl<'a> Site<'a> {
 
     /// True for a secondary that was never set up to copy tokens. It keeps and changes its own.
     pub fn has_own_tokens(self) -> bool {
-        self.settings.replication_token.is_anonymous()
+        self.token().is_anonymous()
             && !self.view.has_acl_copies()
             && !self.was_primary()
             && !self.view.copies().streams().contains_key(&CopyScope::Access)

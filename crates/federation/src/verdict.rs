@@ -74,13 +74,11 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
         let is_known = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.changed));
-        let was_skipped = |theirs: &VersionedRow| {
-            let branch = theirs.version.branch;
-            branch != 0 && copy.is_some_and(|copy| copy.version.branch != branch)
-        };
+        // The source had the row, so it lacks it because it has deleted it.
+        let was_held = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.created));
         match source {
             AtSource::Present(theirs) => {
-                self.for_write(pair, theirs, is_known && !was_skipped(theirs))
+                self.for_write(pair, theirs, is_known && !is_other_branch(copy, theirs))
             }
             _ if is_known => Verdict::Follow,
             AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {
@@ -88,12 +86,12 @@ impl Comparison<'_> {
                 RowId::Acl(..) => Verdict::Follow,
                 _ => self.for_deletion(pair),
             },
-            // The source had the row and has deleted it, after a change that it never saw.
-            _ if copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.created))
-                && matches!(id, RowId::Acl(..)) =>
-            {
-                Verdict::Overrule
+            // A copy can learn the lineage of a deletion from a third datacenter, and keep the row.
+            AtSource::Deleted(_) if matches!(id, RowId::Acl(..)) => Verdict::Overrule,
+            AtSource::Deleted(_) if was_held && intentions(copy).is_some() => {
+                self.for_deletion(pair)
             }
+            AtSource::Absent if was_held && matches!(id, RowId::Acl(..)) => Verdict::Overrule,
             AtSource::Absent if named.is_some_and(|named| named.other.is_some()) => {
                 self.for_deletion(pair)
             }
@@ -131,9 +129,10 @@ impl Comparison<'_> {
             peer: peer.to_owned(),
         };
         let there = |caller: &str, peer: &str| self.deleted_intentions.contains(&id(caller, peer));
+        let seen_by_row = (!is_other_branch(pair.copy, theirs)).then_some(self.seen_by_source);
         let here = |caller: &str, peer: &str| {
             (is_later || !self.is_continued)
-                && self.copies.has_unseen_deletion(&id(caller, peer), self.seen_by_source)
+                && self.copies.has_unseen_deletion(&id(caller, peer), seen_by_row)
         };
         let rest = merged.and_then(|merged| merge::without_deleted(merged, Some(source), &there));
         let rest = rest.and_then(|rest| merge::without_deleted(&rest, copy, &here));
@@ -197,6 +196,11 @@ pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflic
         (false, _) => ConflictKind::OnlyThere,
     };
     Conflict { kind, other: source.cloned() }
+}
+
+/// True if the source's row may lack writes that the source's lineage has.
+fn is_other_branch(copy: Option<&VersionedRow>, theirs: &VersionedRow) -> bool {
+    ![0, copy.map_or(0, |copy| copy.version.branch)].contains(&theirs.version.branch)
 }
 
 fn intentions(row: Option<&VersionedRow>) -> Option<&EntryRow> {

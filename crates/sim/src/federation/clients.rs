@@ -258,7 +258,7 @@ fn receive_since(
 ) -> RuleResult {
     if must_wait(world, process, &write, began) {
         let again = move |world: &mut World| receive_since(world, process, (write, sender), began);
-        world.resume(process, RETRY_PAUSE, again);
+        keep_request(world, (process, sender), RETRY_PAUSE, again);
         return Ok(());
     }
     let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
@@ -270,12 +270,25 @@ fn receive_since(
         return Ok(());
     }
     let delay = world.commit_time();
-    world.resume(process, delay, move |world| {
+    keep_request(world, (process, sender), delay, move |world| {
         let outcome = apply(world, process.datacenter, &write, Some(sender.origin))?;
         network::answer(world, &sender, Reply::Written(outcome));
         Ok(())
     });
     Ok(())
+}
+
+/// If the server ends while it has the request, so does the connection.
+fn keep_request(
+    world: &mut World,
+    (process, sender): (Process, Sender),
+    delay: Duration,
+    action: impl FnOnce(&mut World) -> RuleResult + 'static,
+) {
+    world.after(delay, move |world| match world.runs(process) {
+        true => action(world),
+        false => network::reset(world, sender.link),
+    });
 }
 
 fn must_wait(world: &World, process: Process, write: &Write, began: Duration) -> bool {

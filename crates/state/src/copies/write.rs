@@ -185,24 +185,24 @@ fn store<'a>(
     progress: Option<&CopyProgress>,
 ) {
     let (index, mut has_changed) = (writer.index, false);
-    for change in changes {
-        has_changed = true;
-        change_row(writer, change);
-    }
     let learned = progress.and_then(|progress| progress.learned.as_ref());
-    if *scope == CopyScope::Access && learned.is_some() {
-        acl::mark_as_copy(writer);
-    }
-    let tables = tables(writer);
-    let before = tables.learned.clone();
-    learned.iter().for_each(|learned| tables.learned.merge(learned));
-    if let Some(stream) = tables.streams.get_mut(scope) {
+    if let Some(stream) = tables(writer).streams.get_mut(scope) {
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             (stream.cursor, stream.is_foreign) = (progress.cursor, learned.is_none());
             stream.upstream.clone_from(&progress.upstream);
         }
     }
+    for change in changes {
+        has_changed = true;
+        change_row(writer, change);
+    }
+    if *scope == CopyScope::Access && learned.is_some() {
+        acl::mark_as_copy(writer);
+    }
+    let tables = tables(writer);
+    let before = tables.learned.clone();
+    learned.iter().for_each(|learned| tables.learned.merge(learned));
     // Its log lacks these changes, so whoever copies from here must compare all rows.
     if scope.family() != RowFamily::Keys && (has_changed || before != tables.learned) {
         tables.lines.of_mut(scope.family()).log.floor = index;
@@ -305,5 +305,8 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    super::write_entries(writer, &EntryCommand { checked_at, ..command }, false);
+    // No lineage has the deletions of a foreign source, so they count as this datacenter's.
+    let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
+    let is_own = stream.is_some_and(|stream| stream.is_foreign);
+    super::write_entries(writer, &EntryCommand { checked_at, ..command }, is_own);
 }
