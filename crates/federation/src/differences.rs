@@ -116,7 +116,9 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let held = view.copied_row(id);
-    name_of(id, held.as_ref().or(conflict.other.as_ref()).map(|it| &it.row))
+    // The list shows the name of the copy's version, also if that was replaced.
+    let replaced = conflict.other.as_ref().filter(|_| conflict.kind == ConflictKind::Replaced);
+    name_of(id, replaced.or(held.as_ref()).or(conflict.other.as_ref()).map(|it| &it.row))
 }
 
 fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {

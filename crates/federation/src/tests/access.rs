@@ -185,3 +185,28 @@ fn a_token_for_which_no_source_has_vouched_stays_revoked() {
     west.copy(&east);
     assert!(!west.has_token(3));
 }
+
+#[test]
+fn a_row_that_both_have_renamed_is_settled_by_the_name_in_the_list() {
+    let (mut east, mut west) = pair();
+    west.obey("west");
+    east.describe(role(2, "east-ops"), "");
+    west.describe(role(2, "west-ops"), "");
+    east.copy(&west);
+    let listed = crate::differences::list(&east.view, &Rights::All, &|_| true).rows;
+    let settlement = Settlement { keep: Side::Copy, names: vec![listed[0].name.clone()] };
+    assert_eq!(settle::choose(east.site(), &Rights::All, &settlement).unwrap().len(), 1);
+}
+
+#[test]
+fn a_revocation_arrives_although_a_third_datacenter_has_passed_on_its_lineage() {
+    let (mut east, mut west) = pair();
+    let mut north = Datacenter::new("north", 3);
+    north.create(token(3));
+    east.revoke(3);
+    west.copy(&east);
+    north.copy(&west);
+    assert_eq!((north.has_token(3), north.conflicts()), (true, vec![OnlyHere]));
+    north.copy(&east);
+    assert_eq!((north.has_token(3), north.conflicts()), (false, vec![Replaced]));
+}

@@ -86,3 +86,21 @@ fn only_a_deletion_from_an_entry_that_differs_is_also_made_in_the_copy() {
     assert_eq!(route(&east, "+e"), EntryRoute::Primary);
     assert_eq!(route(&east, "c"), EntryRoute::PrimaryThenHere);
 }
+
+#[test]
+fn catching_up_leaves_an_entry_that_both_have_changed_for_the_other_to_name() {
+    let (mut east, mut west) = pair();
+    change(&mut east, "+a +b");
+    west.copy(&east);
+    west.obey("west");
+    change(&mut east, "+c");
+    change(&mut west, "a");
+    east.obey("west");
+    let query = crate::promotion::query(east.site(), &CopyScope::Entries, "west");
+    let answer = west.answer(query.clone());
+    east.write_all(crate::promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
+    east.obey("east");
+    west.copy(&east);
+    assert_eq!(intentions(&east), "+a +b +c");
+    assert_eq!((intentions(&west).as_str(), west.conflicts()), ("+b", vec![Differs]));
+}
