@@ -37,7 +37,8 @@ impl Plan {
         let kinship = kinship(site, scope, source, answer);
         let seen_by_copy = site.view.copies().seen(scope);
         let deleted = answer.deleted_intentions.iter().filter_map(|(id, write)| {
-            (!seen_by_copy.knows(&RowId::Entry(id.entry.clone()), *write)).then_some(id)
+            let is_seen = seen_by_copy.knows(&RowId::Entry(id.entry.clone()), *write);
+            (!is_seen || !site.view.copies().has_deleted(id)).then_some(id)
         });
         let comparison = Comparison {
             kinship,

@@ -182,5 +182,5 @@ pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
 pub fn take_over(site: Site<'_>, claim: Option<Claim>) -> Command {
     let (primary, earlier) = (site.name().to_owned(), site.ownership());
     let claim = claim.or(earlier.claim.clone());
-    site.arrange(Ownership { primary, claim, is_taking_over: false, ..earlier })
+    site.arrange(Ownership { primary, claim, is_taking_over: false, was_primary: true, ..earlier })
 }

@@ -60,7 +60,7 @@ pub(crate) struct Comparison<'a> {
     pub copies: &'a CopyTables,
     pub seen_by_copy: Lineage,
     pub seen_by_source: &'a Lineage,
-    /// The intentions that the source has deleted without the copy's knowledge.
+    /// The intentions that the source has deleted, unless the copy has seen and done that too.
     pub deleted_intentions: BTreeSet<&'a IntentionId>,
     /// True if the answer continues the last one, so that rows without a conflict were equal.
     pub is_continued: bool,
@@ -129,10 +129,12 @@ impl Comparison<'_> {
             peer: peer.to_owned(),
         };
         let there = |caller: &str, peer: &str| self.deleted_intentions.contains(&id(caller, peer));
-        let seen_by_row = (!is_other_branch(pair.copy, theirs)).then_some(self.seen_by_source);
+        let is_missed = |id: &IntentionId| match is_other_branch(pair.copy, theirs) {
+            true => self.copies.has_deleted(id),
+            false => self.copies.has_unseen_deletion(id, self.seen_by_source),
+        };
         let here = |caller: &str, peer: &str| {
-            (is_later || !self.is_continued)
-                && self.copies.has_unseen_deletion(&id(caller, peer), seen_by_row)
+            (is_later || !self.is_continued) && is_missed(&id(caller, peer))
         };
         let rest = merged.and_then(|merged| merge::without_deleted(merged, Some(source), &there));
         let rest = rest.and_then(|rest| merge::without_deleted(&rest, copy, &here));

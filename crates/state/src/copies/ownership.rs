@@ -16,7 +16,8 @@ pub struct Ownership {
     pub configured: String,
     /// The term of the last promotion at that time.
     pub configured_in: u64,
-    /// True if it has given the rows up in a promotion. A new cluster with its name has not.
+    /// True if it has taken the rows over, or has given them up in a promotion. A new cluster with
+    /// its name has not.
     pub was_primary: bool,
     /// The last promotion that it has heard of.
     pub claim: Option<Claim>,

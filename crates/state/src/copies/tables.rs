@@ -226,10 +226,13 @@ impl CopyTables {
         VersionedRow { row, version }
     }
 
+    /// True for the last intentions that were deleted here.
+    pub fn has_deleted(&self, id: &IntentionId) -> bool {
+        self.deleted_intentions.contains_key(id)
+    }
+
     /// True if an intention was deleted here, and a source with this lineage may not know that.
-    /// Without a lineage, it may not know of any deletion.
-    pub fn has_unseen_deletion(&self, id: &IntentionId, source: Option<&Lineage>) -> bool {
-        let Some(source) = source else { return self.deleted_intentions.contains_key(id) };
+    pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
         self.deleted_intentions.get(id).is_some_and(|deletion| match deletion.is_own {
             true => {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
