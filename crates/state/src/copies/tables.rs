@@ -226,6 +226,11 @@ impl CopyTables {
         VersionedRow { row, version }
     }
 
+    /// True for the last intentions that were deleted here.
+    pub fn has_deleted(&self, id: &IntentionId) -> bool {
+        self.deleted_intentions.contains_key(id)
+    }
+
     /// True if an intention was deleted here, and a source with this lineage may not know that.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
         self.deleted_intentions.get(id).is_some_and(|deletion| match deletion.is_own {
