@@ -18,27 +18,36 @@ const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The inner error says why the promotion has failed.
-///
+#[derive(Debug, thiserror::Error)]
+pub enum PromotionError {
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("{0} runs an earlier version: upgrade it first")]
+    EarlierVersion(String),
+    /// In the words of the promoted datacenter.
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// # Errors
-/// If the datacenter cannot be asked, or refuses the token.
+/// If the datacenter cannot be asked, refuses the token, or cannot take over.
 pub async fn promote(
     federation: &Arc<Federation>,
     name: &str,
     options: PromoteOptions,
     caller: Caller,
-) -> Result<Result<Promotion, String>, ClusterError> {
+) -> Result<Promotion, PromotionError> {
     let call = ServerCall::Copies(Box::new(CopyCall::Promote(options)));
     let mut report = match federation.cluster(name).await?.call(call, caller).await {
         Ok(CallOutcome::Copies(CopyOutcome::Promotion(report))) => *report,
-        Ok(CallOutcome::Failed(why)) => return Ok(Err(why)),
+        Ok(CallOutcome::Failed(why)) => return Err(PromotionError::Failed(why)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
-            return Ok(Err(format!("{name} runs an earlier version: upgrade it first")));
+            return Err(PromotionError::EarlierVersion(name.to_owned()));
         }
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.into()),
     };
     if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
-        return Ok(Ok(report));
+        return Ok(report);
     }
     let mut until = Instant::now() + MOVE_TIME_MAX;
     loop {
@@ -49,7 +58,7 @@ pub async fn promote(
         }
         let is_awaited = |name: &String| !report.unanswered.contains(name);
         if report.is_done && !report.pending.iter().any(is_awaited) || Instant::now() >= until {
-            return Ok(Ok(report));
+            return Ok(report);
         }
         sleep(POLL_INTERVAL).await;
     }

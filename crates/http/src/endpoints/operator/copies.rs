@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use tribune_api::json::Layout;
 use tribune_api::operator::copies::Settlement;
 use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::promotion;
+use tribune_runtime::promotion::{self, PromotionError};
 use tribune_runtime::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
 };
@@ -61,15 +61,18 @@ async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply,
     let federation = api.membership.federation.as_ref().ok_or(ClusterError::UnknownRequest)?;
     let options = PromoteOptions { is_forced: call.params.is_on("force"), is_dry_run };
     let report = match promotion::promote(federation, &name, options, call.caller).await {
-        Err(ClusterError::NoPathToDatacenter) => {
+        Err(PromotionError::Cluster(ClusterError::NoPathToDatacenter)) => {
             return Err(HttpError::bad(format!("there is no datacenter {name:?}")));
         }
-        Err(why @ (ClusterError::NoLeader | ClusterError::LeadershipLost)) => {
+        Err(PromotionError::Cluster(
+            why @ (ClusterError::NoLeader | ClusterError::LeadershipLost),
+        )) => {
             return Err(HttpError::internal(format!(
                 "{name} has not answered ({why}): see `tribune operator datacenters`"
             )));
         }
-        report => report?.map_err(|why| HttpError::new(StatusCode::CONFLICT, why))?,
+        Err(PromotionError::Cluster(error)) => return Err(error.into()),
+        report => report.map_err(|why| HttpError::new(StatusCode::CONFLICT, why.to_string()))?,
     };
     if is_dry_run || report.is_done {
         return Ok(Reply::json(&report, api.layout(&call.params)));
