@@ -76,9 +76,9 @@ impl Comparison<'_> {
         let is_known = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.changed));
         // The source had the row, so it lacks it because it has deleted it.
         let was_held = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.created));
-        match source {
+        let verdict = match source {
             AtSource::Present(theirs) => {
-                self.for_write(pair, theirs, is_known && !is_other_branch(copy, theirs))
+                return self.for_write(pair, theirs, is_known && !is_other_branch(copy, theirs));
             }
             _ if is_known => Verdict::Follow,
             AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {
@@ -96,7 +96,25 @@ impl Comparison<'_> {
                 self.for_deletion(pair)
             }
             AtSource::Deleted(_) | AtSource::Absent => Verdict::Keep,
-        }
+        };
+        let kept = match &verdict {
+            Verdict::Follow | Verdict::Overrule => None,
+            Verdict::Keep => intentions(copy),
+            Verdict::Merge(merged) => merged.as_ref(),
+        };
+        let rest = kept.and_then(|kept| self.without_deleted_there(kept, None));
+        if rest.as_ref() == kept { verdict } else { Verdict::Merge(rest) }
+    }
+
+    /// An entry without the allows that the source has deleted, and has not written again.
+    fn without_deleted_there(
+        &self,
+        entry: &EntryRow,
+        source: Option<&EntryRow>,
+    ) -> Option<EntryRow> {
+        merge::without_deleted(entry, source, &|caller, peer| {
+            self.deleted_intentions.contains(&intention_id(entry, caller, peer))
+        })
     }
 
     /// True if the source's row is a write that the copy has not seen.
@@ -123,20 +141,14 @@ impl Comparison<'_> {
             Verdict::Keep => copy,
             Verdict::Merge(merged) => merged.as_ref(),
         };
-        let id = |caller: &str, peer: &str| IntentionId {
-            entry: source.key(),
-            caller: caller.to_owned(),
-            peer: peer.to_owned(),
-        };
-        let there = |caller: &str, peer: &str| self.deleted_intentions.contains(&id(caller, peer));
         let is_missed = |id: &IntentionId| match is_other_branch(pair.copy, theirs) {
             true => self.copies.has_deleted(id),
             false => self.copies.has_unseen_deletion(id, self.seen_by_source),
         };
         let here = |caller: &str, peer: &str| {
-            (is_later || !self.is_continued) && is_missed(&id(caller, peer))
+            (is_later || !self.is_continued) && is_missed(&intention_id(source, caller, peer))
         };
-        let rest = merged.and_then(|merged| merge::without_deleted(merged, Some(source), &there));
+        let rest = merged.and_then(|merged| self.without_deleted_there(merged, Some(source)));
         let rest = rest.and_then(|rest| merge::without_deleted(&rest, copy, &here));
         if rest.as_ref() == merged { verdict } else { Verdict::Merge(rest) }
     }
@@ -203,6 +215,10 @@ pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflic
 /// True if the source's row may lack writes that the source's lineage has.
 fn is_other_branch(copy: Option<&VersionedRow>, theirs: &VersionedRow) -> bool {
     ![0, copy.map_or(0, |copy| copy.version.branch)].contains(&theirs.version.branch)
+}
+
+fn intention_id(entry: &EntryRow, caller: &str, peer: &str) -> IntentionId {
+    IntentionId { entry: entry.key(), caller: caller.to_owned(), peer: peer.to_owned() }
 }
 
 fn intentions(row: Option<&VersionedRow>) -> Option<&EntryRow> {
