@@ -29,10 +29,10 @@ pub fn is_needed(site: Site<'_>, caller: &Caller) -> bool {
 /// The next step, with the primary's answer about the caller's token.
 pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
     let copies = site.view.copies();
-    let (Some(token), Some(stream)) =
-        (answer.rows.first(), copies.streams().get(&CopyScope::Access))
-    else {
-        return Lookup::Done;
+    let Some(token) = answer.rows.first() else { return Lookup::Done };
+    // Just after the start or an upgrade, the leader is about to add the stream.
+    let Some(stream) = copies.streams().get(&CopyScope::Access) else {
+        return if site.is_primary() { Lookup::Done } else { Lookup::Wait };
     };
     let (id, position) = (token.row.id(), answer.head.position);
     if site.view.copied_row(&id).is_some() || copies.conflict(&id).is_some() || stream.is_foreign {
