@@ -3,12 +3,12 @@
 use tribune_mesh::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
 use tribune_state::copies::{ConflictKind, RowId, refuse_copied_keys};
-use tribune_state::{Caller, Command, Outcome, Refusal, Rights};
+use tribune_state::{Caller, Command, Origin, Outcome, Refusal, Rights, View};
 
 use crate::Site;
 
 /// A write is sent to this many datacenters at most, each named by the one before.
-pub const HOPS_MAX: usize = 3;
+const HOPS_MAX: usize = 3;
 
 #[derive(Debug, PartialEq)]
 pub enum Route {
@@ -58,6 +58,18 @@ pub fn route(
         }
         _ => Route::Here,
     }
+}
+
+/// True if a write goes on to the datacenter that the last refusal has named. `hops` counts those
+/// that it was sent to.
+pub fn may_send_on(from: &str, hops: usize, named: &str) -> bool {
+    hops < HOPS_MAX && named != from
+}
+
+/// The outcome of a write that this datacenter applied before it gave the rows up. The new primary
+/// must not apply it again.
+pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
+    view.result_of(origin).filter(|it| !matches!(it, Outcome::Refused(Refusal::NotOwner(_))))
 }
 
 /// Where a write of configuration entries goes.

@@ -1,7 +1,10 @@
 //! Carries out the steps of a server's arranger: its surveys, and its catching up.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
+use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_federation::{ArrangeStep, Arranger, Peer, Silence, Site, promotion};
 use tribune_state::copies::CopyScope;
 
@@ -65,33 +68,42 @@ fn advance(
     }
 }
 
-/// Asks the other two datacenters for their standing. One that has left the pool is not asked.
+/// The answers so far, and what to do with them.
+type Survey = Rc<RefCell<Option<(Vec<Peer>, Then<Vec<Peer>>)>>>;
+
+/// Asks the other two datacenters for their standing, side by side and for a limited time. One that
+/// has left the pool is not asked.
 pub fn survey(world: &mut World, process: Process, then: Then<Vec<Peer>>) -> RuleResult {
-    let others = (0..NAMES.len()).filter(|other| *other != process.datacenter);
-    survey_rest(world, process, (others.collect(), Vec::new()), then)
+    let survey: Survey = Rc::new(RefCell::new(Some((Vec::new(), then))));
+    for other in (0..NAMES.len()).filter(|other| *other != process.datacenter) {
+        let survey = survey.clone();
+        let note = move |world: &mut World, standing| {
+            let peer = Peer { name: NAMES[other].to_owned(), standing };
+            if world.runs(process) { note_answer(world, &survey, peer) } else { Ok(()) }
+        };
+        if world.network.link(process.datacenter, other).requests.is_unreachable() {
+            note(world, Err(Silence::Unanswered))?;
+            continue;
+        }
+        let give_up = note.clone();
+        world.after(DIAL_LONGEST, move |world| give_up(world, Err(Silence::Unanswered)));
+        let ends = (process.datacenter, other);
+        network::call(world, ends, Call::Standing, move |world, reply| match reply {
+            Ok(Reply::Standing(standing)) => note(world, standing.ok_or(Silence::EarlierVersion)),
+            _ => note(world, Err(Silence::Unanswered)),
+        })?;
+    }
+    Ok(())
 }
 
-fn survey_rest(
-    world: &mut World,
-    process: Process,
-    (mut others, mut peers): (Vec<usize>, Vec<Peer>),
-    then: Then<Vec<Peer>>,
-) -> RuleResult {
-    let Some(other) = others.pop() else { return then(world, peers) };
-    let name = NAMES[other].to_owned();
-    if world.network.link(process.datacenter, other).requests.is_unreachable() {
-        peers.push(Peer { name, standing: Err(Silence::Unanswered) });
-        return survey_rest(world, process, (others, peers), then);
-    }
-    network::call(world, (process.datacenter, other), Call::Standing, move |world, reply| {
-        let standing = match reply {
-            _ if !world.runs(process) => return Ok(()),
-            Ok(Reply::Standing(standing)) => standing.ok_or(Silence::EarlierVersion),
-            _ => Err(Silence::Unanswered),
-        };
-        peers.push(Peer { name, standing });
-        survey_rest(world, process, (others, peers), then)
-    })
+fn note_answer(world: &mut World, survey: &Survey, peer: Peer) -> RuleResult {
+    let complete = survey.borrow_mut().take_if(|(peers, _)| {
+        if peers.iter().all(|known| known.name != peer.name) {
+            peers.push(peer);
+        }
+        peers.len() == NAMES.len() - 1
+    });
+    complete.map_or(Ok(()), |(peers, then)| then(world, peers))
 }
 
 /// Each peer with each scope that the primary owns.

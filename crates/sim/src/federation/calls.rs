@@ -32,10 +32,15 @@ pub enum Call {
 impl Call {
     pub fn kind(&self) -> RequestKind {
         match self {
+            Call::Forward(Write::Entry(_)) => RequestKind::Once,
             Call::PlainWrite | Call::Forward(_) | Call::Adopt(_) => RequestKind::Write,
             Call::Copies(.., Some(_)) => RequestKind::Wait,
             Call::Copies(..) | Call::Standing | Call::HandOver(_) => RequestKind::Read,
         }
+    }
+
+    pub fn is_write(&self) -> bool {
+        matches!(self.kind(), RequestKind::Write | RequestKind::Once)
     }
 
     /// True if the other datacenter may hold it back.

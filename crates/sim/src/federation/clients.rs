@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use tribune_federation::Site;
-use tribune_federation::route::{EntryRoute, HOPS_MAX, Route, entry_route, route};
+use tribune_federation::route::{
+    EntryRoute, Route, earlier_outcome, entry_route, may_send_on, route,
+};
 use tribune_federation::token_lookup::{self, Lookup};
 use tribune_mesh::kind;
 use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};
@@ -216,7 +218,7 @@ fn forward(world: &mut World, owner: usize, forwarding: Forwarding) -> RuleResul
         match reply {
             _ if forwarding.way == EntryRoute::PrimaryAndHere => write_here_too(world, forwarding),
             Ok(Reply::Written(Outcome::Refused(Refusal::NotOwner(next))))
-                if forwarding.hops < HOPS_MAX && place_of(&next) != place =>
+                if may_send_on(NAMES[place], forwarding.hops, &next) =>
             {
                 let hops = forwarding.hops + 1;
                 return forward(world, place_of(&next), Forwarding { hops, ..forwarding });
@@ -264,8 +266,7 @@ fn receive_since(
     let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
     if !site.is_primary() {
         let refusal = Outcome::Refused(Refusal::NotOwner(site.primary().to_owned()));
-        // A write that was applied before the move must not be sent on to the new primary.
-        let outcome = site.view.result_of(&sender.origin).unwrap_or(refusal);
+        let outcome = earlier_outcome(site.view, &sender.origin).unwrap_or(refusal);
         network::answer(world, &sender, Reply::Written(outcome));
         return Ok(());
     }

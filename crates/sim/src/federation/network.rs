@@ -5,7 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use tribune_agent_core::client_agent::{ConnectionId, Failure, RequestKind, ServerEffect, Ticket};
+use tribune_agent_core::client_agent::{
+    AnsweredRequest, ConnectionId, Failure, ServerEffect, Ticket,
+};
+use tribune_state::{Outcome, Refusal};
 
 use super::calls::{Call, Reply, Sender};
 use super::link::{Link, Packet, SERVER_WAIT};
@@ -53,7 +56,7 @@ impl Network {
     }
 
     pub fn has_write_under_way(&self) -> bool {
-        self.open.values().any(|open| open.call.kind() == RequestKind::Write)
+        self.open.values().any(|open| open.call.is_write())
     }
 
     /// The number of the next call.
@@ -180,9 +183,17 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
         }
         Packet::Answer(number, reply) => {
             requests.received(now, connection);
-            let answered = requests.answered(connection, number);
-            if let Some(number) = answered.and_then(|it| it.callers.first().copied()) {
-                end(world, number, Ok(reply))?;
+            let is_refusal =
+                matches!(reply, Reply::Written(Outcome::Refused(Refusal::NotOwner(_))));
+            let answered = match is_refusal {
+                true => requests.refused(connection, number),
+                false => requests.answered(connection, number),
+            };
+            if let Some(AnsweredRequest { callers, is_uncertain }) = answered
+                && let Some(number) = callers.first()
+            {
+                let is_unknown = is_refusal && is_uncertain;
+                end(world, *number, if is_unknown { Err(Failure::Lost) } else { Ok(reply) })?;
             }
         }
     }
@@ -201,7 +212,7 @@ fn end(world: &mut World, number: usize, result: Result<Reply, Failure>) -> Rule
     hold("only a broken link is slow", is_in_time && (failure.is_none() || !is_healthy), || {
         format!("{failure:?} after {took:?} on link {link}, which is good since {good_since:?}")
     })?;
-    if call.kind() == RequestKind::Write && failure == Some(&Failure::Unreachable) {
+    if call.is_write() && failure == Some(&Failure::Unreachable) {
         world.network.unsent.insert(number);
     }
     then(world, result)

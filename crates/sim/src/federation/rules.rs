@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_state::acl::AclKind;
 use tribune_state::copies::{Claim, CopyScope, RowFamily, RowId};
 
@@ -85,7 +86,10 @@ pub fn audit(world: &mut World) -> RuleResult {
                 world.promises.denied_at.insert((copy, scope.clone()), now);
             }
             let disturbed_at = own.disturbed_at.max(world.datacenters[source].disturbed_at);
-            let calm_since = connected_since(world, copy, source, &scope).max(disturbed_at);
+            // A server that has started asks the others first, and one of them may be silent.
+            let is_arranged = own.view.copies().streams().contains_key(&scope);
+            let ready_at = disturbed_at + if is_arranged { Duration::ZERO } else { DIAL_LONGEST };
+            let calm_since = connected_since(world, copy, source, &scope).max(ready_at);
             let pair =
                 Pair { copy, source, scope: &scope, is_calm: now > calm_since + COPY_TIME_MAX };
             check_revocations(world, pair)?;

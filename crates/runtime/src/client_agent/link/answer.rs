@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tribune_state::codec::decode_answer;
+use tribune_state::{Outcome, Refusal};
 
 use crate::cluster::{ClusterError, Contact};
 use crate::rpc::agent_message::Reply;
@@ -27,15 +28,17 @@ pub enum ReceivedAnswer {
 impl ReceivedAnswer {
     /// True if the server has not carried out the request.
     pub fn is_failure(&self) -> bool {
-        matches!(self, ReceivedAnswer::Reply(reply) if matches!(**reply, Reply::Failed(_)))
+        let ReceivedAnswer::Reply(reply) = self else { return false };
+        matches!(**reply, Reply::Failed(_) | Reply::Written(Outcome::Refused(Refusal::NotOwner(_))))
     }
 
     /// The same, or the error of the request. If another server may have carried out the request
-    /// too, an error does not say whether it was applied.
+    /// too, an error does not say whether it was applied. Nor may a write be sent on to the owner
+    /// that a refusal names: the first datacenter can be the primary when the other copy arrives.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         match &self {
             ReceivedAnswer::Reply(reply) => match &**reply {
-                Reply::Failed(_) if is_uncertain => Err(ClusterError::LeadershipLost),
+                _ if is_uncertain && self.is_failure() => Err(ClusterError::LeadershipLost),
                 Reply::Failed(error) => Err(error.clone()),
                 _ => Ok(self),
             },
@@ -73,5 +76,22 @@ impl ReceivedRows {
             Some(Arc::new(SharedAnswer::of_server(answer, self.contact)))
         };
         self.answer.get_or_init(decode).clone().ok_or(ClusterError::UnknownRequest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_was_sent_twice_is_not_sent_on_to_another_owner() {
+        let result = |outcome: &Outcome, is_uncertain| {
+            let answer = ReceivedAnswer::Reply(Arc::new(Reply::Written(outcome.clone())));
+            answer.into_result(is_uncertain).map(drop)
+        };
+        let refusal = Outcome::Refused(Refusal::NotOwner("west".to_owned()));
+        assert_eq!(result(&refusal, false), Ok(()));
+        assert_eq!(result(&refusal, true), Err(ClusterError::LeadershipLost));
+        assert_eq!(result(&Outcome::Done, true), Ok(()));
     }
 }

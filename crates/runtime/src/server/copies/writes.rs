@@ -4,7 +4,7 @@
 //! it or names the owner, so no write goes round in a circle.
 
 use tokio::time::{Instant, sleep, timeout};
-use tribune_federation::route::{HOPS_MAX, Route, route};
+use tribune_federation::route::{Route, earlier_outcome, may_send_on, route};
 use tribune_replica::requests::check_datacenter;
 use tribune_state::acl::{AclCommand, AclTables};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal};
@@ -78,11 +78,8 @@ async fn attempt(
         lookup::look_up(server, &write.caller).await;
         server.write_here(command.clone(), write.clone(), origin).await
     };
-    // A write that was applied before a move must not be applied again by the new primary.
-    let done = || origin.and_then(|origin| server.view().result_of(&origin));
-    if let Some(outcome) = (route == Route::Primary).then(done).flatten()
-        && !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_)))
-    {
+    let origin_of_moved = origin.filter(|_| route == Route::Primary);
+    if let Some(outcome) = origin_of_moved.and_then(|it| earlier_outcome(&server.view(), &it)) {
         return Ok(outcome);
     }
     match route {
@@ -106,7 +103,9 @@ async fn pass_on(
     origin: Option<Origin>,
 ) -> Result<Outcome, ClusterError> {
     let write = Write { datacenter: None, ..write.clone() };
-    for _ in 0..HOPS_MAX {
+    let mut hops = 0;
+    loop {
+        hops += 1;
         let send = async {
             link(server, &primary).await?.pass_on(command.clone(), write.clone(), origin).await
         };
@@ -121,10 +120,12 @@ async fn pass_on(
                      answered: {why}"
                 )));
             }
-            Ok(Outcome::Refused(Refusal::NotOwner(next))) if next == server.profile.datacenter => {
-                break;
+            Ok(Outcome::Refused(Refusal::NotOwner(next))) => {
+                if !may_send_on(&server.profile.datacenter, hops, &next) {
+                    return Ok(Outcome::Refused(Refusal::NotOwner(next)));
+                }
+                primary = next;
             }
-            Ok(Outcome::Refused(Refusal::NotOwner(next))) => primary = next,
             Ok(outcome) => {
                 let _ = timeout(COPY_WAIT_MAX, await_copy(server, command, &outcome)).await;
                 return Ok(outcome);
@@ -132,7 +133,6 @@ async fn pass_on(
             Err(error) => return Err(error),
         }
     }
-    Ok(Outcome::Refused(Refusal::NotOwner(primary)))
 }
 
 /// Waits for the copy of a write, so that the caller's next request finds it.
