@@ -195,6 +195,25 @@ tests:
               summary: west does not copy app/ from east.
               runbook_url: docs/user/platforms/monitoring.md#tribunecopybehind
 
+  - name: TribuneServerCannotCopy fires only while the other servers can
+    interval: 1m
+    input_series:
+      - series: consul_copies_failing{job="west", instance="s1", copy="app/", source="east"}
+        values: 1x20
+      - series: consul_copies_failing{job="west", instance="s2", copy="app/", source="east"}
+        values: 0x11 1x8
+    alert_rule_test:
+      - alertname: TribuneServerCannotCopy
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: west, instance: s1, copy: app/, source: east}
+            exp_annotations:
+              summary: s1 cannot copy app/ from east.
+              runbook_url: docs/user/platforms/monitoring.md#tribuneservercannotcopy
+      - alertname: TribuneServerCannotCopy
+        eval_time: 13m
+        exp_alerts: []
+
   - name: TribunePrimaryDisputed ignores a move and fires for a split
     interval: 1m
     input_series:

@@ -99,6 +99,15 @@ groups:
           summary: "{{ $labels.job }} does not copy {{ $labels.copy }} from {{ $labels.source }}."
           runbook_url: docs/user/platforms/monitoring.md#tribunecopybehind
 
+      - alert: TribuneServerCannotCopy
+        expr: consul_copies_failing == 1 and on (job, copy, source) min by (job, copy, source) (consul_copies_failing) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot copy {{ $labels.copy }} from {{ $labels.source }}."
+          runbook_url: docs/user/platforms/monitoring.md#tribuneservercannotcopy
+
       - alert: TribunePrimaryDisputed
         expr: max by (job) (consul_copies_primary_disputed) == 1
         for: 5m

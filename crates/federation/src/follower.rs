@@ -16,7 +16,7 @@ use tribune_state::{Caller, Command, Index, Key, Rights, kv};
 use crate::differences::{may_name, some_names};
 use crate::parts::Parts;
 use crate::plan::Plan;
-use crate::standing::allows;
+use crate::standing::{allows, allows_in};
 use crate::{EarlierRows, Site, Standing, earlier};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -58,6 +58,12 @@ pub enum CopyError {
 }
 
 impl CopyError {
+    /// True if another server may succeed, because it has another token.
+    pub fn is_about_token(&self) -> bool {
+        use CopyError::{Denied, HiddenSecrets, NoToken};
+        matches!(self, NoToken | HiddenSecrets | Denied(_))
+    }
+
     /// The text for a caller. It names only rows that the caller may read.
     pub fn text(&self, rights: Option<&Rights>) -> String {
         match self {
@@ -355,7 +361,9 @@ impl Follower {
     fn succeed(&mut self, site: Site<'_>, index: Index) {
         (self.awaited, self.idle_since) = (None, None);
         let status = &mut self.status;
-        (status.behind_since, status.error, status.index) = (None, None, index);
+        (status.behind_since, status.index) = (None, index);
+        let will_fail = self.scope == CopyScope::Access && cannot_read_secrets(site);
+        status.error = will_fail.then_some(CopyError::HiddenSecrets);
         status.last_success_ms = site.wall_ms;
     }
 
@@ -370,6 +378,13 @@ impl Follower {
             false => FollowStep::Pause(RETRY_PAUSE),
         }
     }
+}
+
+/// True if the replication token serves only until the next token is written in the source.
+fn cannot_read_secrets(site: Site<'_>) -> bool {
+    let row = site.view.acl().token(&site.token().expose().into());
+    !site.lacks_tokens()
+        && row.is_some_and(|row| !allows_in(site, site.primary(), row, Resource::Acl.write("")))
 }
 
 /// The history is turned off before the rows arrive, and purged after them.

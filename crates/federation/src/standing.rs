@@ -165,9 +165,13 @@ fn is_secret(row: &AclRow) -> bool {
     row.id != tribune_state::acl::ANONYMOUS_ID
 }
 
-/// Only the rules about access control are compiled, since a promotion visits every token.
 pub(crate) fn allows(site: Site<'_>, token: &AclRow, need: Need<'_>) -> bool {
-    let mut policies = site.view.acl().rules_of(token, site.name(), false).policies;
+    allows_in(site, site.name(), token, need)
+}
+
+/// Only the rules about access control are compiled, since a promotion visits every token.
+pub(crate) fn allows_in(site: Site<'_>, datacenter: &str, token: &AclRow, need: Need<'_>) -> bool {
+    let mut policies = site.view.acl().rules_of(token, datacenter, false).policies;
     policies.retain(|policy| policy.rules.iter().any(|rule| rule.resource == Resource::Acl));
     !policies.is_empty()
         && !token.has_expired(site.wall_ms)

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tribune_runtime::federation::NameConflict;
-use tribune_runtime::gossip::agents::{PRIMARY, PROMOTION};
+use tribune_runtime::gossip::agents::{BAD_TOKEN, PRIMARY, PROMOTION};
 use tribune_runtime::gossip::clusters::{CLUSTER, ClusterTag};
 use tribune_runtime::gossip::{Gossip, PoolHandle, Tags};
 use tribune_runtime::server::copies::Announcement;
@@ -41,11 +41,13 @@ async fn publish(
 ) {
     let mut members = gossip.watch();
     loop {
-        let Announcement { primary, promotion } = announcement.borrow_and_update().clone();
+        let Announcement { primary, promotion, has_bad_token } =
+            announcement.borrow_and_update().clone();
         let wanted = [
             (CLUSTER, cluster.borrow_and_update().value()),
             (PRIMARY, primary),
             (PROMOTION, promotion),
+            (BAD_TOKEN, has_bad_token.then(|| "1".to_owned())),
         ];
         let own = members.borrow_and_update().get(gossip.handle.name()).map(|own| own.tags.clone());
         let differs =

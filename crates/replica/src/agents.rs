@@ -40,10 +40,12 @@ pub const KEEPER: &str = "keeper";
 pub const PRIMARY: &str = "primary";
 /// In the same pool: the last promotion that a server knows, as `TERM/DATACENTER`.
 pub const PROMOTION: &str = "promotion";
+/// In the same pool: set while a server cannot copy with its replication token.
+pub const BAD_TOKEN: &str = "bad_token";
 
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 7] =
-    [CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION, PRIMARY, PROMOTION];
+pub const OWN_TAGS: [&str; 8] =
+    [BAD_TOKEN, CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION, PRIMARY, PROMOTION];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };

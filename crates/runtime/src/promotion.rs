@@ -42,7 +42,10 @@ pub async fn promote(
         Ok(CallOutcome::Copies(CopyOutcome::Promotion(report))) => *report,
         Ok(CallOutcome::Failed(why)) => return Err(PromotionError::Failed(why)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
-            return Err(PromotionError::EarlierVersion(name.to_owned()));
+            let why = PromotionError::EarlierVersion(name.to_owned());
+            let (datacenter, obstacles) = (name.to_owned(), vec![why.to_string()]);
+            let report = Promotion { datacenter, obstacles, ..Promotion::default() };
+            return if options.is_dry_run && !options.is_forced { Ok(report) } else { Err(why) };
         }
         Err(error) => return Err(error.into()),
     };

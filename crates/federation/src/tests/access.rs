@@ -213,12 +213,11 @@ fn a_revocation_arrives_although_a_third_datacenter_has_passed_on_its_lineage() 
 
 #[test]
 fn a_lookup_waits_for_a_stream_that_is_not_arranged_yet() {
-    use crate::token_lookup::{Lookup, step};
     let (east, mut west) = (pair().0, Datacenter::new("west", 2));
     west.settings.primary = "east".to_owned();
-    let detail = tribune_state::copies::CopyDetail::All;
+    let detail = CopyDetail::All;
     let mut answer = east.answer(CopyQuery { scope: CopyScope::Access, after: None, detail });
-    assert!(matches!(step(west.site(), &answer), Lookup::Wait));
+    assert!(matches!(token_lookup::step(west.site(), &answer), Lookup::Wait));
     answer.rows.clear();
-    assert!(matches!(step(west.site(), &answer), Lookup::Done));
+    assert!(matches!(token_lookup::step(west.site(), &answer), Lookup::Done));
 }

@@ -114,6 +114,20 @@ fn a_token_with_a_reused_accessor_does_not_inherit_the_old_secret() {
 }
 
 #[test]
+fn the_initial_token_of_a_secondary_goes_only_when_the_upgrade_is_complete() {
+    let (mut east, mut west) = old_pair();
+    west.settings.initial_management = token(3).token().unwrap().secret.expose().into();
+    west.create(token(3));
+    copy(&mut west, &east).unwrap();
+    assert!(west.has_token(3));
+    for datacenter in [&mut east, &mut west] {
+        datacenter.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
+    }
+    west.copy(&east);
+    assert_eq!((west.has_token(3), west.conflicts()), (false, vec![]));
+}
+
+#[test]
 fn the_first_comparison_with_lineage_trusts_the_recorded_source() {
     let (mut east, mut west) = old_pair();
     east.create(token(1));

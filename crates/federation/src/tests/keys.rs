@@ -6,8 +6,8 @@ use tribune_state::copies::RowId;
 use tribune_state::history::{HistoryCommand, Limits, Target};
 
 use super::*;
+use crate::parts;
 use crate::plan::Plan;
-use crate::{parts, promotion};
 
 fn copier() -> Datacenter {
     let mut west = Datacenter::new("west", 2);
@@ -86,4 +86,21 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
             (Outcome::Flag(is_stored), is_visible)
         );
     }
+}
+
+#[test]
+fn only_a_purge_moves_the_write_that_an_erasure_waits_for() {
+    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    let has_erased = |east: &Datacenter, west: &Datacenter| {
+        let seen = west.view.copies().seen(&CopyScope::Keys("app/".into()));
+        seen.knows(&RowId::Key("app/secret".into()), east.view.last_erasure())
+    };
+    east.set("app/secret", "old");
+    west.copy(&east);
+    east.set("app/secret", "new");
+    assert!(has_erased(&east, &west));
+    east.write(Command::History(HistoryCommand::Purge(Target::key("app/secret"))));
+    assert!(!has_erased(&east, &west));
+    west.copy(&east);
+    assert!(has_erased(&east, &west));
 }

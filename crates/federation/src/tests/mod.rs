@@ -5,11 +5,13 @@ mod earlier;
 mod intentions;
 mod keys;
 mod primary;
+mod tokens_that_copy;
+mod writes;
 
 use std::time::Duration;
 
 use tribune_state::acl::{
-    AclCommand, AclKind, AclRow, AclSettings, AclTables, Details, TokenDetails,
+    AclCommand, AclKind, AclRow, AclSettings, AclTables, Details, Grant, TokenDetails,
 };
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::copies::{
@@ -18,10 +20,12 @@ use tribune_state::copies::{
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{LEVEL_MAX, Level};
 use tribune_state::system::SystemCommand;
-use tribune_state::{Body, Command, Entry, LogIndex, Outcome, Query, Rights, Stamp, Store, View};
+use tribune_state::{
+    Body, Command, Entry, LogIndex, Origin, Outcome, Query, Rights, Stamp, Store, View,
+};
 use uuid::Uuid;
 
-use crate::{FollowInput, FollowStep, Follower, Peer, Settings, Site, Standing};
+use crate::{FollowInput, FollowStep, Follower, Peer, Settings, Site, Standing, promotion};
 
 #[derive(Clone)]
 struct Datacenter {
@@ -70,10 +74,14 @@ impl Datacenter {
     }
 
     fn write(&mut self, command: Command) -> Outcome {
+        self.write_of(None, command)
+    }
+
+    fn write_of(&mut self, origin: Option<Origin>, command: Command) -> Outcome {
         let at = LogIndex(self.store.at().0 + 1);
         // No two clusters begin in the same millisecond.
         let wall_ms = 1000 * self.view.system().cluster_id.as_u64_pair().1 + at.0;
-        let stamp = Stamp { wall_ms, ..Stamp::default() };
+        let stamp = Stamp { wall_ms, origin, ..Stamp::default() };
         let outcome = self.store.apply(&Entry { at, stamp, command }).outcome;
         self.view = self.store.view();
         outcome
@@ -192,6 +200,22 @@ fn id(number: u8) -> String {
 fn token(number: u8) -> AclRow {
     let secret = id(number + 100).as_str().into();
     AclRow::new(&id(number), Details::Token(TokenDetails { secret, ..TokenDetails::default() }))
+}
+
+fn token_with_policy(number: u8, policy: &str) -> AclRow {
+    let link = Grant::Link { kind: AclKind::Policy, id: policy.to_owned(), name: String::new() };
+    let details = TokenDetails { grants: vec![link], ..token(number).token().unwrap().clone() };
+    AclRow::new(&id(number), Details::Token(details))
+}
+
+fn promote(datacenter: &mut Datacenter) {
+    let claim = promotion::claim(datacenter.site(), &[]);
+    datacenter.write_all(vec![promotion::take_over(datacenter.site(), claim)]);
+}
+
+fn follow_claim_of(datacenter: &mut Datacenter, other: &Datacenter) {
+    let follow = promotion::follow(datacenter.site(), other.site().claim().unwrap());
+    datacenter.write_all(Vec::from_iter(follow));
 }
 
 fn local_token(number: u8) -> AclRow {

@@ -9,12 +9,7 @@ use super::*;
 use crate::arranger::with_setting;
 use crate::site::command;
 use crate::standing::newer_claim;
-use crate::{ArrangeStep, Arranger, promotion};
-
-fn promote(datacenter: &mut Datacenter) {
-    let claim = promotion::claim(datacenter.site(), &[]);
-    datacenter.write_all(vec![promotion::take_over(datacenter.site(), claim)]);
-}
+use crate::{ArrangeStep, Arranger};
 
 /// The obstacle for a datacenter whose settings name itself.
 fn obstacle(datacenter: &mut Datacenter, peer: &Datacenter) -> Option<String> {
@@ -29,11 +24,7 @@ fn obstacle(datacenter: &mut Datacenter, peer: &Datacenter) -> Option<String> {
 #[test]
 fn a_promotion_is_believed_only_with_the_secret_of_a_manager() {
     let (mut east, mut west) = pair();
-    let mut manager = token(3);
-    let Details::Token(details) = &mut manager.details else { panic!() };
-    let (kind, id, name) = (AclKind::Policy, MANAGEMENT_ID.to_owned(), String::new());
-    details.grants.push(tribune_state::acl::Grant::Link { kind, id, name });
-    east.create(manager);
+    east.create(token_with_policy(3, MANAGEMENT_ID));
     east.settings.replication_token = Default::default();
     let mut stranger = west.clone();
     west.copy(&east);
@@ -101,11 +92,6 @@ fn catching_up_leaves_a_row_that_both_have_changed_for_the_other_to_name() {
     assert_eq!((east.description(AclKind::Role, 2), east.has_token(1)), ("east", false));
     west.copy(&east);
     assert_eq!(west.conflicts(), [Replaced]);
-}
-
-fn follow_claim_of(datacenter: &mut Datacenter, other: &Datacenter) {
-    let follow = promotion::follow(datacenter.site(), other.site().claim().unwrap());
-    datacenter.write_all(Vec::from_iter(follow));
 }
 
 #[test]

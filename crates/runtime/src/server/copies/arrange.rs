@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
-use tribune_federation::{ArrangeStep, Peer, Silence, Site, Standing, promotion};
+use tribune_federation::{ArrangeStep, CopyError, Peer, Silence, Site, Standing, promotion};
 use tribune_gossip::{Member, MemberStatus, NodeName};
-use tribune_replica::agents::PROMOTION;
+use tribune_replica::agents::{BAD_TOKEN, PROMOTION};
 use tribune_state::Caller;
 use tribune_state::copies::CopyScope;
 
@@ -93,7 +93,7 @@ pub(super) async fn catch_up(server: &Server, peer: &str) -> bool {
     let scopes = SiteNow::of(server).site().owned_scopes();
     let all = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope))).await;
     for why in all.iter().filter_map(|result| result.as_ref().err()) {
-        tracing::warn!(source = peer, why, "cannot fetch the last changes before taking over");
+        tracing::warn!(source = peer, %why, "cannot fetch the last changes before taking over");
     }
     // Without the roots, it would begin another trust domain.
     let now = SiteNow::of(server);
@@ -103,20 +103,28 @@ pub(super) async fn catch_up(server: &Server, peer: &str) -> bool {
     has_roots && all.iter().all(Result::is_ok)
 }
 
-async fn catch_up_scope(server: &Server, peer: &str, scope: CopyScope) -> Result<(), String> {
+async fn catch_up_scope(server: &Server, peer: &str, scope: CopyScope) -> Result<(), CatchUpError> {
     for _ in 0..ATTEMPTS_MAX {
         let before = SiteNow::of(server);
         let (query, token) = (promotion::query(before.site(), &scope, peer), before.site().token());
         let answer = follow::changes(server, peer, query.clone(), &token, None).await;
-        let answer = answer.map_err(|why| super::source_error(why).to_string())?;
-        let answer = answer.ok_or("it runs an earlier version")?;
-        let commands = promotion::catch_up(SiteNow::of(server).site(), (peer, &query), &answer);
-        let commands = commands.map_err(|why| why.to_string())?;
-        if store(server, peer, commands).await.map_err(|why| why.to_string())? {
+        let answer = answer.map_err(super::source_error)?.ok_or(CatchUpError::EarlierVersion)?;
+        let commands = promotion::catch_up(SiteNow::of(server).site(), (peer, &query), &answer)?;
+        if store(server, peer, commands).await? {
             return Ok(());
         }
     }
-    Err("the copies were changed at the same time".to_owned())
+    Err(CatchUpError::Overtaken)
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CatchUpError {
+    #[error(transparent)]
+    Copy(#[from] CopyError),
+    #[error("it runs an earlier version")]
+    EarlierVersion,
+    #[error("the copies were changed at the same time")]
+    Overtaken,
 }
 
 /// Asks all other datacenters for their standing.
@@ -143,6 +151,18 @@ pub(super) fn other_members(server: &Server) -> Vec<Member> {
     wan(server).map(|pool| pool.members_outside(&server.profile.datacenter)).unwrap_or_default()
 }
 
+/// The other running servers of this datacenter that cannot copy with their own token.
+pub(super) fn servers_with_bad_token(server: &Server) -> Vec<String> {
+    let Some(pool) = wan(server) else { return Vec::new() };
+    let has_it = |member: &&Member| {
+        member.status == MemberStatus::Alive
+            && member.name != *pool.name()
+            && member.tags.get("dc") == Some(&server.profile.datacenter)
+            && member.tags.get(BAD_TOKEN).is_some()
+    };
+    pool.watch().borrow().values().filter(has_it).map(|it| it.name.to_string()).collect()
+}
+
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
     let members = other_members(server);
     members.iter().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
@@ -157,7 +177,12 @@ pub(super) fn is_alone(server: &Server, site: Site<'_>) -> bool {
 }
 
 fn announce(server: &Server, site: Site<'_>) {
+    let statuses = lock(&state(server).statuses);
+    let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
+    let has_bad_token = errors.any(CopyError::is_about_token);
+    drop(statuses);
     let announcement = Announcement {
+        has_bad_token,
         primary: site.settings.has_acl.then(|| site.primary().to_owned()),
         promotion: site.claim().map(|claim| format!("{}/{}", claim.term, claim.primary)),
     };

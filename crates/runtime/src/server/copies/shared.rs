@@ -23,13 +23,15 @@ pub struct CopiesState {
     pub(super) lookups: Semaphore,
 }
 
-/// What a server tells the WAN pool about the primary.
+/// What a server tells the WAN pool about the primary and its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
     /// None without access control.
     pub primary: Option<String>,
     /// `TERM/DATACENTER`; none before the first promotion.
     pub promotion: Option<String>,
+    /// True if it cannot copy with its replication token. Each server has its own.
+    pub has_bad_token: bool,
 }
 
 impl CopiesState {
@@ -40,7 +42,7 @@ impl CopiesState {
             changed: Notify::new(),
             arranger: Mutex::default(),
             statuses: Mutex::default(),
-            announcement: watch::Sender::new(Announcement { primary, promotion: None }),
+            announcement: watch::Sender::new(Announcement { primary, ..Default::default() }),
             lookups: Semaphore::new(LOOKUPS_MAX),
         }
     }

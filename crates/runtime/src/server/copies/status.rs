@@ -73,6 +73,7 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
     let now = SiteNow::of(server);
     let allows = |need| rights.is_some_and(|rights| rights.allows(need));
     let (mut replication, mut incomplete) = (Vec::new(), false);
+    let mut others_failure = failure_of_others(server, allows(Resource::Operator.read("")));
     for (scope, source) in now.site().sources() {
         let prefix = prefix(&scope);
         let is_operator = allows(Resource::Operator.read(""));
@@ -91,6 +92,7 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
             _ => {}
         }
         let Condition { lag, failure } = condition(server, &now, (&scope, &source), rights);
+        let failure = failure.or_else(|| others_failure.take());
         let problems = failure.into_iter().chain(summary(&now, &scope, rights));
         let (lag_ms, error) = (lag.map_or(0, |lag| whole_ms(lag).max(1)), Vec::from_iter(problems));
         replication.push(Replication { prefix, source, lag_ms, error: error.join("; ") });
@@ -101,6 +103,13 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
         replication,
         incomplete,
     }
+}
+
+/// The copies are late while one of these servers leads.
+fn failure_of_others(server: &Server, may_name: bool) -> Option<String> {
+    let names = Some(arrange::servers_with_bad_token(server)).filter(|it| !it.is_empty())?;
+    let place = if may_name { names.join(", ") } else { "another server".to_owned() };
+    Some(format!("acl.tokens.replication does not work on {place}: see the log there"))
 }
 
 /// None without access control.

@@ -158,7 +158,8 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let report: Promotion = decode(console.wait(request, failure)?, failure)?;
     show(console, as_json, &report, promotion_text);
     if is_dry_run && !is_forced && !report.obstacles.is_empty() {
-        return Err(Failure { code: 2, ..Failure::text("It would be refused without -force") });
+        let unless = if report.previous.is_empty() { "" } else { " without -force" };
+        return Err(Failure { code: 2, ..Failure::text(format!("It would be refused{unless}")) });
     }
     Ok(())
 }
@@ -177,6 +178,7 @@ fn promotion_text(report: &Promotion) -> String {
         (true, false) => {
             format!("{datacenter} is now the primary datacenter, instead of {previous}")
         }
+        (false, false) if previous.is_empty() => format!("{datacenter} cannot become the primary"),
         (false, false) => format!("{datacenter} would become the primary, instead of {previous}"),
     });
     for (names, state) in [(&report.following, "Following"), (&report.pending, "Not following yet")]
@@ -185,4 +187,16 @@ fn promotion_text(report: &Promotion) -> String {
     }
     let lines: String = lines.iter().map(|line| format!("{}\n", visible::line(line))).collect();
     describe(missing) + &lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_datacenter_that_cannot_name_its_primary_is_not_called_the_next_one() {
+        let (datacenter, obstacles) = ("west".to_owned(), vec!["it is too old".to_owned()]);
+        let text = promotion_text(&Promotion { datacenter, obstacles, ..Promotion::default() });
+        assert_eq!(text, "Warning: it is too old\nwest cannot become the primary\n");
+    }
 }

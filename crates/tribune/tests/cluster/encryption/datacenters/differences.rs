@@ -214,3 +214,25 @@ fn a_check_and_set_through_a_secondary_takes_the_index_that_was_read_there() {
     let stored = eventually(sites.home.http, "root", "GET", "/v1/config/service-defaults/db", "");
     assert_eq!(stored["Protocol"], "http");
 }
+
+#[test]
+fn the_status_names_another_server_whose_replication_token_does_not_work() {
+    let sites = Sites::start("dc2", SECONDARY);
+    sites.await_copy("", is_current);
+    let path = sites.folder.path();
+    let config = format!(
+        "{}{STRICT}\n{CLOSED}\nencrypt = {OLD_KEY:?}\n{}",
+        trust(path),
+        show(path, "server-consul-0").replace("dc1-", "dc2-")
+    );
+    let far = std::slice::from_ref(&sites.far_command);
+    let second = AgentCommand::client(program_path(), "second", &path.join("second"), far)
+        .arg("-server")
+        .arg("-datacenter=dc2")
+        .config(&config)
+        .config(&SECONDARY.replace("root", "outdated"));
+    let second = second.start().unwrap();
+    sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("not work on second.dc2"));
+    eventually(second.http, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":"root"}"#);
+    sites.await_copy("", is_current);
+}

@@ -19,15 +19,15 @@ fn two_clusters_with_one_name_are_reported_and_get_no_requests_until_one_leaves(
     }
     assert!(!east.process.log().contains("separate clusters"));
 
-    let mut twin = sites.west("west-2").start().unwrap();
-    for agent in [&mut east, &mut twin] {
+    let mut namesake = sites.west("west-2").start().unwrap();
+    for agent in [&mut east, &mut namesake] {
         agent.process.wait_for_log(CONFLICT).unwrap();
     }
     for agent in [&east, &client] {
         await_text(agent.http, "", "/v1/kv/a?dc=west", CONFLICT);
         assert_eq!(send(agent.http, "", "PUT", "/v1/kv/a?dc=west", "").unwrap().status, 500);
     }
-    for (agent, other) in [(&east, "west"), (&client, "west"), (&twin, "east")] {
+    for (agent, other) in [(&east, "west"), (&client, "west"), (&namesake, "east")] {
         let table = sites.command(agent, "operator datacenters", "").unwrap();
         assert_has(table.lines().find(|row| row.starts_with("west")).unwrap(), CONFLICT);
         let why = sites.command(agent, "why datacenter", other).unwrap_err();
@@ -36,7 +36,7 @@ fn two_clusters_with_one_name_are_reported_and_get_no_requests_until_one_leaves(
     assert_eq!(west.get("/v1/kv/a?raw").unwrap(), "first");
 
     // What remains is a datacenter that was rebuilt.
-    twin.put("/v1/kv/a", "second").unwrap();
+    namesake.put("/v1/kv/a", "second").unwrap();
     sites.command(&west, "leave", "").unwrap();
     for agent in [&east, &client] {
         await_text(agent.http, "", "/v1/kv/a?dc=west&raw", "second");

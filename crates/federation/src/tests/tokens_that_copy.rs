@@ -1,0 +1,69 @@
+//! Replication tokens that are refused, too weak, or gone.
+
+use tribune_state::acl::templates::{MANAGEMENT_ID, READ_ONLY_ID};
+
+use super::*;
+use crate::CopyError;
+
+/// The secondary copies with this token.
+fn pair_with(token: AclRow) -> (Datacenter, Datacenter) {
+    let (mut east, mut west) = pair();
+    west.settings.replication_token = token.token().unwrap().secret.expose().into();
+    east.create(token);
+    west.copy(&east);
+    (east, west)
+}
+
+/// The error after one question to the source.
+fn error(copy: &Datacenter, source: &Datacenter) -> Option<CopyError> {
+    let mut follower = Follower::new(CopyScope::Access, source.site().name(), Duration::ZERO);
+    if let FollowStep::Ask(query, _) = follower.step(copy.site(), FollowInput::Woken) {
+        follower.step(copy.site(), FollowInput::Changes(Some(source.answer(query))));
+    }
+    follower.status().error.clone()
+}
+
+#[test]
+fn a_token_that_cannot_read_secrets_is_reported_before_it_is_needed() {
+    for (policy, expected) in
+        [(MANAGEMENT_ID, None), (READ_ONLY_ID, Some(CopyError::HiddenSecrets))]
+    {
+        let (east, mut west) = pair_with(token_with_policy(3, policy));
+        assert_eq!(error(&west, &east), expected);
+        west.settings.has_all_tokens = false;
+        west.copy(&east);
+        assert_eq!(error(&west, &east), None);
+    }
+}
+
+#[test]
+fn a_refusal_drops_the_copy_of_the_token_only_if_that_could_copy() {
+    for (row, stays) in [(token_with_policy(3, MANAGEMENT_ID), false), (token(3), true)] {
+        let (mut east, mut west) = pair_with(row);
+        east.revoke(3);
+        let mut follower = Follower::new(CopyScope::Access, "east", Duration::ZERO);
+        let refusal = FollowInput::Failed(CopyError::Denied(String::new()));
+        if let FollowStep::AskStanding = follower.step(west.site(), refusal)
+            && let FollowStep::Store(commands) =
+                follower.step(west.site(), FollowInput::Standing(east.peer().standing.unwrap()))
+        {
+            west.write_all(commands);
+        }
+        assert_eq!(west.has_token(3), stays);
+    }
+}
+
+#[test]
+fn a_former_primary_says_when_the_token_that_it_has_borrowed_is_gone() {
+    let (mut east, mut west) = pair_with(token_with_policy(3, MANAGEMENT_ID));
+    east.settings.replication_token = Default::default();
+    promote(&mut west);
+    follow_claim_of(&mut east, &west);
+    east.copy(&west);
+    assert_eq!(error(&east, &west), None);
+    west.revoke(3);
+    let query = promotion::query(east.site(), &CopyScope::Access, "west");
+    let answer = west.answer(query.clone());
+    east.write_all(promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
+    assert_eq!(error(&east, &west), Some(CopyError::NoBorrowedToken));
+}
