@@ -128,7 +128,7 @@ impl Arranger {
     fn take_over(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
         let related = || answered(peers).filter(|(_, standing)| standing.is_related_to(site));
         let is_promoted = is_promoted(site);
-        let lacks_tokens = site.settings.has_acl && site.lacks_tokens() && !is_promoted;
+        let lacks_tokens = site.settings.has_acl && site.has_only_some_tokens() && !is_promoted;
         let full = related().find(|(_, standing)| lacks_tokens && standing.has_all_tokens);
         let obstacle = full.map(|(other, _)| {
             format!(

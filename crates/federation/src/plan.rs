@@ -277,9 +277,14 @@ impl Planner<'_> {
         };
         match (copy.map(|it| (it, &it.row)), theirs.map(|it| &it.row)) {
             (Some((_, row)), None) if has_expired(site, row) => true,
-            // Only the primary's `initial_management` is a token.
+            // Only the primary's `initial_management` is a token. One that has outlasted the first
+            // copy belongs to a former primary, even if the source has lost it.
             (Some((copy, CopiedRow::Acl(row))), None) => {
-                has_secret(row, site.settings.initial_management.expose()) && is_own(copy)
+                let is_first =
+                    !site.was_primary() && !site.view.copies().has_learned(&CopyScope::Access);
+                is_first
+                    && has_secret(row, site.settings.initial_management.expose())
+                    && is_own(copy)
             }
             // The source has just accepted this token, whatever has happened to it before.
             (None, Some(CopiedRow::Acl(row))) => {

@@ -41,16 +41,17 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         return report;
     }
     let copies = site.view.copies();
-    if site.settings.has_acl && site.lacks_tokens() {
+    if site.settings.has_acl && site.has_only_some_tokens() {
         report.obstacles.push(lacks_tokens(site));
     }
-    for (scope, setting) in
-        [(CopyScope::Access, "acl.enabled"), (CopyScope::Entries, "connect.enabled")]
-    {
+    for (scope, rows, setting) in [
+        (CopyScope::Access, "tokens", "acl.enabled"),
+        (CopyScope::Entries, "mesh entries", "connect.enabled"),
+    ] {
         let mut others = answered(peers).filter(|(_, standing)| standing.primary == previous);
         let user = others.find(|(_, standing)| standing.scopes.contains(&scope));
         if let Some((user, _)) = user.filter(|_| site.owned_scopes().all(|own| own != scope)) {
-            report.obstacles.push(format!("{setting} is on in {user}, but off in {name}"));
+            report.obstacles.push(format!("{user} uses {rows}, but {setting} is off in {name}"));
         }
     }
     if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
@@ -66,8 +67,9 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
 }
 
 pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
+    let when = if site.lacks_tokens() { "is off" } else { "was off at its last copy" };
     format!(
-        "{} has only the tokens that were used there, because acl.enable_token_replication is off",
+        "{} has only the tokens that were used there, because acl.enable_token_replication {when}",
         site.name()
     )
 }

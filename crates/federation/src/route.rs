@@ -2,6 +2,7 @@
 
 use tribune_mesh::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
+use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::{ConflictKind, RowId, refuse_copied_keys};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal, Rights, View};
 
@@ -105,5 +106,15 @@ pub fn entry_route(
         Some(id) if is_own(&id) => EntryRoute::PrimaryAndHere,
         Some(id) if differs(&id) => EntryRoute::PrimaryThenHere,
         _ => EntryRoute::Primary,
+    }
+}
+
+/// Lets the primary record the deletion of an entry that it lacks. A copy may have it, if a restore
+/// has removed it here.
+pub fn add_absent_deletion(write: &EntryWrite, command: &mut EntryCommand) {
+    if let EntryWrite::Delete { kind, name, cas: None } = write
+        && command.delete.is_empty()
+    {
+        command.delete.push(EntryKey::new(kind, name));
     }
 }

@@ -77,6 +77,27 @@ impl<'a> Site<'a> {
         stream.map_or(!self.settings.has_all_tokens, |stream| stream.settings.lacks_tokens)
     }
 
+    /// The same, or it has not copied the others since its setting changed.
+    pub(crate) fn has_only_some_tokens(self) -> bool {
+        self.lacks_tokens() || !self.was_primary() && self.view.copies().has_skipped_tokens()
+    }
+
+    /// What to tell an operator whose `primary_datacenter` names this datacenter in vain. It counts
+    /// as an edit from before the last promotion.
+    pub fn ignored_setting(self) -> Option<String> {
+        let (ownership, name) = (self.view.copies().ownership()?, self.name());
+        let is_ignored = ownership.configured == name
+            && ownership.configured_in == self.claim()?.term
+            && !ownership.is_taking_over
+            && !self.is_primary();
+        is_ignored.then(|| {
+            format!(
+                "primary_datacenter names {name}, but a later promotion has replaced it. To make \
+                 it the primary again, run `tribune operator promote {name}`"
+            )
+        })
+    }
+
     /// True for a secondary that was never set up to copy tokens. It keeps and changes its own.
     pub fn has_own_tokens(self) -> bool {
         self.token().is_anonymous()

@@ -25,7 +25,7 @@ pub struct Standing {
     /// The writes of tokens, policies and entries that it has seen.
     pub lineage: Lineage,
     pub has_all_tokens: bool,
-    /// What its settings let a primary own.
+    /// What its settings let a primary own, and what it owns all the same.
     pub scopes: Vec<CopyScope>,
     /// True if it has copied from its primary, and has no row that differs.
     pub is_in_step: bool,
@@ -54,12 +54,15 @@ impl Standing {
         let is_in_step = |scope: CopyScope| {
             copies.has_learned(&scope) && copies.conflicts(&scope).next().is_none()
         };
+        // Entries can be written while the mesh is off, and are not copied then.
+        let has_entries = site.is_primary() && site.view.entries().count() > 0;
+        let scopes = site.owned_scopes().chain(has_entries.then_some(CopyScope::Entries));
         copies.has_begun().then(|| Standing {
             primary: site.primary().to_owned(),
             claim: site.claim().cloned(),
             lineage: lineage(site),
-            has_all_tokens: site.is_primary() || !site.lacks_tokens(),
-            scopes: site.owned_scopes().collect(),
+            has_all_tokens: site.is_primary() || !site.has_only_some_tokens(),
+            scopes: Vec::from_iter(BTreeSet::from_iter(scopes)),
             is_in_step: site.owned_scopes().all(is_in_step),
             revoked: copies.revoked().take(REVOKED_MAX).map(digest).collect(),
         })

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tribune_mesh::intention::merge::{self, Versions};
 use tribune_mesh::{EntryRow, kind};
+use tribune_state::acl::AclKind;
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, IntentionId, Lineage, RowId,
     VersionedRow,
@@ -78,7 +79,11 @@ impl Comparison<'_> {
         let was_held = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.created));
         let verdict = match source {
             AtSource::Present(theirs) => {
-                return self.for_write(pair, theirs, is_known && !is_other_branch(copy, theirs));
+                // A restore adds to a token that is in use, and leaves its version.
+                let is_altered = matches!(id, RowId::Acl(AclKind::Token, _))
+                    && copy.is_some_and(|copy| copy.version.changed == theirs.version.changed);
+                let is_later = is_known && !is_altered && !is_other_branch(copy, theirs);
+                return self.for_write(pair, theirs, is_later);
             }
             _ if is_known => Verdict::Follow,
             AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {

@@ -36,7 +36,8 @@ pub const CERTIFICATE_END: &str = "cert_end";
 /// The tag of a keeper, with its port.
 pub const KEEPER: &str = "keeper";
 
-/// In the pool of all servers: the primary datacenter of a server with access control.
+/// In the pool of all servers: the primary datacenter of a server that has access control, or
+/// follows or has followed a primary.
 pub const PRIMARY: &str = "primary";
 /// In the same pool: the last promotion that a server knows, as `TERM/DATACENTER`.
 pub const PROMOTION: &str = "promotion";
@@ -49,6 +50,10 @@ pub const OWN_TAGS: [&str; 8] =
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };
+
+pub fn has_acl(member: &Member) -> bool {
+    member.tags.get("acls") == Some("1")
+}
 
 /// The addresses of the servers for other servers, also those of other clusters, so that both sides
 /// report it: those that answer or, if none does, all that have not left.

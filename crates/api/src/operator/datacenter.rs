@@ -30,7 +30,8 @@ pub struct DatacenterStatus {
 #[serde(default, rename_all = "PascalCase")]
 pub struct DatacenterReport {
     pub has_leader: bool,
-    /// The owner of its tokens and policies; empty without access control.
+    /// The owner of its tokens, policies and mesh entries. Without access control, it is empty
+    /// unless the primary has moved or is disputed.
     pub primary: String,
     pub replication: Vec<Replication>,
     /// True if access control hides some prefixes.

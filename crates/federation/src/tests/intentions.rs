@@ -104,3 +104,31 @@ fn catching_up_leaves_an_entry_that_both_have_changed_for_the_other_to_name() {
     assert_eq!(intentions(&east), "+a +b +c");
     assert_eq!((intentions(&west).as_str(), west.conflicts()), ("+b", vec![Differs]));
 }
+
+#[test]
+fn deleting_an_entry_that_a_restore_has_removed_takes_its_allows_from_the_copies() {
+    let (mut east, mut west) = pair();
+    let backup = east.clone();
+    change(&mut east, "+a -b");
+    west.copy(&east);
+    east.restore(&backup);
+    west.copy(&east);
+    let write = EntryWrite::Delete { kind: kind::INTENTIONS.into(), name: "db".into(), cas: None };
+    let mut command = plan(east.view.entries(), &Rights::All, "east", &write).unwrap().unwrap();
+    crate::route::add_absent_deletion(&write, &mut command);
+    east.write_all(vec![Command::Entries(command.into())]);
+    west.copy(&east);
+    assert_eq!(intentions(&west), "-b");
+}
+
+#[test]
+fn entries_that_are_not_copied_stand_in_the_way_of_a_promotion() {
+    let (mut east, mut west) = pair();
+    (east.settings.has_mesh, west.settings.has_mesh) = (false, false);
+    west.copy(&east);
+    let obstacles =
+        |east: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;
+    assert_eq!(obstacles(&east), [""; 0]);
+    change(&mut east, "+a");
+    assert_eq!(obstacles(&east), ["east uses mesh entries, but connect.enabled is off in west"]);
+}

@@ -129,3 +129,32 @@ fn a_setting_that_is_read_after_the_next_promotion_does_not_undo_it() {
     at_once.write_all(vec![at_once.site().arrange(ownership)]);
     assert!(with_setting(at_once.site(), "east").is_taking_over);
 }
+
+#[test]
+fn a_setting_that_comes_too_late_is_named() {
+    let (mut east, mut west) = pair();
+    promote(&mut west);
+    follow_claim_of(&mut east, &west);
+    assert_eq!(east.site().ignored_setting(), None);
+    promote(&mut east);
+    follow_claim_of(&mut west, &east);
+    assert_eq!(west.site().ignored_setting(), None);
+    west.write_all(vec![west.site().arrange(with_setting(west.site(), "west"))]);
+    assert!(west.site().ignored_setting().unwrap().contains("operator promote west"));
+}
+
+#[test]
+fn turning_token_replication_on_counts_only_after_a_copy() {
+    let (mut east, mut west) = pair();
+    let obstacles = |west: &Datacenter| promotion::check(west.site(), &[], None).obstacles;
+    west.settings.has_all_tokens = false;
+    east.create(token(3));
+    west.copy(&east);
+    west.settings.has_all_tokens = true;
+    west.obey("east");
+    assert!(obstacles(&west)[0].ends_with("was off at its last copy"));
+    assert!(!west.peer().standing.unwrap().has_all_tokens);
+    west.copy(&east);
+    west.obey("north");
+    assert_eq!(obstacles(&west), [""; 0]);
+}

@@ -67,3 +67,17 @@ fn a_former_primary_says_when_the_token_that_it_has_borrowed_is_gone() {
     east.write_all(promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
     assert_eq!(error(&east, &west), Some(CopyError::NoBorrowedToken));
 }
+
+#[test]
+fn a_former_primary_keeps_its_initial_token_when_the_new_one_loses_its_data() {
+    let (mut east, mut west) = pair();
+    east.settings.initial_management = token(1).token().unwrap().secret.expose().into();
+    promote(&mut west);
+    let mut promoted = east.clone();
+    follow_claim_of(&mut promoted, &west);
+    east.copy(&west);
+    for former in [&mut east, &mut promoted] {
+        former.copy(&Datacenter::new("west", 9));
+        assert!(former.has_token(1));
+    }
+}

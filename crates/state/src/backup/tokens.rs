@@ -122,7 +122,8 @@ fn covers((restored, old): (&AclTables, &AclRow), (present, row): (&AclTables, &
 }
 
 /// The token gets the grants of its roles directly, since the backup's roles may differ. It also
-/// has the grants of `old`, its version in the backup.
+/// has the grants of `old`, its version in the backup. Then it is no new write: copies would follow
+/// it, and get back a permission that was taken away since.
 fn keep(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -145,6 +146,7 @@ fn keep(
     if let Some(old) = same_token(restored, row) {
         (kept.id, kept.create_index) = (old.id.clone(), old.create_index);
     }
+    kept.modify_index = old.map_or(kept.modify_index, |old| old.modify_index);
     restored.put(Arc::new(kept));
 }
 

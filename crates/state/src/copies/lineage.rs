@@ -59,6 +59,13 @@ impl Lineage {
         other.0.values().flat_map(|known| &known.0).all(has)
     }
 
+    /// True if it has seen writes of policies, but not those of tokens from the same time.
+    pub(super) fn skips_tokens(&self) -> bool {
+        let of = |scope| self.0.get(&scope).into_iter().flat_map(|known| &known.0);
+        let tokens = BTreeMap::from_iter(of(CopyScope::Access));
+        of(CopyScope::Policies).any(|(epoch, index)| tokens.get(epoch) < Some(&index))
+    }
+
     /// What it says about these rows.
     #[must_use]
     pub fn within(&self, wanted: &CopyScope) -> Lineage {

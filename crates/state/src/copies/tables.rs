@@ -181,6 +181,12 @@ impl CopyTables {
         self.learned.parts().any(|(known, _)| known.shared_with(scope).is_some())
     }
 
+    /// True if it has copied without the tokens, and has not compared all rows since.
+    pub fn has_skipped_tokens(&self) -> bool {
+        let stream = self.streams.get(&CopyScope::Access);
+        stream.is_some_and(|it| it.cursor.is_none()) && self.learned.skips_tokens()
+    }
+
     /// The stream of a scope, if the state refuses other writes of its rows. Copies from a source
     /// of an earlier version arrive as ordinary writes.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {

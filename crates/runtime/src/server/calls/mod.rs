@@ -147,6 +147,10 @@ impl mesh::MeshHost for Server {
         copies::state(self).is_own(&self.view(), id)
     }
 
+    fn is_source(&self) -> bool {
+        copies::is_source(self)
+    }
+
     fn await_owner(&self, until: tokio::time::Instant) -> BoxFuture<'_, ()> {
         Box::pin(copies::await_owner(self, until))
     }

@@ -181,9 +181,10 @@ fn announce(server: &Server, site: Site<'_>) {
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
+    let shares_entries = site.settings.has_mesh && site.view.copies().ownership().is_some();
     let announcement = Announcement {
         has_bad_token,
-        primary: site.settings.has_acl.then(|| site.primary().to_owned()),
+        primary: (site.settings.has_acl || shares_entries).then(|| site.primary().to_owned()),
         promotion: site.claim().map(|claim| format!("{}/{}", claim.term, claim.primary)),
     };
     state(server).announcement.send_if_modified(|known| {
@@ -230,12 +231,20 @@ impl Log {
                     "a promotion has moved the primary datacenter: update primary_datacenter when \
                      it suits you"
                 );
+                if site.is_primary() && !site.settings.initial_management.is_anonymous() {
+                    tracing::warn!(
+                        "acl.tokens.initial_management becomes a management token of all \
+                         datacenters once primary_datacenter names this one: remove it unless you \
+                         want that"
+                    );
+                }
             } else if self.primary.is_some() {
                 tracing::info!(primary, "the primary datacenter has changed");
             }
             self.primary = Some(primary.to_owned());
         }
         let obstacle = lock(&state(server).arranger).obstacle().map(str::to_owned);
+        let obstacle = obstacle.or_else(|| site.ignored_setting());
         if let Some(why) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
             tracing::error!(why, "this datacenter does not become the primary");
         }

@@ -2,20 +2,24 @@
 //! settlement, and the steps of a promotion.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tribune_api::operator::copies::{Differences, Promotion, Settlement, Side};
 use tribune_federation::settle::{self, SettleError};
-use tribune_federation::{Peer, Standing, differences, promotion};
+use tribune_federation::{CopyError, Peer, Standing, differences, promotion};
 use tribune_state::acl::Resource;
 use tribune_state::backup::tokens::fingerprint;
-use tribune_state::copies::{Claim, CopyScope, RowId};
+use tribune_state::copies::{Claim, CopyDetail, CopyQuery, CopyScope, RowId};
 use tribune_state::{Caller, Command, Outcome, Query, Refusal, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
-use super::{COPY_WAIT_MAX, REQUEST_POLL_INTERVAL, SiteNow, erasure, follow, link, state, store};
+use super::{
+    COPY_WAIT_MAX, REQUEST_POLL_INTERVAL, SiteNow, erasure, follow, link, source_error, state,
+    store,
+};
 use crate::cluster::{Cluster, ClusterError, Consistency, Read, Write, WriteNote};
 use crate::federation::ALL_WAIT_MAX;
 use crate::server::Server;
@@ -115,12 +119,22 @@ async fn settle(
     (caller, rights): (&Caller, &Rights),
     settlement: &Settlement,
 ) -> Result<Differences, CallError> {
-    let now = SiteNow::of(server);
-    let chosen = settle::choose(now.site(), rights, settlement).map_err(|why| match why {
-        SettleError::Denied(why) => CallError::from(why),
-        why => why.to_string().into(),
-    })?;
+    let choose = || {
+        let now = SiteNow::of(server);
+        match settle::choose(now.site(), rights, settlement) {
+            Ok(chosen) => Ok((now, chosen)),
+            Err(SettleError::Denied(why)) => Err(CallError::from(why)),
+            Err(why) => Err(why.to_string().into()),
+        }
+    };
+    let (mut now, mut chosen) = choose()?;
     if settlement.keep == Side::Copy {
+        for (scope, stream) in now.view.copies().streams() {
+            if chosen.iter().any(|id| scope.has(id)) {
+                await_changes(server, scope, &stream.settings.source).await?;
+            }
+        }
+        (now, chosen) = choose()?;
         settle::check_entries(now.site(), &chosen).map_err(|why| why.to_string())?;
     }
     let settled = list(server, rights, &|id| chosen.contains(id));
@@ -143,6 +157,32 @@ async fn settle(
         tracing::info!(rows, ?keep, accessor, "an operator has settled differences of the copies");
     }
     Ok(settled)
+}
+
+/// A copy that is behind would undo what its source has changed since, such as a revocation.
+async fn await_changes(server: &Server, scope: &CopyScope, source: &str) -> Result<(), CallError> {
+    let cursor = || server.view().copies().streams().get(scope).and_then(|stream| stream.cursor);
+    let refusal = |why: &dyn Display| {
+        format!(
+            "this copy may lack changes of {source}, which -keep=copy would undo: {why}. Nothing \
+             was changed"
+        )
+    };
+    let query = CopyQuery { scope: scope.clone(), after: cursor(), detail: CopyDetail::Position };
+    let token = SiteNow::of(server).site().token();
+    let answer = follow::changes(server, source, query, &token, None).await;
+    let answer = answer.map_err(|why| refusal(&source_error(why)))?;
+    let answer = answer.ok_or_else(|| refusal(&CopyError::NoLineage))?;
+    let wanted = answer.head.position;
+    let arrived = async {
+        while answer.has_news
+            && !cursor().is_some_and(|it| it.epoch == wanted.epoch && it >= wanted)
+        {
+            sleep(REQUEST_POLL_INTERVAL).await;
+        }
+    };
+    let late = |_| refusal(&"it is behind, see `tribune operator datacenters`").into();
+    timeout(COPY_WAIT_MAX, arrived).await.map_err(late)
 }
 
 async fn adopt(

@@ -50,6 +50,14 @@ pub fn is_primary(server: &Server) -> bool {
     SiteNow::of(server).site().is_primary()
 }
 
+/// True if it is the primary of other datacenters, or may be.
+pub fn is_source(server: &Server) -> bool {
+    let now = SiteNow::of(server);
+    now.site().is_primary()
+        && now.view.copies().has_begun()
+        && !arrange::is_alone(server, now.site())
+}
+
 /// Runs until it is dropped.
 pub fn run(server: Server, registry: &Registry) -> Task {
     status::register_gauges(&server, registry);

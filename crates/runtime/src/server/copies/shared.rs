@@ -26,7 +26,7 @@ pub struct CopiesState {
 /// What a server tells the WAN pool about the primary and its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
-    /// None without access control.
+    /// None if it has nothing to copy from a primary.
     pub primary: Option<String>,
     /// `TERM/DATACENTER`; none before the first promotion.
     pub promotion: Option<String>,

@@ -1,12 +1,11 @@
 //! One status for every kind of copy, for the reports, `/v1/acl/replication` and the metrics.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_api::operator::datacenter::{DatacenterReport, MESH_ENTRIES, Replication};
 use tribune_federation::differences;
 use tribune_gossip::MemberStatus;
-use tribune_replica::agents::PRIMARY;
+use tribune_replica::agents::{PRIMARY, has_acl};
 use tribune_state::Rights;
 use tribune_state::acl::Resource;
 use tribune_state::copies::CopyScope;
@@ -35,7 +34,10 @@ fn condition(
     let status = state(server).status(scope).filter(|status| status.source == source);
     // A follower that has not started has checked nothing.
     let since = status.as_ref().map_or(Some(now.now), |status| status.behind_since);
-    let error = status.and_then(|status| status.error).map(|why| why.text(rights));
+    let error = status.and_then(|status| status.error).map(|why| {
+        let advice = now.site().ignored_setting().filter(|_| !matches!(scope, CopyScope::Keys(_)));
+        Vec::from_iter([why.text(rights)].into_iter().chain(advice)).join("; ")
+    });
     let of_primary = || match scope {
         CopyScope::Keys(_) => None,
         _ => lock(&state(server).arranger).obstacle().map(str::to_owned),
@@ -99,7 +101,11 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
     }
     DatacenterReport {
         has_leader: server.contact().known_leader,
-        primary: primary(&now).unwrap_or_default(),
+        primary: if names_primary(server, &now) {
+            now.site().primary().to_owned()
+        } else {
+            String::new()
+        },
         replication,
         incomplete,
     }
@@ -110,6 +116,24 @@ fn failure_of_others(server: &Server, may_name: bool) -> Option<String> {
     let names = Some(arrange::servers_with_bad_token(server)).filter(|it| !it.is_empty())?;
     let place = if may_name { names.join(", ") } else { "another server".to_owned() };
     Some(format!("acl.tokens.replication does not work on {place}: see the log there"))
+}
+
+/// Without access control, datacenters may each be their own primary. There, it matters only after
+/// a move, or if another names a different one.
+fn names_primary(server: &Server, now: &SiteNow) -> bool {
+    let has_moved = now.site().was_primary() || now.site().claim().is_some();
+    now.settings.has_acl
+        || now.settings.has_mesh && (has_moved || is_disputed(server, now) == Some(true))
+}
+
+/// None if no comparable server of another datacenter names a primary.
+fn is_disputed(server: &Server, now: &SiteNow) -> Option<bool> {
+    let others = arrange::other_members(server);
+    let living = others.iter().filter(|member| member.status == MemberStatus::Alive);
+    let alike = living.filter(|member| has_acl(member) == now.settings.has_acl);
+    let named = alike.filter_map(|member| member.tags.get(PRIMARY));
+    let disputes = named.map(|name| name != now.site().primary()).max();
+    disputes.filter(|_| now.settings.has_acl || now.settings.has_mesh)
 }
 
 /// None without access control.
@@ -154,11 +178,7 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     let server = server.clone();
     registry.compute(move |gauges| {
         let now = SiteNow::of(&server);
-        let others = arrange::other_members(&server);
-        let living = others.iter().filter(|member| member.status == MemberStatus::Alive);
-        let named = BTreeSet::from_iter(living.filter_map(|member| member.tags.get(PRIMARY)));
-        if now.settings.has_acl && !named.is_empty() {
-            let is_disputed = named.iter().any(|name| *name != now.site().primary());
+        if let Some(is_disputed) = is_disputed(&server, &now) {
             let (labels, value) = (Vec::new(), is_disputed.into());
             gauges.push(ComputedGauge { name: "copies.primary_disputed", labels, value });
         }

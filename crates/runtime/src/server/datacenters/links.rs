@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
+use tribune_replica::agents::has_acl;
 use tribune_state::Caller;
 
 use super::Home;
@@ -232,12 +233,18 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         }
     };
     let named = |name: &str| if name.is_empty() { "none" } else { name }.to_owned();
-    let (here, there) = (named(&own.primary), named(&report.primary));
-    tests.push(match (own.primary.is_empty(), here == there) {
+    let members = server.wan.map(|(pool, _)| pool.members_in(out.to)).unwrap_or_default();
+    let (has_acl_here, has_acl_there) = (server.primary.is_some(), members.iter().any(has_acl));
+    // Without access control, a primary counts only if both name one.
+    let are_named = !own.primary.is_empty() && !report.primary.is_empty();
+    let are_compared = are_named && !has_acl_here && !has_acl_there;
+    let [here, there] = [(&own, has_acl_here), (&report, has_acl_there)]
+        .map(|(it, has_acl)| if has_acl || are_compared { it.primary.as_str() } else { "" });
+    tests.push(match (here.is_empty(), here == there) {
         (true, true) => out.result(Link::Primary, LinkState::Unused, ""),
         (false, true) => out.result(Link::Primary, LinkState::Ok, ""),
         (_, false) => {
-            let Direction { from, to } = out;
+            let (Direction { from, to }, here, there) = (out, named(here), named(there));
             let advice = "set the same primary_datacenter and acl.enabled on all servers, or \
                           choose one with `tribune operator promote`";
             let why =
@@ -246,7 +253,7 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         }
     });
     tests.push(match refusal {
-        _ if report.primary.is_empty() => out.result(Link::Token, LinkState::Unused, ""),
+        _ if !has_acl_there => out.result(Link::Token, LinkState::Unused, ""),
         None => out.result(Link::Token, LinkState::Ok, ""),
         Some(why) => {
             let why = format!("{} does not accept your token: {why}", out.to);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use tribune_federation::route::add_absent_deletion;
 use tribune_mesh::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
 use tribune_state::copies::RowId;
@@ -40,6 +41,8 @@ pub(super) trait MeshHost: Cluster {
     fn site(&self) -> SiteNow;
     /// True for a row that the primary never had.
     fn is_own(&self, id: &RowId) -> bool;
+    /// True if other datacenters may copy its entries.
+    fn is_source(&self) -> bool;
     /// Waits while it is unclear which datacenter is the primary.
     fn await_owner(&self, until: Instant) -> BoxFuture<'_, ()>;
     fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>>;
@@ -150,10 +153,10 @@ async fn store(
     let _turn = server.mesh().writing.lock().await;
     loop {
         let entries = newest_view(server).await?.entries().clone();
-        let (rights, write, datacenter) =
+        let (rights, asked, datacenter) =
             (rights.clone(), write.clone(), server.mesh().settings.datacenter.clone());
-        let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &write));
-        let command = match planned.await.or(Err(ClusterError::Stopping))? {
+        let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &asked));
+        let mut command = match planned.await.or(Err(ClusterError::Stopping))? {
             Ok(Some(command)) => command,
             Ok(None) => return Ok(MeshOutcome::NotNow),
             Err(WriteError::Denied(why)) => return Err(why.into()),
@@ -161,7 +164,11 @@ async fn store(
         };
         let keys =
             Vec::from_iter(command.put.iter().map(|row| row.key()).chain(command.delete.clone()));
-        if keys.is_empty() || propose(server, Command::Entries(command.into())).await? {
+        if server.is_source() {
+            add_absent_deletion(&write, &mut command);
+        }
+        let is_empty = keys.is_empty() && command.delete.is_empty();
+        if is_empty || propose(server, Command::Entries(command.into())).await? {
             return Ok(MeshOutcome::Written(keys));
         }
         sleep(Duration::from_millis(random_u64() % CONFLICT_PAUSE_MS_MAX)).await;

@@ -11,6 +11,7 @@ mod name_conflict;
 mod operating;
 mod plain;
 mod planned_move;
+mod revocations;
 mod rows;
 
 use std::time::Instant;

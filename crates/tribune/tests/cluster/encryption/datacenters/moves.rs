@@ -106,7 +106,7 @@ fn a_secondary_without_the_mesh_is_not_promoted() {
     sites.await_copy("", is_current);
     sites.await_link();
     let refused = sites.command("operator promote", "dc2").unwrap_err();
-    assert_has(&refused, "connect.enabled is on in dc1, but off in dc2");
+    assert_has(&refused, "dc1 uses mesh entries, but connect.enabled is off in dc2");
 }
 
 #[test]
@@ -129,4 +129,35 @@ fn a_promoted_datacenter_that_loses_its_data_keeps_the_tokens_and_the_trust_doma
     let active = roots(&far)["ActiveRootID"].clone();
     wait_until_equal("the new root", &active, || Ok(roots(&home)["ActiveRootID"].clone())).unwrap();
     assert_eq!([&roots(&home)["TrustDomain"], &roots(&far)["TrustDomain"]], [&domain; 2]);
+}
+
+#[test]
+fn two_primaries_are_reported_without_access_control_too() {
+    let (sites, east) = super::plain::PlainSites::start();
+    let command = sites.west("west-1").config(r#"primary_datacenter = "east""#);
+    let west = command.start().unwrap();
+    let entry = r#"{"Kind":"service-defaults","Name":"db"}"#;
+    eventually(west.http, "", "PUT", "/v1/config", entry);
+    await_text(west.http, "", "/v1/config/service-defaults/db", "db");
+    wait_until("all links", || {
+        sites.command(&east, "why datacenter", "west").map_err(anyhow::Error::msg).map(drop)
+    })
+    .unwrap();
+    assert_eq!(
+        eventually(east.http, "", "GET", "/v1/operator/datacenters", "")[0]["Report"]["Primary"],
+        ""
+    );
+
+    stop(west);
+    let _west = command.config(r#"primary_datacenter = "west""#).start().unwrap();
+    for name in ["east", "west"] {
+        await_text(east.http, "", "/v1/operator/datacenters", &format!(r#""Primary":"{name}""#));
+    }
+    assert_has(
+        &sites.command(&east, "operator datacenters", "").unwrap(),
+        "the primary is disputed",
+    );
+    let why = sites.command(&east, "why datacenter", "west").unwrap_err();
+    assert_has(&why, "the primary of east is east, and that of west is west");
+    await_text(east.http, "", "/v1/agent/metrics", "copies.primary_disputed");
 }
