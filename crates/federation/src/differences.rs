@@ -26,11 +26,14 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
     let names = if shows_names { format!(": {}", some_names(names)) } else { String::new() };
     let (source, rows) =
         (&stream.settings.source, if count == 1 { "row differs" } else { "rows differ" });
+    let is_promoted = view.copies().ownership().is_some_and(|it| it.claim.is_some());
+    let may_be_early = is_promoted && !view.copies().has_learned(scope);
+    let early = if may_be_early { ", or was promoted before this one was upgraded" } else { "" };
     match stream.is_foreign {
         _ if count == 0 => None,
         true => Some(format!(
-            "{source} has lost its data, or is another cluster, so only its revocations are \
-             copied. {count} {rows}{names}. Restore it from a backup, or see \
+            "{source} has lost its data, or is another cluster{early}, so only its revocations \
+             are copied. {count} {rows}{names}. Restore it from a backup, or see \
              `tribune operator copies`"
         )),
         false => Some(format!(
@@ -65,12 +68,7 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                 ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, other),
                 ConflictKind::OnlyThere => ("deleted in the copy", None, other),
                 ConflictKind::Differs => ("the copy keeps its version", held.as_ref(), other),
-                ConflictKind::Replaced if held.is_none() => match other {
-                    Some(CopiedRow::Acl(row)) if view.acl().rival(row).is_some() => {
-                        ("another has its name in the source", other, None)
-                    }
-                    _ => ("deleted by the source", other, None),
-                },
+                ConflictKind::Replaced if held.is_none() => ("deleted by the source", other, None),
                 ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
             };
             let source_name = &stream.settings.source;

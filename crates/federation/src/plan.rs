@@ -1,7 +1,7 @@
 //! Turns an answer of a source into the changes of a copy. Its work grows with the answer, not with
 //! the number of rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
@@ -54,7 +54,7 @@ impl Plan {
             planner.compare(&id, at_source)?;
         }
         let mut plan = planner.plan;
-        plan.name_displaced_rows(site, &answer.head.lineage);
+        plan.rename_displaced_rows(site);
         plan.rows.sort_by_key(rank);
         let is_partial = *scope == CopyScope::Access && site.lacks_tokens();
         let vouched = if is_partial { &CopyScope::Policies } else { scope };
@@ -83,10 +83,15 @@ impl Plan {
             let conflict = self.conflicts.get(id).and_then(Option::as_ref);
             conflict.is_some_and(|conflict| conflict.kind == ConflictKind::Replaced)
         };
+        let renamed = BTreeSet::from_iter(self.rows.iter().filter_map(|change| match change {
+            RowChange::Merge(row, _) => Some(row.id()),
+            _ => None,
+        }));
+        let is_displaced = |id: RowId| is_replaced(&id) || renamed.contains(&id);
         let displaces_row = |row: &CopiedRow| {
             let CopiedRow::Acl(row) = row else { return false };
             let rival = site.view.acl().rival(row);
-            rival.is_some_and(|rival| is_replaced(&RowId::acl(rival.kind(), &rival.id)))
+            rival.is_some_and(|rival| is_displaced(RowId::acl(rival.kind(), &rival.id)))
         };
         let count = self.rows.len();
         self.rows.retain(|change| match change {
@@ -100,24 +105,38 @@ impl Plan {
         self.skips_writes |= self.rows.len() < count;
     }
 
-    /// A row takes the name or the secret from any other. A secret then keeps working, so only a
-    /// policy or role needs to be named.
-    fn name_displaced_rows(&mut self, site: Site<'_>, seen_by_source: &Lineage) {
-        for change in &self.rows {
-            let RowChange::Put(CopiedRow::Acl(row), _) = change else { continue };
-            let Some(rival) = site.view.acl().rival(row) else { continue };
-            let id = RowId::acl(rival.kind(), &rival.id);
-            let is_kept = match self.conflicts.get(&id) {
-                Some(conflict) => conflict.is_some(),
-                None => site.view.copies().conflict(&id).is_some(),
-            };
-            let rival = site.view.copied_row(&id).filter(|_| is_kept);
-            if let Some(rival) = rival.filter(|it| !seen_by_source.knows(&id, it.version.changed)) {
-                let conflict = Conflict { kind: ConflictKind::Replaced, other: Some(rival) };
-                self.conflicts.insert(id, (row.kind() != AclKind::Token).then_some(conflict));
+    /// A row takes the name or the secret from any other. A secret then keeps working. A policy or
+    /// role that the copy keeps gets another name, so that its tokens lose no rule, and no deny.
+    fn rename_displaced_rows(&mut self, site: Site<'_>) {
+        let rivals = self.rows.iter().filter_map(|change| {
+            let RowChange::Put(CopiedRow::Acl(row), _) = change else { return None };
+            site.view.acl().rival(row).map(|rival| (RowId::acl(rival.kind(), &rival.id), rival))
+        });
+        for (id, rival) in Vec::from_iter(rivals) {
+            let stored = || site.view.copies().conflict(&id);
+            let conflict = self.conflicts.get(&id).map_or_else(stored, Option::as_ref);
+            let is_kept = conflict.is_some_and(|it| it.kind != ConflictKind::Replaced);
+            let Some(held) = site.view.copied_row(&id).filter(|_| is_kept) else { continue };
+            if rival.kind() == AclKind::Token {
+                self.conflicts.insert(id, None);
+                continue;
             }
+            let is_confirmed =
+                |it: &mut RowChange| matches!(it, RowChange::Confirm(own, _) if *own == id);
+            let version = match self.rows.extract_if(.., is_confirmed).last() {
+                Some(RowChange::Confirm(_, version)) => version,
+                _ => held.version,
+            };
+            self.rows.push(RowChange::Merge(with_kept_name(rival), version));
         }
     }
+}
+
+/// A policy or role whose name another one has.
+pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
+    let end = row.id.get(row.id.len().saturating_sub(8)..).unwrap_or_default();
+    let name = format!("{:.100}-kept-{end}", row.name);
+    CopiedRow::Acl(Arc::new(AclRow { name, ..row.clone() }))
 }
 
 /// Revocations come first, and a row after those that it links to.

@@ -15,7 +15,7 @@ use crate::differences::{self, Sides};
 use crate::parts::Parts;
 use crate::plan::Plan;
 use crate::standing::{answered, new_claim, supersedes};
-use crate::{CopyError, Peer, Silence, Site};
+use crate::{CopyError, Peer, Silence, Site, earlier};
 
 /// What the peers' standings say about promoting a site. [`compare`] adds what their rows say.
 /// `copy_error` is why the site does not copy from the primary, if it does not.
@@ -55,13 +55,29 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         }
     }
     if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
-        report.obstacles.push(format!("{name} has not finished its first copy from {previous}"));
+        let has_copied = |scope| !earlier::origins(site.view, &scope, previous).is_empty();
+        let is_of_upgrade =
+            site.owned_scopes().filter(|it| !copies.has_learned(it)).all(has_copied)
+                && !is_planned(site, peers);
+        report.obstacles.push(match is_of_upgrade {
+            true => format!(
+                "{name} has copied from {previous} only with a version before 0.5, so it cannot \
+                 tell what it lacks. Upgrade {previous} first, or use -force if it is lost"
+            ),
+            false => format!("{name} has not finished its first copy from {previous}"),
+        });
     }
     for scope in site.owned_scopes() {
         report.obstacles.extend(differences::summary(site.view, &scope, true));
     }
     if let Some(error) = copy_error.filter(|_| is_planned(site, peers)) {
         report.obstacles.push(format!("{name} cannot copy from {previous}: {error}"));
+        if error.is_about_token() && site.settings.has_acl {
+            report.obstacles.push(format!(
+                "{previous} cannot copy with the token of {name}, so it needs its own \
+                 acl.tokens.replication"
+            ));
+        }
     }
     report
 }

@@ -3,10 +3,11 @@
 use tribune_mesh::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
-use tribune_state::copies::{ConflictKind, RowId, refuse_copied_keys};
+use tribune_state::copies::{ConflictKind, CopyCommand, RowId, refuse_copied_keys};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal, Rights, View};
 
 use crate::Site;
+use crate::site::command;
 
 /// A write is sent to this many datacenters at most, each named by the one before.
 const HOPS_MAX: usize = 3;
@@ -38,6 +39,10 @@ pub fn route(
     };
     match command {
         _ if site.is_primary() => Route::Here,
+        AclCommand::Bootstrap { .. } if site.primary() != site.settings.primary => refuse(format!(
+            "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
+            site.primary()
+        )),
         // Operators expect the tokens from the primary. They never bootstrap, so the first
         // anonymous caller could.
         AclCommand::Bootstrap { .. } => refuse(format!(
@@ -109,12 +114,15 @@ pub fn entry_route(
     }
 }
 
-/// Lets the primary record the deletion of an entry that it lacks. A copy may have it, if a restore
-/// has removed it here.
-pub fn add_absent_deletion(write: &EntryWrite, command: &mut EntryCommand) {
-    if let EntryWrite::Delete { kind, name, cas: None } = write
-        && command.delete.is_empty()
-    {
-        command.delete.push(EntryKey::new(kind, name));
+/// For a write that changes nothing in the primary: the record of what it deletes. A copy may have
+/// that, if a restore has removed it here.
+pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Command> {
+    match write {
+        _ if !planned.put.is_empty() || !planned.delete.is_empty() => None,
+        EntryWrite::Delete { kind, name, cas: None } => {
+            let delete = vec![EntryKey::new(kind, name)];
+            Some(Command::Entries(EntryCommand { delete, ..planned.clone() }.into()))
+        }
+        write => Some(command(CopyCommand::DeleteIntention(write.deleted_intention()?))),
     }
 }

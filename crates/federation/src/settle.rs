@@ -2,12 +2,11 @@
 //! copy's.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use tribune_api::operator::copies::{Settlement, Side};
 use tribune_mesh::EntryRow;
 use tribune_mesh::write::check_graph;
-use tribune_state::acl::{Access, AclKind, AclRow, Denial, Resource};
+use tribune_state::acl::{Access, AclKind, Denial, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, PartEnd, RowChange, RowId,
 };
@@ -16,6 +15,7 @@ use tribune_state::{Command, Rights};
 use crate::Site;
 use crate::differences::{kind_and_name, need};
 use crate::parts::{Parts, batches};
+use crate::plan::with_kept_name;
 use crate::site::command;
 
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -23,8 +23,7 @@ pub enum SettleError {
     #[error("no difference has the name {0:?}: see `tribune operator copies`")]
     Unknown(String),
     #[error(
-        "the source has deleted {0}, or given its name to another. Name it to bring it back, or \
-         settle it with -keep=source first"
+        "the source has deleted {0}. Name it to bring it back, or settle it with -keep=source first"
     )]
     Deleted(String),
     #[error("{0} does not fit the other entries of the source: {1}")]
@@ -96,8 +95,7 @@ fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> 
     if rival.is_none_or(|rival| chosen.contains(&RowId::acl(rival.kind(), &rival.id))) {
         return row.clone();
     }
-    let name = format!("{:.100}-kept-{:.8}", lost.name, lost.id);
-    CopiedRow::Acl(Arc::new(AclRow { name, ..AclRow::clone(lost) }))
+    with_kept_name(lost)
 }
 
 /// Checks the entries as the source will have them once it has taken the chosen rows.

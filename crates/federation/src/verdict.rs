@@ -85,6 +85,8 @@ impl Comparison<'_> {
                 let is_later = is_known && !is_altered && !is_other_branch(copy, theirs);
                 return self.for_write(pair, theirs, is_later);
             }
+            // The source has settled the same difference in its own way, and was then promoted.
+            AtSource::Absent if is_known && named.is_some() => Verdict::Overrule,
             _ if is_known => Verdict::Follow,
             AtSource::Deleted(write) if !self.seen_by_copy.knows(id, write) => match id {
                 // An id names one row, so whoever deletes it means this one.
@@ -137,7 +139,11 @@ impl Comparison<'_> {
     }
 
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
-        let verdict = if is_later { Verdict::Follow } else { self.for_whole_row(pair, theirs) };
+        let verdict = match is_later {
+            true if pair.named.is_some() && !self.is_new(pair.id, theirs) => Verdict::Overrule,
+            true => Verdict::Follow,
+            false => self.for_whole_row(pair, theirs),
+        };
         let (copy, Some(source)) = (intentions(pair.copy), intentions(Some(theirs))) else {
             return verdict;
         };

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
+use tribune_state::copies::IntentionId;
 use tribune_state::{Rights, Secret};
 
 use crate::chain::{self, ChainRequest};
@@ -45,6 +46,15 @@ impl EntryWrite {
             }
             _ => None,
         }
+    }
+
+    /// The intention that it deletes by its names.
+    pub fn deleted_intention(&self) -> Option<IntentionId> {
+        let EntryWrite::Intention(IntentionWrite::Delete, json) = self else { return None };
+        let sent = serde_json::from_str::<Value>(json).ok().filter(|sent| !sent.has("ID"))?;
+        let [caller, peer] = ["SourceName", "SourcePeer"].map(|name| sent.text(name).to_owned());
+        let entry = EntryKey::new(kind::INTENTIONS, sent.text("DestinationName"));
+        Some(IntentionId { entry, caller, peer })
     }
 
     pub fn only_deletes(&self) -> bool {

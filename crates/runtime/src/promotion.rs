@@ -24,6 +24,8 @@ pub enum PromotionError {
     Cluster(#[from] ClusterError),
     #[error("{0} runs an earlier version: upgrade it first")]
     EarlierVersion(String),
+    #[error("{0} was promoted at the same time, and is the primary now")]
+    Overtaken(String),
     /// In the words of the promoted datacenter.
     #[error("{0}")]
     Failed(String),
@@ -55,7 +57,7 @@ pub async fn promote(
     let mut until = Instant::now() + MOVE_TIME_MAX;
     loop {
         let was_done = report.is_done;
-        look(federation, &mut report).await;
+        look(federation, &mut report).await?;
         if report.is_done && !was_done {
             until = Instant::now() + FOLLOW_TIME_MAX;
         }
@@ -67,8 +69,8 @@ pub async fn promote(
     }
 }
 
-/// Notes which datacenters follow.
-async fn look(federation: &Arc<Federation>, report: &mut Promotion) {
+/// Asks all datacenters whom they follow.
+async fn look(federation: &Arc<Federation>, report: &mut Promotion) -> Result<(), PromotionError> {
     let silent = &report.unanswered;
     let all = federation.ask_all(|cluster, name| {
         let is_silent = silent.iter().any(|silent| silent == name);
@@ -82,24 +84,49 @@ async fn look(federation: &Arc<Federation>, report: &mut Promotion) {
             }
         }
     });
-    let all = all.await;
+    let primaries = all.await.into_iter().map(|(name, outcome)| match outcome {
+        Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(it)))) => (name, Some(it.primary)),
+        _ => (name, None),
+    });
+    note_followers(report, primaries)
+}
+
+/// Each datacenter comes with its primary, if it has answered.
+fn note_followers(
+    report: &mut Promotion,
+    primaries: impl IntoIterator<Item = (String, Option<String>)>,
+) -> Result<(), PromotionError> {
     (report.following, report.pending) = Default::default();
-    for (name, outcome) in all {
-        let primary = match outcome {
-            Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing)))) => {
-                Some(standing.primary)
-            }
-            _ => None,
-        };
+    for (name, primary) in primaries {
         let follows = primary.as_ref() == Some(&report.datacenter);
         // A datacenter with its own tokens has no part in this.
         let is_apart = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
+            if let Some(winner) = primary.filter(|it| !follows && *it != report.previous) {
+                return Err(PromotionError::Overtaken(winner));
+            }
             report.is_done |= follows;
         } else if follows {
             report.following.push(name);
         } else if !is_apart {
             report.pending.push(name);
         }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_loser_of_two_promotions_hears_who_has_won() {
+        let (datacenter, previous) = ("north".to_owned(), "east".to_owned());
+        let mut report = Promotion { datacenter, previous, ..Promotion::default() };
+        let mut note = |primary: &str| {
+            note_followers(&mut report, [("north".to_owned(), Some(primary.to_owned()))])
+        };
+        assert!(note("east").is_ok() && note("north").is_ok());
+        assert!(matches!(note("west"), Err(PromotionError::Overtaken(name)) if name == "west"));
     }
 }

@@ -48,12 +48,13 @@ fn a_first_copy_keeps_own_rows_which_can_be_deleted_there() {
 }
 
 #[test]
-fn a_row_that_loses_its_name_to_the_source_is_named() {
+fn a_row_that_loses_its_name_to_the_source_stays_under_another() {
     let (east, mut north) = (pair().0, Datacenter::new("north", 3));
     north.create(role(3, "ops"));
     north.copy(&east);
     assert_eq!(north.view.acl().named(AclKind::Role, "ops").unwrap().id, id(2));
-    assert_eq!(north.conflicts(), [Replaced]);
+    assert_eq!(north.view.acl().named(AclKind::Role, "ops-kept-00000103").unwrap().id, id(3));
+    assert_eq!(north.conflicts(), [OnlyHere]);
 }
 
 /// The source has lost a revocation, a change and a new token.
@@ -220,4 +221,20 @@ fn a_lookup_waits_for_a_stream_that_is_not_arranged_yet() {
     assert!(matches!(token_lookup::step(west.site(), &answer), Lookup::Wait));
     answer.rows.clear();
     assert!(matches!(token_lookup::step(west.site(), &answer), Lookup::Done));
+}
+
+#[test]
+fn rows_that_a_promoted_datacenter_had_dropped_stay_named_in_another_copy() {
+    let (east, mut west) = after_restore();
+    let mut north = west.clone();
+    north.settings.datacenter = "north".to_owned();
+    let settlement = Settlement { keep: Side::Source, names: Vec::new() };
+    let chosen = settle::choose(west.site(), &Rights::All, &settlement).unwrap();
+    west.write_all(settle::for_copy(west.site(), &CopyScope::Access, &chosen, Side::Source));
+    west.copy(&east);
+    promote(&mut west);
+    north.copy(&west);
+    let kind =
+        |kind, number| north.view.copies().conflict(&RowId::acl(kind, &id(number))).unwrap().kind;
+    assert_eq!([kind(AclKind::Token, 3), kind(AclKind::Role, 2)], [Replaced; 2]);
 }

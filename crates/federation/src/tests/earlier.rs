@@ -199,3 +199,23 @@ proptest! {
         prop_assert!(west.has_token(9));
     }
 }
+
+#[test]
+fn a_promotion_during_an_upgrade_says_so() {
+    let (east, mut west) = old_pair();
+    copy(&mut west, &east).unwrap();
+    west.settings.has_mesh = false;
+    west.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
+    west.obey("east");
+    let obstacles = promotion::check(west.site(), &[], None).obstacles;
+    assert!(obstacles[0].contains("only with a version before 0.5"), "{obstacles:?}");
+
+    let mut east = east;
+    promote(&mut west);
+    east.create(token(1));
+    east.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
+    follow_claim_of(&mut east, &west);
+    east.copy(&west);
+    let summary = crate::differences::summary(&east.view, &CopyScope::Access, true).unwrap();
+    assert!(summary.contains("promoted before this one was upgraded"), "{summary}");
+}

@@ -106,19 +106,37 @@ fn catching_up_leaves_an_entry_that_both_have_changed_for_the_other_to_name() {
 }
 
 #[test]
-fn deleting_an_entry_that_a_restore_has_removed_takes_its_allows_from_the_copies() {
+fn deleting_what_a_restore_has_removed_takes_the_allows_from_the_copies() {
+    let whole = EntryWrite::Delete { kind: kind::INTENTIONS.into(), name: "db".into(), cas: None };
+    for (saved, write, expected) in
+        [("", whole, "-b"), ("", write_of("a"), "-b +c"), ("+c", write_of("a"), "-b +c")]
+    {
+        let (mut east, mut west) = pair();
+        change(&mut east, saved);
+        let backup = east.clone();
+        change(&mut east, "+a -b +c");
+        west.copy(&east);
+        east.restore(&backup);
+        west.copy(&east);
+        let planned = plan(east.view.entries(), &Rights::All, "east", &write).unwrap().unwrap();
+        east.write_all(vec![crate::route::absent_deletion(&write, &planned).unwrap()]);
+        west.copy(&east);
+        assert_eq!(intentions(&west), expected);
+    }
+}
+
+#[test]
+fn a_restore_repeats_the_deletions_that_a_copy_has_missed() {
     let (mut east, mut west) = pair();
     let backup = east.clone();
-    change(&mut east, "+a -b");
+    change(&mut east, "+a +b b +b");
+    east.create(token(3));
     west.copy(&east);
+    change(&mut east, "a");
+    east.revoke(3);
     east.restore(&backup);
     west.copy(&east);
-    let write = EntryWrite::Delete { kind: kind::INTENTIONS.into(), name: "db".into(), cas: None };
-    let mut command = plan(east.view.entries(), &Rights::All, "east", &write).unwrap().unwrap();
-    crate::route::add_absent_deletion(&write, &mut command);
-    east.write_all(vec![Command::Entries(command.into())]);
-    west.copy(&east);
-    assert_eq!(intentions(&west), "-b");
+    assert_eq!((intentions(&west).as_str(), west.has_token(3)), ("+b", false));
 }
 
 #[test]

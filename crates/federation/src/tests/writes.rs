@@ -22,3 +22,13 @@ fn a_former_primary_answers_for_the_writes_that_it_has_applied_and_for_no_others
     let outcomes = [applied, refused, new].map(|origin| earlier_outcome(&east.view, &origin));
     assert_eq!(outcomes, [Some(Outcome::Flag(true)), None, None]);
 }
+
+#[test]
+fn a_former_primary_refuses_a_bootstrap_without_blaming_its_settings() {
+    let (mut east, mut west) = pair();
+    promote(&mut west);
+    follow_claim_of(&mut east, &west);
+    let mut bootstrap = Command::Acl(AclCommand::Bootstrap { accessor: id(3), secret: "s".into() });
+    let route = crate::route::route(east.site(), &mut bootstrap, &Default::default(), &|_| false);
+    assert!(format!("{route:?}").contains("west has become the primary"), "{route:?}");
+}

@@ -101,8 +101,8 @@ fn frees_space(command: &Command) -> bool {
                 .changes
                 .iter()
                 .any(|it| matches!(it, RowChange::Put(..) | RowChange::Merge(..))),
-            // A primary with a full disk must be able to hand over.
-            command => matches!(command, CopyCommand::Arrange(_)),
+            // A primary with a full disk must be able to hand over, and to revoke.
+            command => matches!(command, CopyCommand::Arrange(_) | CopyCommand::DeleteIntention(_)),
         },
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,
     }

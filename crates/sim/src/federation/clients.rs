@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tribune_federation::Site;
 use tribune_federation::route::{
-    EntryRoute, Route, add_absent_deletion, earlier_outcome, entry_route, may_send_on, route,
+    EntryRoute, Route, absent_deletion, earlier_outcome, entry_route, may_send_on, route,
 };
 use tribune_federation::token_lookup::{self, Lookup};
 use tribune_mesh::kind;
@@ -310,13 +310,12 @@ pub fn apply(
         Write::Entry(write) => {
             let entries = world.datacenters[place].view.entries();
             let planned = plan(entries, &Rights::All, NAMES[place], write);
-            let Ok(Some(mut command)) = planned else {
+            let Ok(Some(command)) = planned else {
                 return Err(Violation { rule: "an entry is valid", what: format!("{planned:?}") });
             };
-            if world.datacenters[place].lead().is_primary() {
-                add_absent_deletion(write, &mut command);
-            }
-            Command::Entries(command.into())
+            let is_primary = world.datacenters[place].lead().is_primary();
+            let absent = absent_deletion(write, &command).filter(|_| is_primary);
+            absent.unwrap_or(Command::Entries(command.into()))
         }
     };
     world.commit(place, command, Cause::Client, origin)

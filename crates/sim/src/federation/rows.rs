@@ -167,6 +167,7 @@ impl fmt::Display for Brief<'_> {
             CopyCommand::Adopt { put, delete } => {
                 write!(out, "adopt {:?}, delete {delete:?}", Vec::from_iter(put.iter().map(row)))
             }
+            CopyCommand::DeleteIntention(id) => write!(out, "delete the absent {id:?}"),
             CopyCommand::Configured { raft_id, primary } => write!(out, "{raft_id} has {primary}"),
         }
     }

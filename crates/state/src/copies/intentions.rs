@@ -7,9 +7,10 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::rows::{Deletion, IntentionId};
-use crate::Outcome;
+use super::{CopyScope, RowFamily};
 use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
 use crate::store::Writer;
+use crate::{Event, Outcome};
 
 /// A copy that was cut off during more deletions only names the oldest as a difference.
 const DELETIONS_MAX: usize = 1024;
@@ -25,16 +26,51 @@ pub(crate) fn write_entries(
     let keys = Vec::from_iter(keys.filter(|key| has_begun && key.kind == kind::INTENTIONS));
     let before = intentions(writer, &keys);
     let outcome = config_entry::apply(writer, command);
-    for id in before.difference(&intentions(writer, &keys)) {
-        let deleted = &mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions;
-        deleted.insert(id.clone(), Deletion { index: writer.index, is_own });
-        if deleted.len() > DELETIONS_MAX
-            && let Some((oldest, _)) = deleted.iter().min_by_key(|(_, deletion)| deletion.index)
-        {
-            deleted.remove(&oldest.clone());
-        }
+    let after = intentions(writer, &keys);
+    before.difference(&after).for_each(|id| note_deletion(writer, id, is_own));
+    for id in after.difference(&before) {
+        Arc::make_mut(&mut writer.tables.copies).deleted_intentions.remove(id);
     }
     outcome
+}
+
+/// False if this datacenter has the intention by now, or no longer owns the entries.
+pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
+    if is_present(writer, id) || writer.tables.copies.streams.contains_key(&CopyScope::Entries) {
+        return false;
+    }
+    note_deletion(writer, id, true);
+    // Only an answer with all rows lists the deleted intentions.
+    let log = &mut Arc::make_mut(&mut writer.tables.copies).lines.of_mut(RowFamily::Entries).log;
+    (log.floor, log.last) = (writer.index, writer.index);
+    writer.events.push(Event::Copies);
+    true
+}
+
+/// After a restore, the owner repeats the deletions that the backup agrees with. A copy that has
+/// missed one would take its intention for one that the restore has lost.
+pub(super) fn restore(writer: &mut Writer<'_>) {
+    let is_owner = !writer.tables.copies.streams.contains_key(&CopyScope::Entries);
+    let all = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
+    for (id, _) in all.iter().filter(|_| is_owner) {
+        if !is_present(writer, id) {
+            note_deletion(writer, id, true);
+        }
+    }
+}
+
+fn note_deletion(writer: &mut Writer<'_>, id: &IntentionId, is_own: bool) {
+    let deleted = &mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions;
+    deleted.insert(id.clone(), Deletion { index: writer.index, is_own });
+    if deleted.len() > DELETIONS_MAX
+        && let Some((oldest, _)) = deleted.iter().min_by_key(|(_, deletion)| deletion.index)
+    {
+        deleted.remove(&oldest.clone());
+    }
+}
+
+fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
+    intentions(writer, std::slice::from_ref(&id.entry)).contains(id)
 }
 
 fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> BTreeSet<IntentionId> {

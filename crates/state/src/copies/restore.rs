@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::change_log::ChangeLog;
-use super::{CopyTables, RowFamily};
+use super::{CopyScope, CopyTables, RowFamily, find_row, intentions};
 use crate::store::Writer;
 use crate::{Event, Index};
 
@@ -35,13 +35,25 @@ pub(crate) fn restore(
     let restored = backup.versions.iter().filter(|(id, _)| id.family() == family);
     tables.versions = others.chain(restored).map(|(id, it)| (id.clone(), *it)).collect();
     tables.forget_conflicts(&family.scope());
-    if family == RowFamily::Entries {
-        tables.deleted_intentions = Default::default();
-    }
     for (_, stream) in tables.streams.iter_mut().filter(|(scope, _)| scope.family() == family) {
         stream.lose_cursor(index);
     }
+    match family {
+        RowFamily::Access => repeat_revocations(writer),
+        RowFamily::Entries => intentions::restore(writer),
+        RowFamily::Keys => {}
+    }
     writer.events.push(Event::Copies);
+}
+
+/// A copy that has missed a revocation would take its token for one that the restore has lost.
+fn repeat_revocations(writer: &mut Writer<'_>) {
+    let copies = &writer.tables.copies;
+    let is_owner = !copies.streams.contains_key(&CopyScope::Access);
+    let gone = copies.revoked().filter(|id| is_owner && find_row(writer.tables, id).is_none());
+    let gone = Vec::from_iter(gone.cloned());
+    let log = &mut Arc::make_mut(&mut writer.tables.copies).lines.of_mut(RowFamily::Access).log;
+    gone.into_iter().for_each(|id| log.add(id, writer.index));
 }
 
 /// A cluster continues from the data of one server, whose last index is `last`. The lost servers

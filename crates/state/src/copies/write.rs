@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CopiedRow, CopyScope, CopyTables, EpochIndex, Lineage, Ownership, RowChange, RowFamily, RowId,
-    RowVersion, Stream, StreamSettings, VersionedRow, find_row,
+    CopiedRow, CopyScope, CopyTables, EpochIndex, IntentionId, Lineage, Ownership, RowChange,
+    RowFamily, RowId, RowVersion, Stream, StreamSettings, VersionedRow, find_row, intentions,
 };
 use crate::acl::{self, Access, AclKind, CopyChange, Denial, Resource};
 use crate::config_entry::{EntryCommand, kind};
@@ -33,6 +33,8 @@ pub enum CopyCommand {
         put: Vec<CopiedRow>,
         delete: Vec<RowId>,
     },
+    /// A client has deleted an intention that the owner lacks, and a copy may have.
+    DeleteIntention(IntentionId),
 }
 
 /// Sets the ownership and the streams in one step, so that no write falls between two owners.
@@ -99,6 +101,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
         }
         CopyCommand::Store(part) => store_part(writer, part),
         CopyCommand::Token(token, position) => store_token(writer, token, *position),
+        CopyCommand::DeleteIntention(id) => intentions::delete_absent(writer, id),
         CopyCommand::Adopt { put, delete } => {
             let adopted = writer.all_or_nothing(|writer| adopt(writer, put, delete));
             return adopted.map_or_else(Outcome::Refused, |()| Outcome::Flag(true));

@@ -78,9 +78,9 @@ async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
                 lock(arranger).surveyed(SiteNow::of(server).site(), &peers)
             }
             ArrangeStep::CatchUp(names) => {
-                let mut is_complete = true;
+                let (mut is_complete, token) = (true, SiteNow::of(server).site().token());
                 for name in &names {
-                    is_complete &= catch_up(server, name).await;
+                    is_complete &= catch_up(server, name, &token).await;
                 }
                 lock(arranger).caught_up(SiteNow::of(server).site(), is_complete)
             }
@@ -89,9 +89,9 @@ async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
 }
 
 /// Stores what another datacenter has of the primary's rows. False if that fails.
-pub(super) async fn catch_up(server: &Server, peer: &str) -> bool {
+pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
     let scopes = SiteNow::of(server).site().owned_scopes();
-    let all = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope))).await;
+    let all = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
     for why in all.iter().filter_map(|result| result.as_ref().err()) {
         tracing::warn!(source = peer, %why, "cannot fetch the last changes before taking over");
     }
@@ -103,11 +103,15 @@ pub(super) async fn catch_up(server: &Server, peer: &str) -> bool {
     has_roots && all.iter().all(Result::is_ok)
 }
 
-async fn catch_up_scope(server: &Server, peer: &str, scope: CopyScope) -> Result<(), CatchUpError> {
+async fn catch_up_scope(
+    server: &Server,
+    peer: &str,
+    scope: CopyScope,
+    token: &Caller,
+) -> Result<(), CatchUpError> {
     for _ in 0..ATTEMPTS_MAX {
-        let before = SiteNow::of(server);
-        let (query, token) = (promotion::query(before.site(), &scope, peer), before.site().token());
-        let answer = follow::changes(server, peer, query.clone(), &token, None).await;
+        let query = promotion::query(SiteNow::of(server).site(), &scope, peer);
+        let answer = follow::changes(server, peer, query.clone(), token, None).await;
         let answer = answer.map_err(super::source_error)?.ok_or(CatchUpError::EarlierVersion)?;
         let commands = promotion::catch_up(SiteNow::of(server).site(), (peer, &query), &answer)?;
         if store(server, peer, commands).await? {

@@ -230,7 +230,8 @@ async fn promote(
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
     if !server.view().copies().has_begun() {
-        return Err("all servers of that datacenter need this version".into());
+        let name = &server.profile.datacenter;
+        return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
     let peers = arrange::survey(server).await;
     let report = check(server, (caller, rights), &peers).await;
@@ -245,7 +246,12 @@ async fn promote(
             Ok(()) if !options.is_forced => {
                 return follow_claim(server, &claim).await.map(|()| report);
             }
-            Ok(()) => _ = arrange::catch_up(server, previous).await,
+            Ok(()) => {
+                // The replication token may be why it is forced.
+                if !arrange::catch_up(server, previous, &now.site().token()).await {
+                    arrange::catch_up(server, previous, caller).await;
+                }
+            }
             Err(why) if !options.is_forced => return Err(why.into()),
             Err(why) => tracing::warn!(why, "the promotion is forced, so it goes on"),
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use tribune_federation::route::add_absent_deletion;
+use tribune_federation::route::absent_deletion;
 use tribune_mesh::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
 use tribune_state::copies::RowId;
@@ -156,7 +156,7 @@ async fn store(
         let (rights, asked, datacenter) =
             (rights.clone(), write.clone(), server.mesh().settings.datacenter.clone());
         let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &asked));
-        let mut command = match planned.await.or(Err(ClusterError::Stopping))? {
+        let command = match planned.await.or(Err(ClusterError::Stopping))? {
             Ok(Some(command)) => command,
             Ok(None) => return Ok(MeshOutcome::NotNow),
             Err(WriteError::Denied(why)) => return Err(why.into()),
@@ -164,11 +164,12 @@ async fn store(
         };
         let keys =
             Vec::from_iter(command.put.iter().map(|row| row.key()).chain(command.delete.clone()));
-        if server.is_source() {
-            add_absent_deletion(&write, &mut command);
-        }
-        let is_empty = keys.is_empty() && command.delete.is_empty();
-        if is_empty || propose(server, Command::Entries(command.into())).await? {
+        let command = match keys.is_empty() {
+            true => absent_deletion(&write, &command).filter(|_| server.is_source()),
+            false => Some(Command::Entries(command.into())),
+        };
+        let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
+        if propose(server, command).await? {
             return Ok(MeshOutcome::Written(keys));
         }
         sleep(Duration::from_millis(random_u64() % CONFLICT_PAUSE_MS_MAX)).await;

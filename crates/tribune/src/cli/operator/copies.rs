@@ -54,6 +54,8 @@ datacenter that lags behind another, or has only some of the tokens.
     ..Command::FOR_SERVERS
 };
 
+/// A copy that lags less may be storing a change.
+const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
 
 fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
@@ -86,15 +88,17 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (as_json, failure) = (wants_json(flags)?, "Error listing the differences");
+    let (mut all, mut errors) = (Vec::<Differences>::new(), Vec::new());
     let names = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],
         None => {
             let client = console.client(flags)?;
-            let all = console.wait(raw::get(&client, LIST_ROUTE, "", &[]), failure)?;
-            decode::<Vec<DatacenterStatus>>(all, failure)?.into_iter().map(|it| it.name).collect()
+            let statuses = console.wait(raw::get(&client, LIST_ROUTE, "", &[]), failure)?;
+            let statuses: Vec<DatacenterStatus> = decode(statuses, failure)?;
+            errors.extend(statuses.iter().flat_map(stopped_copies));
+            statuses.into_iter().map(|it| it.name).collect()
         }
     };
-    let (mut all, mut errors) = (Vec::<Differences>::new(), Vec::new());
     for name in names {
         let client = console.client(&flags.with("datacenter", &name))?;
         let failure = format!("Cannot ask {name}");
@@ -119,6 +123,16 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let code = if all.iter().any(|differences| differences.count > 0) { 2 } else { 1 };
     Err(Failure { code, ..Failure::text(errors.join("\n")) })
+}
+
+/// Their differences are those of the last comparison.
+fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
+    let copies = status.report.iter().flat_map(|report| &report.replication);
+    copies.filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty()).map(|copy| {
+        let (name, rows, source) = (&status.name, copy.subject(), &copy.source);
+        let why = format!("{name} cannot compare {rows} with {source}: {}", copy.error);
+        visible::line(&why).to_string()
+    })
 }
 
 fn rows(count: usize) -> String {

@@ -95,6 +95,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             warn_of_origin(console, &report);
         }
         console.eprint(&report.tokens.as_ref().map(tokens_text).unwrap_or_default());
+        warn_of_copies(console, flags, &report)?;
         if let Some(SavedBackup { node, path }) = &report.previous {
             let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
             console.error(&format!("The previous data is saved on {node}. To go back, run there:"));
@@ -151,7 +152,10 @@ fn ask_cluster(
     let report = runtime()?.block_on(raw::restore(&client, "/v1/dry-run/snapshot", params, file));
     match report.inspect(|report| warn_of_origin(console, report)) {
         Ok(report) => match report.tokens.as_ref().map(tokens_text).filter(|it| !it.is_empty()) {
-            Some(text) => console.print(&format!("\n{text}")),
+            Some(text) => {
+                console.print(&format!("\n{text}"));
+                warn_of_copies(console, flags, &report)?;
+            }
             None if report.tokens.is_some() => {
                 console.print("\nThe file has the same tokens as the cluster.\n")
             }
@@ -173,6 +177,26 @@ fn warn_of_origin(console: &mut Console, report: &RestoreReport) {
              use an agent of that datacenter"
         ));
     }
+}
+
+/// An operator may restore to get rid of a token.
+fn warn_of_copies(
+    console: &mut Console,
+    flags: &Parsed,
+    report: &RestoreReport,
+) -> Result<(), Failure> {
+    if report.tokens.as_ref().is_none_or(|changes| changes.removed.is_empty()) {
+        return Ok(());
+    }
+    let client = console.client(flags)?;
+    let names = runtime()?.block_on(raw::get(&client, "/v1/catalog/datacenters", "", &[]));
+    if names.is_ok_and(|names| names.as_array().is_some_and(|names| names.len() > 1)) {
+        console.error(
+            "Warning: tokens that the file lacks keep working in the datacenters that copy from \
+             this one. Delete them, or settle them with `tribune operator copies`",
+        );
+    }
+    Ok(())
 }
 
 fn tokens_text(changes: &TokenChanges) -> String {

@@ -185,16 +185,20 @@ fn settling_keeps_policies_that_swap_or_lose_their_names_and_breaks_no_chain() {
     await_text(far, "root", "/v1/operator/copies", r#""Count":4"#);
     name("", "web");
     redirect("one", "two");
-    await_text(far, "root", "/v1/operator/copies", "another has its name");
+    await_text(far, "root", "/v1/operator/copies", "web-kept-");
     await_text(far, "root", "/v1/config/service-resolver/one", "Redirect");
 
-    let keep =
-        |rows| sites.command("operator copies", &format!("-datacenter=dc2 -keep=copy {rows}"));
-    assert_has(&keep("").unwrap_err(), "policy/web, or given its name");
+    let keep = |rows: &str| {
+        sites.command("operator copies", &format!("-datacenter=dc2 -keep=copy {rows}"))
+    };
+    let listed = sites.command("operator copies", "").unwrap_err();
+    let web = listed
+        .lines()
+        .find_map(|it| it.strip_suffix(": only in the copy").filter(|it| it.contains("web")));
     assert_has(&keep("service-resolver/two").unwrap_err(), "circular");
-    keep("policy/a policy/b policy/web").unwrap();
+    keep(&format!("policy/a policy/b {}", web.unwrap())).unwrap();
     assert_eq!(eventually(home, "root", "GET", &format!("/v1/acl/policy{a}"), "")["Name"], "b");
-    await_text(far, "root", "/v1/acl/policies", "web-kept-");
+    await_text(home, "root", "/v1/acl/policies", "web-kept-");
     await_text(far, "root", "/v1/operator/copies", r#""Count":1"#);
 }
 
@@ -205,6 +209,15 @@ fn a_check_and_set_through_a_secondary_takes_the_index_that_was_read_there() {
     let entry =
         |protocol| json!({ "Kind": "service-defaults", "Name": "db", "Protocol": protocol });
     sites.await_copy("mesh entries", is_current);
+    // The primary's index counts too, so the two must not meet.
+    let index_at = |at| {
+        eventually(at, "root", "PUT", "/v1/kv/a", "");
+        send(at, "root", "GET", "/v1/kv/a", "").unwrap().index()
+    };
+    let above = index_at(sites.home.http) + 20;
+    while index_at(far) < above {
+        eventually(far, "root", "DELETE", "/v1/kv/a", "");
+    }
     eventually(far, "root", "PUT", "/v1/config", &entry("tcp").to_string());
     let index =
         &eventually(far, "root", "GET", "/v1/config/service-defaults/db", "")["ModifyIndex"];

@@ -44,13 +44,48 @@ fn a_copy_that_does_not_follow_cannot_be_written_into_its_source() {
     sites.command("snapshot save", "old.snap").unwrap();
     let token = Token::create(home);
     token.await_state(far, true);
-    sites.command("snapshot restore", "old.snap").unwrap();
+    let output = sites.command("snapshot restore", "old.snap").unwrap();
+    assert_has(&output, "keep working in the datacenters that copy");
     await_text(far, "root", "/v1/operator/copies", r#""Count":1"#);
     eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":"wrong"}"#);
-    sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("refuses"));
+    sites.await_copy("", |copy| copy["LagMs"].as_u64() >= Some(1000));
+    let listed = sites.command("operator copies", "").unwrap_err();
+    assert_has(
+        &listed,
+        "dc2 cannot compare tokens and policies with dc1: the source datacenter refuses",
+    );
     let path = format!("/v1/acl/token/{}", token.accessor);
     assert_eq!(send(home, "root", "DELETE", &path, "").unwrap().status, 404);
     let refused = sites.command("operator copies", "-datacenter=dc2 -keep=copy").unwrap_err();
     assert_has(&refused, "may lack changes of dc1");
     assert!(!token.works(home));
+}
+
+#[test]
+fn a_promotion_that_is_forced_without_a_replication_token_loses_no_revocation() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let (home, far) = (sites.home.http, sites.far.http);
+    let revoked = Token::create(home);
+    revoked.await_state(far, true);
+    sites.await_copy("mesh entries", is_current);
+    eventually(far, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":"wrong"}"#);
+    sites.await_copy("", |copy| copy["Error"].as_str().unwrap().contains("refuses"));
+    revoked.delete(home);
+    sites.await_link();
+    assert_has(&sites.command("operator promote", "-force dc2").unwrap(), "it needs its own");
+    assert!(!revoked.works(far));
+}
+
+#[test]
+fn deleting_an_intention_that_a_restore_has_removed_reaches_the_copy() {
+    let sites = Sites::start("dc2", SECONDARY);
+    let (home, far) = (sites.home.http, sites.far.http);
+    sites.command("snapshot save", "old.snap").unwrap();
+    intend(home, "allow");
+    await_text(far, "root", INTENTION_CHECK, r#""Allowed":true"#);
+    sites.command("snapshot restore", "old.snap").unwrap();
+    await_text(far, "root", "/v1/operator/copies", r#""Count":1"#);
+    sites.command("intention delete", "web db").unwrap();
+    await_text(far, "root", INTENTION_CHECK, r#""Allowed":false"#);
+    await_text(far, "root", "/v1/operator/copies", r#""Count":0"#);
 }
