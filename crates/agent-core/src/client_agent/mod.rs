@@ -70,6 +70,7 @@ struct Request<W> {
     begun_at: Duration,
     /// The connections that have it.
     sent_to: BTreeSet<ConnectionId>,
+    /// How often it was sent, without the times that it was declined.
     sends: u32,
     /// How often it was lost with the last connection that had it.
     losses: u32,
@@ -275,6 +276,19 @@ impl<W> ServerRequests<W> {
             return None;
         }
         self.answered(connection, number)
+    }
+
+    /// The same if that server has certainly not carried it out, and never will.
+    pub fn declined(
+        &mut self,
+        connection: ConnectionId,
+        number: u64,
+    ) -> Option<AnsweredRequest<W>> {
+        let request = self.requests.get_mut(&number)?;
+        if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
+            request.sends -= 1;
+        }
+        self.refused(connection, number)
     }
 
     /// A waiting query has ended without a change: it goes on.

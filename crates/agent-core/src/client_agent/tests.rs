@@ -232,6 +232,23 @@ fn the_requests_of_a_silent_server_go_to_another_one_too() {
 }
 
 #[test]
+fn a_write_is_certainly_not_applied_only_once_both_servers_have_declined_it() {
+    for is_lost in [false, true] {
+        let (mut requests, mut now) = (requests(2), seconds(1));
+        let (first, _) = connect(&mut requests, now);
+        requests.begin(now, RequestKind::Write, Bytes::new(), 1);
+        let second = until_dialled(&mut requests, &mut now, true);
+        requests.connected(now, second);
+        let [write] = sent(&requests.take_effects(), second)[..] else { panic!() };
+        match is_lost {
+            true => requests.closed(now, first),
+            false => assert!(requests.declined(first, write).is_none()),
+        }
+        assert_eq!(requests.declined(second, write).expect("an answer").is_uncertain, is_lost);
+    }
+}
+
+#[test]
 fn the_only_server_is_given_up_after_a_longer_silence() {
     let mut requests = requests(1);
     let (only, _) = connect(&mut requests, seconds(1));

@@ -186,7 +186,7 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
             let is_refusal =
                 matches!(reply, Reply::Written(Outcome::Refused(Refusal::NotOwner(_))));
             let answered = match is_refusal {
-                true => requests.refused(connection, number),
+                true => requests.declined(connection, number),
                 false => requests.answered(connection, number),
             };
             if let Some(AnsweredRequest { callers, is_uncertain }) = answered

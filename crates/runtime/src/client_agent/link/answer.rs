@@ -28,8 +28,13 @@ pub enum ReceivedAnswer {
 impl ReceivedAnswer {
     /// True if the server has not carried out the request.
     pub fn is_failure(&self) -> bool {
+        matches!(self, ReceivedAnswer::Reply(reply) if matches!(**reply, Reply::Failed(_)))
+    }
+
+    /// True if a write belongs to another datacenter.
+    pub fn names_owner(&self) -> bool {
         let ReceivedAnswer::Reply(reply) = self else { return false };
-        matches!(**reply, Reply::Failed(_) | Reply::Written(Outcome::Refused(Refusal::NotOwner(_))))
+        matches!(**reply, Reply::Written(Outcome::Refused(Refusal::NotOwner(_))))
     }
 
     /// The same, or the error of the request. If another server may have carried out the request
@@ -38,7 +43,9 @@ impl ReceivedAnswer {
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         match &self {
             ReceivedAnswer::Reply(reply) => match &**reply {
-                _ if is_uncertain && self.is_failure() => Err(ClusterError::LeadershipLost),
+                _ if is_uncertain && (self.is_failure() || self.names_owner()) => {
+                    Err(ClusterError::LeadershipLost)
+                }
                 Reply::Failed(error) => Err(error.clone()),
                 _ => Ok(self),
             },

@@ -100,6 +100,7 @@ impl Traffic {
         // A stream that is full ends, and its reader goes on from its position.
         let answered = match received.is_failure() && !is_stream {
             true => self.requests.refused(id, head.number),
+            false if received.names_owner() => self.requests.declined(id, head.number),
             false => self.requests.answered(id, head.number),
         };
         if is_stream {
