@@ -26,14 +26,15 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
     let names = if shows_names { format!(": {}", some_names(names)) } else { String::new() };
     let (source, rows) =
         (&stream.settings.source, if count == 1 { "row differs" } else { "rows differ" });
-    let is_promoted = view.copies().ownership().is_some_and(|it| it.claim.is_some());
-    let may_be_early = is_promoted && !view.copies().has_learned(scope);
-    let early = if may_be_early { ", or was promoted before this one was upgraded" } else { "" };
     match stream.is_foreign {
         _ if count == 0 => None,
+        true if may_be_promoted_early(view, scope) => Some(format!(
+            "{source} was promoted before this one was upgraded, or has lost its data, so only its \
+             revocations are copied. {count} {rows}{names}. See `tribune operator copies`"
+        )),
         true => Some(format!(
-            "{source} has lost its data, or is another cluster{early}, so only its revocations \
-             are copied. {count} {rows}{names}. Restore it from a backup, or see \
+            "{source} has lost its data, or is another cluster, so only its revocations are \
+             copied. {count} {rows}{names}. Restore it from a backup, or see \
              `tribune operator copies`"
         )),
         false => Some(format!(
@@ -41,6 +42,15 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
              `tribune operator copies`"
         )),
     }
+}
+
+/// True for a former primary that has never shared a lineage with the new one.
+pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
+    let copies = view.copies();
+    !matches!(scope, CopyScope::Keys(_))
+        && copies.streams().get(scope).is_some_and(|stream| stream.is_foreign)
+        && copies.ownership().is_some_and(|it| it.was_primary)
+        && !copies.has_learned(scope)
 }
 
 /// True if a caller may read the rows that a status would name.

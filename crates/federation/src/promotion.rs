@@ -79,7 +79,16 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
             ));
         }
     }
+    if report.obstacles.is_empty() && is_planned(site, peers) && is_comparing(site) {
+        report.obstacles.push(format!("{name} is comparing its rows with {previous}: try again"));
+    }
     report
+}
+
+/// True while the site does not know in which rows it differs from its primary.
+pub fn is_comparing(site: Site<'_>) -> bool {
+    let mut streams = site.owned_scopes().filter_map(|it| site.view.copies().streams().get(&it));
+    streams.any(|stream| stream.cursor.is_none())
 }
 
 pub(crate) fn lacks_tokens(site: Site<'_>) -> String {

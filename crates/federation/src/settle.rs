@@ -6,17 +6,19 @@ use std::collections::BTreeSet;
 use tribune_api::operator::copies::{Settlement, Side};
 use tribune_mesh::EntryRow;
 use tribune_mesh::write::check_graph;
-use tribune_state::acl::{Access, AclKind, Denial, Resource};
+use tribune_state::acl::{Access, AclKind, Denial, Grant, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, PartEnd, RowChange, RowId,
+    VersionedRow,
 };
 use tribune_state::{Command, Rights};
 
-use crate::Site;
-use crate::differences::{kind_and_name, need};
+use crate::differences::{kind_and_name, may_be_promoted_early, need};
 use crate::parts::{Parts, batches};
 use crate::plan::with_kept_name;
 use crate::site::command;
+use crate::standing::answered;
+use crate::{Peer, Site};
 
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum SettleError {
@@ -26,6 +28,18 @@ pub enum SettleError {
         "the source has deleted {0}. Name it to bring it back, or settle it with -keep=source first"
     )]
     Deleted(String),
+    #[error(
+        "{0} was promoted before this datacenter was upgraded, so its new rows look like deleted \
+         ones. Settle each row by name"
+    )]
+    Unrelated(String),
+    #[error("{0} needs {1}, which differs too: name both")]
+    Linked(String, String),
+    #[error(
+        "{0} has seen later changes than this copy, so {1} may be outdated here. Settle {0} first. \
+         Then use -keep=source here, or name the rows that you want to keep"
+    )]
+    Behind(String, String),
     #[error("{0} does not fit the other entries of the source: {1}")]
     Invalid(RowId, String),
     #[error(transparent)]
@@ -56,6 +70,13 @@ pub fn choose(
             if returns && names.is_empty() {
                 return Err(SettleError::Deleted(own.into_iter().next().unwrap_or_default()));
             }
+            let stream = copies.streams().iter().find(|(scope, _)| scope.has(id));
+            let early = stream.filter(|(scope, _)| may_be_promoted_early(site.view, scope));
+            if let Some((_, stream)) =
+                early.filter(|_| settlement.keep == Side::Copy && names.is_empty())
+            {
+                return Err(SettleError::Unrelated(stream.settings.source.clone()));
+            }
             unknown.retain(|name| !own.contains(name));
             chosen.insert(id.clone());
         }
@@ -63,16 +84,72 @@ pub fn choose(
     unknown.first().map_or(Ok(chosen), |name| Err(SettleError::Unknown((*name).clone())))
 }
 
+/// Checks that the source gets the policies and roles of the chosen rows too: they may deny.
+///
+/// # Errors
+/// If one of them differs, and is not chosen.
+pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
+    let copies = site.view.copies();
+    for (id, conflict) in conflicts(site, &CopyScope::Access, chosen) {
+        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else { continue };
+        for grant in row.grants() {
+            let Grant::Link { kind, id: linked, .. } = grant else { continue };
+            let linked = RowId::acl(*kind, linked);
+            let other = copies.conflict(&linked).filter(|it| it.kind != ConflictKind::Replaced);
+            if let Some(other) = other.filter(|_| !chosen.contains(&linked)) {
+                return Err(SettleError::Linked(
+                    label(site, id, conflict),
+                    label(site, &linked, other),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no other copy has seen more of the writes that the source has lost.
+///
+/// # Errors
+/// If one has: a chosen row may have been revoked by one of those.
+pub fn check_peers(
+    site: Site<'_>,
+    chosen: &BTreeSet<RowId>,
+    peers: &[Peer],
+) -> Result<(), SettleError> {
+    for scope in site.owned_scopes() {
+        let seen = site.view.copies().seen(&scope);
+        for (id, conflict) in conflicts(site, &scope, chosen) {
+            let Some(epoch) = kept(site, id, conflict).map(|it| it.version.changed.epoch) else {
+                continue;
+            };
+            let mut others = answered(peers).filter(|(name, _)| *name != site.primary());
+            let ahead =
+                others.find(|(_, it)| it.lineage.last_of(id, epoch) > seen.last_of(id, epoch));
+            if let Some((name, _)) = ahead {
+                return Err(SettleError::Behind(name.to_owned(), label(site, id, conflict)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The copy's version of a row; none if it has deleted the row.
+fn kept(site: Site<'_>, id: &RowId, conflict: &Conflict) -> Option<VersionedRow> {
+    match conflict.kind {
+        ConflictKind::Replaced => conflict.other.clone(),
+        _ => site.view.copied_row(id),
+    }
+}
+
+fn label(site: Site<'_>, id: &RowId, conflict: &Conflict) -> String {
+    let (kind, name) = kind_and_name(site.view, id, conflict);
+    format!("{kind}/{name}")
+}
+
 /// The writes for the source of a scope, with the operator's token, if the copy's rows are kept.
 pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
     let mut rows = Vec::from_iter(conflicts(site, scope, chosen).map(|(id, conflict)| {
-        let kept = match conflict.kind {
-            ConflictKind::Replaced => {
-                conflict.other.as_ref().map(|other| with_free_name(site, &other.row, chosen))
-            }
-            _ => site.view.copied_row(id).map(|held| held.row),
-        };
-        (id.clone(), kept)
+        (id.clone(), kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)))
     }));
     // A name must be free before it is taken, and the operator's own token must last to the end.
     rows.sort_by_key(|(id, row)| match (id, row) {

@@ -140,7 +140,8 @@ impl Comparison<'_> {
 
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
         let verdict = match is_later {
-            true if pair.named.is_some() && !self.is_new(pair.id, theirs) => Verdict::Overrule,
+            // The source has heard of the copy's version, but has an older one all the same.
+            true if !self.is_new(pair.id, theirs) => Verdict::Overrule,
             true => Verdict::Follow,
             false => self.for_whole_row(pair, theirs),
         };

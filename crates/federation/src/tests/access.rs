@@ -6,7 +6,7 @@ use tribune_state::copies::{CopyDetail, RowId};
 use tribune_state::{Refusal, Restore};
 
 use super::*;
-use crate::settle;
+use crate::settle::{self, SettleError};
 use crate::token_lookup::{self, Lookup};
 
 fn look_up(copy: &mut Datacenter, source: &Datacenter, number: u8) {
@@ -237,4 +237,40 @@ fn rows_that_a_promoted_datacenter_had_dropped_stay_named_in_another_copy() {
     let kind =
         |kind, number| north.view.copies().conflict(&RowId::acl(kind, &id(number))).unwrap().kind;
     assert_eq!([kind(AclKind::Token, 3), kind(AclKind::Role, 2)], [Replaced; 2]);
+}
+
+#[test]
+fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
+    let (mut east, mut west) = pair();
+    let (backup, mut north) = (east.clone(), Datacenter::new("north", 3));
+    east.describe(role(2, "ops"), "wide");
+    north.copy(&east);
+    east.describe(role(2, "ops"), "narrow");
+    west.copy(&east);
+    east.restore(&backup);
+    west.copy(&east);
+    north.copy(&east);
+    let (chosen, peers) = ([RowId::acl(AclKind::Role, &id(2))].into(), [&east, &west, &north]);
+    let check =
+        |it: &Datacenter| settle::check_peers(it.site(), &chosen, &peers.map(Datacenter::peer));
+    assert_eq!(check(&west), Ok(()));
+    assert_eq!(check(&north), Err(SettleError::Behind("west".into(), "role/ops".into())));
+}
+
+#[test]
+fn a_token_is_not_kept_without_its_role() {
+    let (mut east, mut west) = pair();
+    let (backup, mut holder) = (east.clone(), token(3));
+    let Details::Token(details) = &mut holder.details else { panic!() };
+    details.grants.push(Grant::Link { kind: AclKind::Role, id: id(4), name: String::new() });
+    east.create(role(4, "denies"));
+    east.create(holder);
+    west.copy(&east);
+    east.restore(&backup);
+    west.copy(&east);
+    let [token, role] =
+        [(AclKind::Token, 3), (AclKind::Role, 4)].map(|(kind, n)| RowId::acl(kind, &id(n)));
+    let refusal = settle::check_links(west.site(), &[token.clone()].into()).unwrap_err();
+    assert!(refusal.to_string().contains("needs role/denies"), "{refusal}");
+    assert_eq!(settle::check_links(west.site(), &[token, role].into()), Ok(()));
 }

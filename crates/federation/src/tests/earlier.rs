@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use tribune_api::operator::copies::{Settlement, Side};
 use tribune_api::push::PUSH_KEYS_MAX;
 use tribune_state::copies::{CopiedRow, RowId};
 use tribune_state::kv::{KvRow, Lock};
@@ -12,6 +13,7 @@ use tribune_state::{Index, Tenancy};
 
 use super::*;
 use crate::earlier::plan;
+use crate::settle::{self, SettleError};
 use crate::token_lookup::{Lookup, earlier_step};
 use crate::{CopyError, EarlierRows};
 
@@ -218,4 +220,7 @@ fn a_promotion_during_an_upgrade_says_so() {
     east.copy(&west);
     let summary = crate::differences::summary(&east.view, &CopyScope::Access, true).unwrap();
     assert!(summary.contains("promoted before this one was upgraded"), "{summary}");
+    let all = Settlement { keep: Side::Copy, names: Vec::new() };
+    let refusal = settle::choose(east.site(), &Rights::All, &all);
+    assert_eq!(refusal, Err(SettleError::Unrelated("west".to_owned())));
 }

@@ -158,3 +158,15 @@ fn turning_token_replication_on_counts_only_after_a_copy() {
     west.obey("north");
     assert_eq!(obstacles(&west), [""; 0]);
 }
+
+#[test]
+fn a_planned_promotion_waits_until_the_differences_are_known() {
+    let (east, mut west) = pair();
+    west.obey("west");
+    west.obey("east");
+    let obstacles =
+        |west: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;
+    assert_eq!(obstacles(&west), ["west is comparing its rows with east: try again"]);
+    west.copy(&east);
+    assert_eq!(obstacles(&west), [""; 0]);
+}

@@ -43,7 +43,8 @@ impl AclTasks {
             let mut settings = settings.clone();
             // A promotion must not turn a forgotten secret into a token of all datacenters.
             let is_copy = view.copies().streams().contains_key(&CopyScope::Access);
-            if view.has_acl_copies() && (settings.is_secondary || is_copy) {
+            let has_moved = view.copies().ownership().is_some_and(|it| it.was_primary);
+            if (view.has_acl_copies() || has_moved) && (settings.is_secondary || is_copy) {
                 settings.initial_management = Caller::Anonymous;
             }
             commands = AclCommand::missing(tables, &settings, &ids.uuid().to_string());

@@ -56,7 +56,7 @@ pub struct Ledger {
     successors: BTreeMap<u64, BTreeSet<Successor>>,
     /// The writes that were deleted in the same ways.
     deleted: BTreeSet<u64>,
-    /// The rows that a client has deleted by their id, whichever write they held.
+    /// The rows that somebody has deleted by their id, whichever write they held.
     revoked: BTreeSet<RowId>,
     /// The writes that an operator has chosen to have again.
     revived: BTreeSet<u64>,
@@ -113,6 +113,11 @@ impl Ledger {
         }
         if let Command::Acl(AclCommand::Delete(kind, id)) = entry.command {
             self.revoked.insert(RowId::acl(*kind, id));
+        }
+        if let Command::Copies(command) = entry.command
+            && let CopyCommand::Adopt { delete, .. } = &**command
+        {
+            self.revoked.extend(delete.iter().filter(|id| matches!(id, RowId::Acl(..))).cloned());
         }
         for id in touched_rows([before, after], entry) {
             let content = |view: &View| view.copied_row(&id).map(|it| cells(&it.row));

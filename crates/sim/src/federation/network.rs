@@ -209,7 +209,10 @@ fn end(world: &mut World, number: usize, result: Result<Reply, Failure>) -> Rule
     let limit = if is_healthy { Duration::from_millis(100) } else { 2 * SERVER_WAIT };
     let failure = result.as_ref().err();
     let is_in_time = call.may_wait() || took <= limit;
-    hold("only a broken link is slow", is_in_time && (failure.is_none() || !is_healthy), || {
+    // A datacenter holds a write back while it takes over.
+    let disturbed_at = world.datacenters[world.network.links[link].to].disturbed_at;
+    let may_fail = !is_healthy || matches!(*call, Call::Forward(_)) && disturbed_at > began;
+    hold("only a broken link is slow", is_in_time && (failure.is_none() || may_fail), || {
         format!("{failure:?} after {took:?} on link {link}, which is good since {good_since:?}")
     })?;
     if call.is_write() && failure == Some(&Failure::Unreachable) {

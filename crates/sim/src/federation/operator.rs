@@ -112,7 +112,8 @@ pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bo
         let outcome = world.commit(place, Command::Backup(command), Cause::Restore, None)?;
         hold("a backup can be restored", outcome == Outcome::Done, || format!("{outcome:?}"))?;
     }
-    if !has_lineage {
+    let is_unrecorded = saved.has_acl_copies() && !saved.copies().has_learned(&CopyScope::Access);
+    if !has_lineage || is_unrecorded {
         world.ledger.mark_unrecorded(place);
     }
     Ok(())

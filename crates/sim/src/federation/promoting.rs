@@ -69,12 +69,12 @@ fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
         world.stats.count("promotions refused", 1);
         return Ok(());
     };
+    world.promises.planned = (is_planned && !is_forced).then(|| claim.clone());
     if !is_planned {
         world.stats.count("promotions after a loss", 1);
         return take_over(world, process, claim);
     }
     world.stats.count(if is_forced { "forced promotions" } else { "planned promotions" }, 1);
-    world.promises.planned = (!is_forced).then(|| claim.clone());
     let ends = (process.datacenter, place_of(&previous));
     network::call(world, ends, Call::HandOver(claim.clone()), move |world, reply| match reply {
         _ if !world.runs(process) => Ok(()),

@@ -48,6 +48,12 @@ impl Lineage {
         self.0.iter().any(|(scope, known)| scope.has(id) && has(known))
     }
 
+    /// The last write of an epoch that it has seen, as far as a row is concerned.
+    pub fn last_of(&self, id: &RowId, epoch: u64) -> Option<Index> {
+        let parts = self.0.iter().filter(|(scope, _)| scope.has(id));
+        parts.filter_map(|(_, known)| known.0.get(&epoch).copied()).max()
+    }
+
     /// True if both have seen writes of the same epoch: they belong to one federation.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         self.epochs().any(|epoch| other.epochs().any(|known| known == epoch))

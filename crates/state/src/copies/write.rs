@@ -200,7 +200,8 @@ fn store<'a>(
         has_changed = true;
         change_row(writer, change);
     }
-    if *scope == CopyScope::Access && learned.is_some() {
+    // With the mark and no lineage, its own rows would pass for copies of an earlier version.
+    if *scope == CopyScope::Access && learned.is_some_and(|learned| !learned.is_empty()) {
         acl::mark_as_copy(writer);
     }
     let tables = tables(writer);

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tribune_api::operator::copies::{Differences, Promotion, Settlement, Side};
 use tribune_federation::settle::{self, SettleError};
-use tribune_federation::{CopyError, Peer, Standing, differences, promotion};
+use tribune_federation::{CopyError, Peer, Site, Standing, differences, promotion};
 use tribune_state::acl::Resource;
 use tribune_state::backup::tokens::fingerprint;
 use tribune_state::copies::{Claim, CopyDetail, CopyQuery, CopyScope, RowId};
@@ -134,7 +134,11 @@ async fn settle(
                 await_changes(server, scope, &stream.settings.source).await?;
             }
         }
+        let is_for_all = settlement.names.is_empty() && !chosen.is_empty();
+        let peers = if is_for_all { arrange::survey(server).await } else { Vec::new() };
         (now, chosen) = choose()?;
+        settle::check_peers(now.site(), &chosen, &peers).map_err(|why| why.to_string())?;
+        settle::check_links(now.site(), &chosen).map_err(|why| why.to_string())?;
         settle::check_entries(now.site(), &chosen).map_err(|why| why.to_string())?;
     }
     let settled = list(server, rights, &|id| chosen.contains(id));
@@ -234,6 +238,14 @@ async fn promote(
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
     let peers = arrange::survey(server).await;
+    let compared = async {
+        let is_due =
+            |site: Site<'_>| promotion::is_planned(site, &peers) && promotion::is_comparing(site);
+        while is_due(SiteNow::of(server).site()) {
+            sleep(REQUEST_POLL_INTERVAL).await;
+        }
+    };
+    let _ = timeout(COPY_WAIT_MAX, compared).await;
     let report = check(server, (caller, rights), &peers).await;
     if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
         return Ok(report);

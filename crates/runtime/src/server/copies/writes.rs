@@ -51,6 +51,8 @@ pub async fn write(
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else { return Ok(outcome) };
         match sender {
             WriteSender::Secondary => return Ok(outcome),
+            // It was planned for this datacenter's entries, so its author must plan again.
+            _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
             _ => {
                 return Ok(refused(format!(

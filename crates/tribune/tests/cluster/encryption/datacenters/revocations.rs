@@ -89,3 +89,26 @@ fn deleting_an_intention_that_a_restore_has_removed_reaches_the_copy() {
     await_text(far, "root", INTENTION_CHECK, r#""Allowed":false"#);
     await_text(far, "root", "/v1/operator/copies", r#""Count":0"#);
 }
+
+#[test]
+fn entries_that_only_the_copy_has_can_be_deleted_there_while_the_primary_does_the_same() {
+    let config = format!(r#"{SECONDARY} kv_replication = {{ "app/" = "dc1" }}"#);
+    let sites = Sites::start("dc2", &config);
+    let (home, far, names) = (sites.home.http, sites.far.http, ["a", "b", "c", "d", "e", "f"]);
+    sites.command("snapshot save", "old.snap").unwrap();
+    for name in names {
+        let entry = json!({ "Kind": "service-defaults", "Name": name });
+        eventually(far, "root", "PUT", "/v1/config", &entry.to_string());
+    }
+    await_text(far, "root", "/v1/config/service-defaults/f", "ModifyIndex");
+    sites.command("snapshot restore", "old.snap").unwrap();
+    await_text(far, "root", "/v1/operator/copies", r#""Count":6"#);
+    for name in names {
+        let path = format!("/v1/config/service-defaults/{name}");
+        send(far, "root", "DELETE", &path, "").unwrap().good().unwrap();
+        assert_eq!(
+            [home, far].map(|at| send(at, "root", "GET", &path, "").unwrap().status),
+            [404; 2]
+        );
+    }
+}
