@@ -5,7 +5,9 @@ use std::fmt::Display;
 use tribune_api::operator::copies::{Difference, Differences};
 use tribune_mesh::intention::merge;
 use tribune_mesh::kind;
-use tribune_state::acl::{Access, AclRow, AclTables, Details, Grant, Need, Resource};
+use tribune_state::acl::{
+    ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Need, Resource,
+};
 use tribune_state::copies::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
 use tribune_state::{Rights, View};
 
@@ -44,13 +46,15 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
     }
 }
 
-/// True for a former primary that has never shared a lineage with the new one.
+/// True for a former primary whose rows the new one has copied only without lineage. A new cluster
+/// would have another anonymous token.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     !matches!(scope, CopyScope::Keys(_))
         && copies.streams().get(scope).is_some_and(|stream| stream.is_foreign)
         && copies.ownership().is_some_and(|it| it.was_primary)
         && !copies.has_learned(scope)
+        && copies.conflict(&RowId::acl(AclKind::Token, ANONYMOUS_ID)).is_none()
 }
 
 /// True if a caller may read the rows that a status would name.

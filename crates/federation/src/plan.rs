@@ -37,7 +37,10 @@ impl Plan {
         let kinship = kinship(site, scope, source, answer);
         let seen_by_copy = site.view.copies().seen(scope);
         let deleted = answer.deleted_intentions.iter().filter_map(|(id, write)| {
-            let is_seen = seen_by_copy.knows(&RowId::Entry(id.entry.clone()), *write);
+            // An entry that the copy keeps may lack a write that its lineage has.
+            let entry = RowId::Entry(id.entry.clone());
+            let is_seen =
+                seen_by_copy.knows(&entry, *write) && site.view.copies().conflict(&entry).is_none();
             (!is_seen || !site.view.copies().has_deleted(id)).then_some(id)
         });
         let comparison = Comparison {
@@ -345,16 +348,12 @@ impl Planner<'_> {
     /// the source's write, and must not pass for one that has replaced it.
     fn branch_off(&self, kept: &VersionedRow, theirs: Option<&VersionedRow>) -> RowVersion {
         let (id, branch) = (kept.row.id(), kept.version.branch);
-        let is_own = || {
-            let written = self.site.view.copies().written(&id.family().scope());
-            written.knows(&id, kept.version.changed)
-        };
         let skips_write = match theirs {
             Some(theirs) => {
                 self.comparison.is_new(&id, theirs) && [0, theirs.version.branch].contains(&branch)
             }
             // The source may have had such a row, and have deleted it.
-            None => branch == 0 && is_own(),
+            None => branch == 0,
         };
         let branch = if skips_write { self.site.random.max(1) } else { branch };
         RowVersion { branch, ..kept.version }

@@ -99,6 +99,11 @@ pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
     )
 }
 
+/// True if the checks were made for another primary than the site's present one.
+pub fn is_outdated(site: Site<'_>, report: &Promotion) -> bool {
+    site.primary() != report.previous
+}
+
 /// True if the primary answers, and can hand over.
 pub fn is_planned(site: Site<'_>, peers: &[Peer]) -> bool {
     answered(peers).any(|(name, it)| name == site.primary() && it.primary == name)

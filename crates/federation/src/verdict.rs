@@ -71,7 +71,8 @@ impl Comparison<'_> {
     /// For a row that is not the same on both sides.
     pub fn verdict(&self, pair: &RowPair<'_>) -> Verdict {
         let RowPair { id, copy, source, named } = *pair;
-        if named.is_none() && (self.is_continued || self.kinship == Kinship::Unrecorded) {
+        let is_trusted = self.kinship == Kinship::Unrecorded && !self.copies.was_revoked(id);
+        if named.is_none() && (self.is_continued || is_trusted) {
             return Verdict::Follow;
         }
         let is_known = copy.is_some_and(|copy| self.seen_by_source.knows(id, copy.version.changed));

@@ -224,3 +224,16 @@ fn a_promotion_during_an_upgrade_says_so() {
     let refusal = settle::choose(east.site(), &Rights::All, &all);
     assert_eq!(refusal, Err(SettleError::Unrelated("west".to_owned())));
 }
+
+#[test]
+fn the_first_comparison_with_lineage_brings_no_token_back_that_was_deleted_here() {
+    let (mut east, mut west) = old_pair();
+    east.create(token(1));
+    copy(&mut west, &east).unwrap();
+    for datacenter in [&mut east, &mut west] {
+        datacenter.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
+    }
+    west.revoke(1);
+    west.copy(&east);
+    assert_eq!((west.has_token(1), west.conflicts()), (false, vec![ConflictKind::OnlyThere]));
+}

@@ -170,3 +170,26 @@ fn a_planned_promotion_waits_until_the_differences_are_known() {
     west.copy(&east);
     assert_eq!(obstacles(&west), [""; 0]);
 }
+
+#[test]
+fn catching_up_without_a_lineage_does_not_make_own_rows_pass_for_copies() {
+    let (east, mut north) = (pair().0, Datacenter::new("north", 3));
+    north.create(role(3, "ops"));
+    north.obey("east");
+    for _ in 0..2 {
+        let query = promotion::query(north.site(), &CopyScope::Access, "east");
+        let answer = east.answer(query.clone());
+        north.write_all(promotion::catch_up(north.site(), ("east", &query), &answer).unwrap());
+    }
+    assert_eq!(north.view.acl().named(AclKind::Role, "ops").unwrap().id, id(3));
+    assert!(north.has_token(1));
+}
+
+#[test]
+fn the_checks_of_a_promotion_hold_only_for_one_primary() {
+    let (east, mut west) = pair();
+    let report = promotion::check(west.site(), &[east.peer()], None);
+    assert!(!promotion::is_outdated(west.site(), &report));
+    west.obey("north");
+    assert!(promotion::is_outdated(west.site(), &report));
+}

@@ -263,16 +263,18 @@ fn receive_since(
         keep_request(world, (process, sender), RETRY_PAUSE, again);
         return Ok(());
     }
+    // Entries are sent only once, and carry no origin.
+    let origin = matches!(write, Write::Command(_)).then_some(sender.origin);
     let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
     if !site.is_primary() {
         let refusal = Outcome::Refused(Refusal::NotOwner(site.primary().to_owned()));
-        let outcome = earlier_outcome(site.view, &sender.origin).unwrap_or(refusal);
+        let outcome = origin.and_then(|it| earlier_outcome(site.view, &it)).unwrap_or(refusal);
         network::answer(world, &sender, Reply::Written(outcome));
         return Ok(());
     }
     let delay = world.commit_time();
     keep_request(world, (process, sender), delay, move |world| {
-        let outcome = apply(world, process.datacenter, &write, Some(sender.origin))?;
+        let outcome = apply(world, process.datacenter, &write, origin)?;
         network::answer(world, &sender, Reply::Written(outcome));
         Ok(())
     });

@@ -166,7 +166,13 @@ impl Ledger {
             }
             self.replace(last.serial, serial, None);
         }
-        if cause == Cause::Settlement {
+        // A datacenter that has lost the end of its log applies a repeated creation again.
+        let is_created = cell.is_token() && last.is_none_or(|last| !last.is_present);
+        if cause == Cause::Settlement
+            || cause == Cause::Client
+                && is_created
+                && serial.is_some_and(|it| self.deleted.contains(&it))
+        {
             self.revived.extend(serial);
         }
         if let Some(held) = serial.or(last.map(|last| last.serial)) {
@@ -185,15 +191,18 @@ impl Ledger {
     fn check(&self, last: Holding, change: &Change<'_>) -> RuleResult {
         let Change { place, cell, serial, is_named, is_cached, .. } = *change;
         let what = || format!("{cell} in {}: {last:?} has become {serial:?}", NAMES[place]);
+        let counts_here = |next: &Successor| next.kept_in.is_none_or(|other| other == place);
         if last.is_present {
             let is_replaced = serial.is_some_and(|new| self.leads(last.serial, &|it| it == new));
             let is_deleted = || {
-                let is_older = serial.is_some_and(|new| self.leads(new, &|it| it == last.serial));
+                let is_older = serial
+                    .is_some_and(|new| self.leads_over(new, &counts_here, &|it| it == last.serial));
                 !is_older && self.leads(last.serial, &|it| self.deleted.contains(&it))
             };
             let is_known = is_named
                 || is_replaced
                 || is_deleted()
+                || serial.is_some_and(|new| self.revived.contains(&new))
                 || serial.is_none() && self.revoked.contains(&cell.row)
                 || self.unrecorded[place].contains(&last.serial);
             return hold("no write vanishes without a report", is_known, what);
@@ -201,11 +210,12 @@ impl Ledger {
         // A datacenter does not know which tokens were revoked while it had no token replication.
         let is_cached = is_cached || last.is_cached;
         let Some(new) = serial.filter(|_| cell.gives_access() && !is_cached) else { return Ok(()) };
-        let counts_here = |next: &Successor| next.kept_in.is_none_or(|other| other == place);
         let is_old = cell.is_token()
             || !denies(new) && self.leads_over(new, &counts_here, &|it| it == last.serial);
         let is_chosen = self.revived.iter().any(|it| self.leads(*it, &|later| later == new));
-        hold("what was revoked does not return", !is_old || is_chosen, what)
+        // Dropping a copy's row revokes nothing in a datacenter that has fetched it meanwhile.
+        let is_dropped = last.cause == Cause::Settlement && is_named;
+        hold("what was revoked does not return", !is_old || is_chosen || is_dropped, what)
     }
 
     /// True if a client has put the new write in the place of the old one, directly or not.

@@ -210,8 +210,10 @@ fn end(world: &mut World, number: usize, result: Result<Reply, Failure>) -> Rule
     let failure = result.as_ref().err();
     let is_in_time = call.may_wait() || took <= limit;
     // A datacenter holds a write back while it takes over.
-    let disturbed_at = world.datacenters[world.network.links[link].to].disturbed_at;
-    let may_fail = !is_healthy || matches!(*call, Call::Forward(_)) && disturbed_at > began;
+    let asked = &world.datacenters[world.network.links[link].to];
+    let is_taking_over = asked.view.copies().ownership().is_some_and(|it| it.is_taking_over);
+    let has_moved = is_taking_over || asked.disturbed_at > began;
+    let may_fail = !is_healthy || matches!(*call, Call::Forward(_)) && has_moved;
     hold("only a broken link is slow", is_in_time && (failure.is_none() || may_fail), || {
         format!("{failure:?} after {took:?} on link {link}, which is good since {good_since:?}")
     })?;

@@ -112,7 +112,8 @@ pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bo
         let outcome = world.commit(place, Command::Backup(command), Cause::Restore, None)?;
         hold("a backup can be restored", outcome == Outcome::Done, || format!("{outcome:?}"))?;
     }
-    let is_unrecorded = saved.has_acl_copies() && !saved.copies().has_learned(&CopyScope::Access);
+    let view = &world.datacenters[place].view;
+    let is_unrecorded = view.has_acl_copies() && !view.copies().has_learned(&CopyScope::Access);
     if !has_lineage || is_unrecorded {
         world.ledger.mark_unrecorded(place);
     }
@@ -176,7 +177,9 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
         let choose = |names| settle::choose(site, &Rights::All, &Settlement { keep, names });
         match choose(Vec::from_iter(one.map(name))) {
             // A deleted row returns only if it is named.
-            Err(SettleError::Deleted(_)) => choose(all.iter().map(name).collect()),
+            Err(SettleError::Deleted(_) | SettleError::Unrelated(_)) => {
+                choose(all.iter().map(name).collect())
+            }
             chosen => chosen,
         }
     });

@@ -65,7 +65,9 @@ fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
         (promotion::claim(site, &peers), is_planned, site.primary().to_owned())
     });
     world.note(process.datacenter, format_args!("planned: {is_planned}, {:?}", report.obstacles));
-    let Some(claim) = claim.filter(|_| is_forced || report.obstacles.is_empty()) else {
+    let is_outdated = world.ask(process, |site| promotion::is_outdated(site, &report));
+    let is_allowed = !is_outdated && (is_forced || report.obstacles.is_empty());
+    let Some(claim) = claim.filter(|_| is_allowed) else {
         world.stats.count("promotions refused", 1);
         return Ok(());
     };

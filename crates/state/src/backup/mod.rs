@@ -90,6 +90,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
                     let highest = highest.max(*saved_at);
                     let mut families = Vec::from_iter(has_tokens.then_some(RowFamily::Access));
                     if matches!(scope, RestoreScope::All(_)) {
+                        copies::forget_undone_deletions(writer);
                         finish::all(writer, tables, highest);
                         families.extend([RowFamily::Entries, RowFamily::Keys]);
                     } else {

@@ -26,11 +26,7 @@ pub(crate) fn write_entries(
     let keys = Vec::from_iter(keys.filter(|key| has_begun && key.kind == kind::INTENTIONS));
     let before = intentions(writer, &keys);
     let outcome = config_entry::apply(writer, command);
-    let after = intentions(writer, &keys);
-    before.difference(&after).for_each(|id| note_deletion(writer, id, is_own));
-    for id in after.difference(&before) {
-        Arc::make_mut(&mut writer.tables.copies).deleted_intentions.remove(id);
-    }
+    before.difference(&intentions(writer, &keys)).for_each(|id| note_deletion(writer, id, is_own));
     outcome
 }
 
@@ -45,6 +41,16 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     (log.floor, log.last) = (writer.index, writer.index);
     writer.events.push(Event::Copies);
     true
+}
+
+/// Before a restore: a deletion must not be repeated if the intention was written again.
+pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
+    let all = writer.tables.copies.deleted_intentions.clone();
+    for (id, _) in all.iter() {
+        if is_present(writer, id) {
+            Arc::make_mut(&mut writer.tables.copies).deleted_intentions.remove(id);
+        }
+    }
 }
 
 /// After a restore, the owner repeats the deletions that the backup agrees with. A copy that has

@@ -27,7 +27,7 @@ pub(crate) use self::backup::{load_row, rows as backup_rows};
 pub(crate) use self::find::{find_row, find_rows};
 pub(crate) use self::guard::refusal;
 pub use self::guard::refuse_copied_keys;
-pub(crate) use self::intentions::write_entries;
+pub(crate) use self::intentions::{forget_undone_deletions, write_entries};
 pub use self::lineage::{EpochIndex, Knowledge, Lineage, RowVersion};
 pub use self::ownership::{Claim, Ownership, Voucher};
 pub use self::query::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};

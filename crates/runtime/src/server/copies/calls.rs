@@ -25,6 +25,8 @@ use crate::federation::ALL_WAIT_MAX;
 use crate::server::Server;
 use crate::server_call::{CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall};
 
+const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
+
 #[derive(Debug, derive_more::From)]
 enum CallError {
     #[from(ClusterError, tribune_state::acl::Denial)]
@@ -251,6 +253,9 @@ async fn promote(
         return Ok(report);
     }
     let now = SiteNow::of(server);
+    if promotion::is_outdated(now.site(), &report) {
+        return Err(PRIMARY_CHANGED.into());
+    }
     let Some(claim) = promotion::claim(now.site(), &peers) else { return Ok(report) };
     let previous = &report.previous;
     if promotion::is_planned(now.site(), &peers) {
@@ -275,7 +280,7 @@ async fn promote(
             return Ok(report);
         }
     }
-    Err("the primary was changed at the same time: try again".into())
+    Err(PRIMARY_CHANGED.into())
 }
 
 async fn check(server: &Server, (caller, rights): (&Caller, &Rights), peers: &[Peer]) -> Promotion {
@@ -339,5 +344,5 @@ async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
         let command = promotion::follow(now.site(), claim).ok_or("another promotion came first")?;
         store(server, "", vec![command]).await.map_err(|why| why.to_string())?;
     }
-    Err("the primary was changed at the same time: try again".into())
+    Err(PRIMARY_CHANGED.into())
 }
