@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::copies::{
-    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, Lineage, RowChange, RowId,
-    RowVersion, SourceChanges, SourceHead, VersionedRow,
+    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, IntentionId, Lineage, RowChange,
+    RowId, RowVersion, SourceChanges, SourceHead, VersionedRow,
 };
 use tribune_state::secret::HIDDEN;
 
@@ -36,17 +36,10 @@ impl Plan {
     ) -> Result<Plan, CopyError> {
         let kinship = kinship(site, scope, source, answer);
         let seen_by_copy = site.view.copies().seen(scope);
-        let deleted = answer.deleted_intentions.iter().filter_map(|(id, write)| {
-            // An entry that the copy keeps may lack a write that its lineage has.
-            let entry = RowId::Entry(id.entry.clone());
-            let is_seen =
-                seen_by_copy.knows(&entry, *write) && site.view.copies().conflict(&entry).is_none();
-            (!is_seen || !site.view.copies().has_deleted(id)).then_some(id)
-        });
         let comparison = Comparison {
             kinship,
             copies: site.view.copies(),
-            deleted_intentions: deleted.collect(),
+            deleted_intentions: deleted_intentions(site, &seen_by_copy, answer),
             seen_by_copy,
             seen_by_source: &answer.head.lineage,
             is_continued: !answer.is_complete,
@@ -140,6 +133,25 @@ pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
     let end = row.id.get(row.id.len().saturating_sub(8)..).unwrap_or_default();
     let name = format!("{:.100}-kept-{end}", row.name);
     CopiedRow::Acl(Arc::new(AclRow { name, ..row.clone() }))
+}
+
+/// The source's deletions of intentions, without those that the copy has seen and made too.
+fn deleted_intentions<'a>(
+    site: Site<'_>,
+    seen: &Lineage,
+    answer: &'a SourceChanges,
+) -> BTreeSet<&'a IntentionId> {
+    let copies = site.view.copies();
+    let rows = answer.rows.iter().filter(|_| !answer.deleted_intentions.is_empty());
+    let versions = BTreeMap::from_iter(rows.map(|it| (it.row.id(), it.version)));
+    let due = answer.deleted_intentions.iter().filter(|(id, write)| {
+        // An entry that was kept instead of another version may lack a write that its lineage has.
+        let entry = RowId::Entry(id.entry.clone());
+        let named = copies.conflict(&entry).map(|it| it.other.as_ref().map(|other| other.version));
+        let is_other = named.is_some_and(|named| named != versions.get(&entry).copied());
+        is_other || !seen.knows(&entry, *write) || !copies.has_deleted(id)
+    });
+    due.map(|(id, _)| id).collect()
 }
 
 /// Revocations come first, and a row after those that it links to.

@@ -9,16 +9,18 @@ use tribune_mesh::write::check_graph;
 use tribune_state::acl::{Access, AclKind, Denial, Grant, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, PartEnd, RowChange, RowId,
-    VersionedRow,
+    SourceHead, VersionedRow,
 };
 use tribune_state::{Command, Rights};
 
+use crate::Site;
 use crate::differences::{kind_and_name, may_be_promoted_early, need};
 use crate::parts::{Parts, batches};
 use crate::plan::with_kept_name;
 use crate::site::command;
-use crate::standing::answered;
-use crate::{Peer, Site};
+
+/// As a name, it names each row.
+const ALL_ROWS: &str = "*";
 
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum SettleError {
@@ -33,13 +35,13 @@ pub enum SettleError {
          ones. Settle each row by name"
     )]
     Unrelated(String),
-    #[error("{0} needs {1}, which differs too: name both")]
+    #[error("{0} needs rows that differ too, so name them as well: {1}")]
     Linked(String, String),
     #[error(
-        "{0} has seen later changes than this copy, so {1} may be outdated here. Settle {0} first. \
-         Then use -keep=source here, or name the rows that you want to keep"
+        "{0} has seen changes that this copy has missed, so its rows may be outdated. Settle {0} \
+         if it lists any. Then use -keep=source here, or name the rows to keep, or '*' for all"
     )]
-    Behind(String, String),
+    Behind(String),
     #[error("{0} does not fit the other entries of the source: {1}")]
     Invalid(RowId, String),
     #[error(transparent)]
@@ -59,10 +61,11 @@ pub fn choose(
     rights.require(Resource::Operator.write(""))?;
     let (copies, names) = (site.view.copies(), &settlement.names);
     let (mut chosen, mut unknown) = (BTreeSet::new(), BTreeSet::from_iter(names));
+    let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
     for (id, conflict) in copies.streams().keys().flat_map(|scope| copies.conflicts(scope)) {
         let (kind, name) = kind_and_name(site.view, id, conflict);
         let own = [format!("{kind}/{name}"), name];
-        if names.is_empty() || own.iter().any(|own| names.contains(own)) {
+        if is_for_all || own.iter().any(|own| names.contains(own)) {
             need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
             let returns = settlement.keep == Side::Copy
                 && conflict.kind == ConflictKind::Replaced
@@ -92,45 +95,51 @@ pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
     let copies = site.view.copies();
     for (id, conflict) in conflicts(site, &CopyScope::Access, chosen) {
         let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else { continue };
-        for grant in row.grants() {
-            let Grant::Link { kind, id: linked, .. } = grant else { continue };
+        let (mut missing, mut next) = (BTreeSet::new(), row.grants().to_vec());
+        while let Some(grant) = next.pop() {
+            let Grant::Link { kind, id: linked, .. } = &grant else { continue };
             let linked = RowId::acl(*kind, linked);
             let other = copies.conflict(&linked).filter(|it| it.kind != ConflictKind::Replaced);
-            if let Some(other) = other.filter(|_| !chosen.contains(&linked)) {
-                return Err(SettleError::Linked(
-                    label(site, id, conflict),
-                    label(site, &linked, other),
-                ));
+            if let Some(other) = other.filter(|_| !chosen.contains(&linked))
+                && missing.insert(label(site, &linked, other))
+            {
+                next.extend(
+                    site.view.acl().linked(&grant).into_iter().flat_map(|it| it.grants()).cloned(),
+                );
             }
+        }
+        if !missing.is_empty() {
+            return Err(SettleError::Linked(
+                label(site, id, conflict),
+                Vec::from_iter(missing).join(" "),
+            ));
         }
     }
     Ok(())
 }
 
-/// Checks that no other copy has seen more of the writes that the source has lost.
+/// Checks that another copy has not seen more of the writes that the source has lost.
 ///
 /// # Errors
-/// If one has: a chosen row may have been revoked by one of those.
-pub fn check_peers(
+/// If it has: one of those may have replaced a chosen row.
+pub fn check_peer(
     site: Site<'_>,
-    chosen: &BTreeSet<RowId>,
-    peers: &[Peer],
+    (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
+    (peer, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
-    for scope in site.owned_scopes() {
-        let seen = site.view.copies().seen(&scope);
-        for (id, conflict) in conflicts(site, &scope, chosen) {
-            let Some(epoch) = kept(site, id, conflict).map(|it| it.version.changed.epoch) else {
-                continue;
-            };
-            let mut others = answered(peers).filter(|(name, _)| *name != site.primary());
-            let ahead =
-                others.find(|(_, it)| it.lineage.last_of(id, epoch) > seen.last_of(id, epoch));
-            if let Some((name, _)) = ahead {
-                return Err(SettleError::Behind(name.to_owned(), label(site, id, conflict)));
-            }
-        }
+    let (copies, seen) = (site.view.copies(), site.view.copies().seen(scope));
+    let present = copies.streams().get(scope).and_then(|it| it.cursor).map(|it| it.epoch);
+    let has_written = |epoch| {
+        let mut rows = conflicts(site, scope, chosen).filter_map(|(id, it)| kept(site, id, it));
+        rows.any(|row| row.version.changed.epoch == epoch)
+    };
+    // The peer's own writes count only if it was the owner of a chosen row.
+    let is_lost =
+        |epoch| Some(epoch) != present && (!head.epochs.contains(&epoch) || has_written(epoch));
+    match head.lineage.is_related_to(&seen) && head.lineage.epochs_beyond(&seen).any(is_lost) {
+        true => Err(SettleError::Behind(peer.to_owned())),
+        false => Ok(()),
     }
-    Ok(())
 }
 
 /// The copy's version of a row; none if it has deleted the row.

@@ -241,20 +241,34 @@ fn rows_that_a_promoted_datacenter_had_dropped_stay_named_in_another_copy() {
 
 #[test]
 fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
-    let (mut east, mut west) = pair();
-    let (backup, mut north) = (east.clone(), Datacenter::new("north", 3));
-    east.describe(role(2, "ops"), "wide");
-    north.copy(&east);
-    east.describe(role(2, "ops"), "narrow");
-    west.copy(&east);
-    east.restore(&backup);
-    west.copy(&east);
-    north.copy(&east);
-    let (chosen, peers) = ([RowId::acl(AclKind::Role, &id(2))].into(), [&east, &west, &north]);
-    let check =
-        |it: &Datacenter| settle::check_peers(it.site(), &chosen, &peers.map(Datacenter::peer));
-    assert_eq!(check(&west), Ok(()));
-    assert_eq!(check(&north), Err(SettleError::Behind("west".into(), "role/ops".into())));
+    for (is_deleted, restores_twice) in [(false, false), (true, false), (false, true)] {
+        let (mut east, mut west) = pair();
+        let (backup, mut north) = (east.clone(), Datacenter::new("north", 3));
+        match is_deleted {
+            true => _ = east.acl(AclCommand::Delete(AclKind::Role, id(2))),
+            false => east.describe(role(2, "ops"), "wide"),
+        }
+        north.copy(&east);
+        west.copy(&east);
+        if restores_twice {
+            east.restore(&backup);
+        }
+        east.create(token(3));
+        west.copy(&east);
+        east.restore(&backup);
+        west.copy(&east);
+        north.copy(&east);
+        let (scope, chosen) = (CopyScope::Access, [RowId::acl(AclKind::Role, &id(2))].into());
+        let check = |own: &Datacenter, peer: &Datacenter| {
+            let query =
+                CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
+            settle::check_peer(own.site(), (&scope, &chosen), ("peer", &peer.answer(query).head))
+        };
+        assert_eq!(check(&west, &north), Ok(()));
+        assert_eq!(check(&north, &west), Err(SettleError::Behind("peer".into())));
+        let all = Settlement { keep: Side::Copy, names: vec!["*".to_owned()] };
+        assert_eq!(settle::choose(north.site(), &Rights::All, &all), Ok(chosen));
+    }
 }
 
 #[test]
@@ -271,6 +285,6 @@ fn a_token_is_not_kept_without_its_role() {
     let [token, role] =
         [(AclKind::Token, 3), (AclKind::Role, 4)].map(|(kind, n)| RowId::acl(kind, &id(n)));
     let refusal = settle::check_links(west.site(), &[token.clone()].into()).unwrap_err();
-    assert!(refusal.to_string().contains("needs role/denies"), "{refusal}");
+    assert!(refusal.to_string().ends_with("as well: role/denies"), "{refusal}");
     assert_eq!(settle::check_links(west.site(), &[token, role].into()), Ok(()));
 }

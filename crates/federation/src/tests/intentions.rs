@@ -150,3 +150,22 @@ fn entries_that_are_not_copied_stand_in_the_way_of_a_promotion() {
     change(&mut east, "+a");
     assert_eq!(obstacles(&east), ["east uses mesh entries, but connect.enabled is off in west"]);
 }
+
+#[test]
+fn an_old_deletion_does_not_take_an_allow_that_was_written_again_and_kept() {
+    let (mut east, mut west) = pair();
+    change(&mut east, "+a");
+    west.copy(&east);
+    change(&mut east, "a");
+    west.copy(&east);
+    west.obey("west");
+    change(&mut west, "+a");
+    west.copy(&east);
+    let nothing = tribune_state::config_entry::EntryCommand::default();
+    east.write_all(vec![crate::route::absent_deletion(&write_of("b"), &nothing).unwrap()]);
+    west.copy(&east);
+    assert_eq!(
+        (intentions(&west).as_str(), west.conflicts()),
+        ("+a", vec![ConflictKind::OnlyHere])
+    );
+}

@@ -48,10 +48,11 @@ impl Lineage {
         self.0.iter().any(|(scope, known)| scope.has(id) && has(known))
     }
 
-    /// The last write of an epoch that it has seen, as far as a row is concerned.
-    pub fn last_of(&self, id: &RowId, epoch: u64) -> Option<Index> {
-        let parts = self.0.iter().filter(|(scope, _)| scope.has(id));
-        parts.filter_map(|(_, known)| known.0.get(&epoch).copied()).max()
+    /// The epochs of which it has seen more than the other, of whichever rows.
+    pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
+        let has = |epoch, index| other.0.values().any(|known| known.0.get(epoch) >= Some(index));
+        let all = self.0.values().flat_map(|known| &known.0);
+        all.filter(move |(epoch, index)| !has(epoch, index)).map(|(epoch, _)| *epoch)
     }
 
     /// True if both have seen writes of the same epoch: they belong to one federation.
@@ -61,8 +62,7 @@ impl Lineage {
 
     /// True if it has seen all writes that the other has, of whichever rows.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
-        let has = |(epoch, index)| self.0.values().any(|known| known.0.get(epoch) >= Some(index));
-        other.0.values().flat_map(|known| &known.0).all(has)
+        other.epochs_beyond(self).next().is_none()
     }
 
     /// True if it has seen writes of policies, but not those of tokens from the same time.

@@ -9,6 +9,7 @@ mod earlier;
 mod erasure;
 mod follow;
 pub(super) mod lookup;
+mod settlement;
 mod shared;
 pub(super) mod status;
 pub(super) mod writes;
@@ -40,6 +41,14 @@ const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
 /// A request waits this long for the primary to confirm its token, and a write for its copy.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, derive_more::From)]
+enum CallError {
+    #[from(ClusterError, tribune_state::acl::Denial)]
+    Cluster(ClusterError),
+    #[from(String, &str)]
+    Failed(String),
+}
 
 pub fn state(server: &Server) -> &CopiesState {
     &server.profile.calls.copies
