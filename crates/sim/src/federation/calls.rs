@@ -9,7 +9,7 @@ use tribune_mesh::write::EntryWrite;
 use tribune_state::acl::Denial;
 use tribune_state::copies::{Claim, CopyQuery, SourceChanges};
 use tribune_state::stamp::Origin;
-use tribune_state::{Caller, Command, Index, Outcome, Topic};
+use tribune_state::{Caller, Command, Index, Outcome, Refusal, Topic};
 
 #[derive(Clone, Debug)]
 pub enum Write {
@@ -55,6 +55,13 @@ pub enum Reply {
     Changes(Option<Box<SourceChanges>>, Duration),
     Denied(Denial),
     Standing(Option<Standing>),
+}
+
+impl Reply {
+    /// True if a write belongs to another datacenter.
+    pub fn names_owner(&self) -> bool {
+        matches!(self, Reply::Written(Outcome::Refused(Refusal::NotOwner(_))))
+    }
 }
 
 /// Where an answer goes.

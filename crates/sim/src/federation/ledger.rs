@@ -56,6 +56,8 @@ pub struct Ledger {
     successors: BTreeMap<u64, BTreeSet<Successor>>,
     /// The writes that were deleted in the same ways.
     deleted: BTreeSet<u64>,
+    /// The writes that a client has replaced or deleted.
+    ended_by_client: BTreeSet<u64>,
     /// The rows that somebody has deleted by their id, whichever write they held.
     revoked: BTreeSet<RowId>,
     /// The writes that an operator has chosen to have again.
@@ -165,6 +167,7 @@ impl Ledger {
                 self.check(last, change)?;
             }
             self.replace(last.serial, serial, None);
+            self.ended_by_client.extend((cause == Cause::Client).then_some(last.serial));
         }
         // A datacenter that has lost the end of its log applies a repeated creation again.
         let is_created = cell.is_token() && last.is_none_or(|last| !last.is_present);
@@ -213,8 +216,11 @@ impl Ledger {
         let is_old = cell.is_token()
             || !denies(new) && self.leads_over(new, &counts_here, &|it| it == last.serial);
         let is_chosen = self.revived.iter().any(|it| self.leads(*it, &|later| later == new));
-        // Dropping a copy's row revokes nothing in a datacenter that has fetched it meanwhile.
-        let is_dropped = last.cause == Cause::Settlement && is_named;
+        // A row that only a settlement or a merge has dropped may return from another datacenter.
+        let is_merged = last.cause == Cause::Server
+            && cell.caller.is_some()
+            && !self.ended_by_client.contains(&new);
+        let is_dropped = is_named && (last.cause == Cause::Settlement || is_merged);
         hold("what was revoked does not return", !is_old || is_chosen || is_dropped, what)
     }
 

@@ -8,7 +8,6 @@ use bytes::{Buf as _, Bytes};
 use tribune_agent_core::client_agent::{
     AnsweredRequest, ConnectionId, Failure, ServerEffect, Ticket,
 };
-use tribune_state::{Outcome, Refusal};
 
 use super::calls::{Call, Reply, Sender};
 use super::link::{Link, Packet, SERVER_WAIT};
@@ -183,8 +182,7 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
         }
         Packet::Answer(number, reply) => {
             requests.received(now, connection);
-            let is_refusal =
-                matches!(reply, Reply::Written(Outcome::Refused(Refusal::NotOwner(_))));
+            let is_refusal = reply.names_owner();
             let answered = match is_refusal {
                 true => requests.declined(connection, number),
                 false => requests.answered(connection, number),
@@ -206,7 +204,9 @@ fn end(world: &mut World, number: usize, result: Result<Reply, Failure>) -> Rule
     };
     let (took, good_since) = (world.now() - began, world.network.links[link].good_since());
     let is_healthy = began > good_since + RECOVERY_TIME;
-    let limit = if is_healthy { Duration::from_millis(100) } else { 2 * SERVER_WAIT };
+    // A refusal waits for the answer of a second server that has got the write meanwhile.
+    let round_trips = if result.as_ref().is_ok_and(Reply::names_owner) { 2 } else { 1 };
+    let limit = if is_healthy { round_trips * Duration::from_millis(100) } else { 2 * SERVER_WAIT };
     let failure = result.as_ref().err();
     let is_in_time = call.may_wait() || took <= limit;
     // A datacenter holds a write back while it takes over.
