@@ -130,6 +130,7 @@ pub fn restore(site: &mut Site) {
     let dry_run = format!("snapshot restore -dry-run {file}");
     assert_has(&site.run(0, &dry_run), &word_after(&token, "AccessorID:"));
     let output = site.run(0, &format!("snapshot restore {file}"));
+    super::datacenter::allow_differences(site, true);
     let before = std::mem::replace(&mut site.version, version);
     if site.draw(2) == 0 {
         promises::check(site);

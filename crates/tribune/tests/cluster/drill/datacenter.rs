@@ -12,6 +12,8 @@ const HOST: u8 = 41;
 pub struct Secondary {
     server: Process,
     replication_token: String,
+    /// True during a step that has taken the primary back in time.
+    may_differ: bool,
 }
 
 /// As `setup` says.
@@ -24,7 +26,7 @@ pub fn add(site: &mut Site) {
     let replication_token = word_after(&site.run(0, &line), "-secret=");
     let config = r#"kv_replication = { "app/" = "dc1" }"#;
     std::fs::write(site.path("copy.hcl"), config).expect("a file");
-    site.secondary = Some(Secondary { server: boot(site), replication_token });
+    site.secondary = Some(Secondary { server: boot(site), replication_token, may_differ: false });
 }
 
 fn boot(site: &Site) -> Process {
@@ -58,9 +60,15 @@ pub fn lose(site: &mut Site) {
     site.secondary = Some(secondary);
 }
 
+pub fn allow_differences(site: &mut Site, may_differ: bool) {
+    site.secondary.iter_mut().for_each(|secondary| secondary.may_differ = may_differ);
+}
+
 /// It has the keys and the tokens of the primary, and no others.
 pub fn is_current(site: &Site) -> Result<()> {
-    let Some(Secondary { replication_token, .. }) = &site.secondary else { return Ok(()) };
+    let Some(Secondary { replication_token, may_differ, .. }) = &site.secondary else {
+        return Ok(());
+    };
     // The operator creates the token, and again after the restore of an older backup.
     if site.get(site.entry, &format!("acl/token/self?token={replication_token}")).is_err() {
         let policies = r#""Policies":[{"Name":"global-management"}]"#;
@@ -75,6 +83,10 @@ pub fn is_current(site: &Site) -> Result<()> {
     // Servers that have lost their data would need up to a minute to hear of it again.
     if column(&status, "Name").len() < 2 {
         site.send(SERVERS[0], "PUT", &format!("agent/join/{}?wan=1", site.address(HOST)), "")?;
+    }
+    // The operator has restored in order to undo the later changes.
+    if *may_differ {
+        site.send(site.entry, "PUT", "operator/copies?dc=dc2", r#"{"Keep":"source"}"#)?.good()?;
     }
     let [here, there] = ["dc1", "dc2"].map(|name| -> Result<_> {
         let keys = site.get(site.entry, &format!("kv/app/?recurse&dc={name}"))?;

@@ -68,6 +68,7 @@ fn the_promises_hold_after_any_actions_and_faults() {
             println!("SEED={seed} {name}, {:.0?} before the end", end - Instant::now());
             step(&mut site);
             promises::check(&site);
+            datacenter::allow_differences(&mut site, false);
             if Instant::now() >= end {
                 break;
             }
