@@ -69,7 +69,7 @@ pub async fn promote(
     }
 }
 
-/// Asks all datacenters whom they follow.
+/// Asks each datacenter for its primary.
 async fn look(federation: &Arc<Federation>, report: &mut Promotion) -> Result<(), PromotionError> {
     let silent = &report.unanswered;
     let all = federation.ask_all(|cluster, name| {

@@ -30,7 +30,7 @@ pub(crate) fn write_entries(
     outcome
 }
 
-/// False if this datacenter has the intention by now, or no longer owns the entries.
+/// False if this datacenter has the intention after all, or does not own the entries.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     if is_present(writer, id) || writer.tables.copies.streams.contains_key(&CopyScope::Entries) {
         return false;

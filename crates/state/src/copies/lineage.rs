@@ -65,7 +65,7 @@ impl Lineage {
         other.epochs_beyond(self).next().is_none()
     }
 
-    /// True if it has seen writes of policies, but not those of tokens from the same time.
+    /// True if it knows more about policies than about tokens.
     pub(super) fn skips_tokens(&self) -> bool {
         let of = |scope| self.0.get(&scope).into_iter().flat_map(|known| &known.0);
         let tokens = BTreeMap::from_iter(of(CopyScope::Access));

@@ -15,10 +15,13 @@ from deployment import CLIENT, SERVERS, Deployment, config_dir
 from files import DASHBOARD, PANEL_QUERIES, RULES, guide_block, metric_names
 from prometheus import Prometheus
 
-from harness import Api, ApiError, Sandbox, dev_agent, eventually
+from harness import Api, ApiError, Sandbox, dev_agent, eventually, fetch
 
 FIRST = SERVERS[0]
 JOB = "tribune"
+QUERIES = [rule["expr"] for rule in RULES] + PANEL_QUERIES
+METRICS = {name for query in QUERIES for name in metric_names(query)}
+METRICS_OF_COPIES = {name for name in METRICS if name.startswith("consul_copies_")}
 
 
 @pytest.fixture(scope="module")
@@ -57,9 +60,22 @@ def fires(prometheus: Prometheus, alert: str, subject: str) -> Iterator[None]:
 
 
 def test_every_metric_of_the_rules_and_the_dashboard_exists(prometheus):
-    queries = [rule["expr"] for rule in RULES] + PANEL_QUERIES
-    for name in sorted({name for query in queries for name in metric_names(query)}):
+    for name in sorted(METRICS - METRICS_OF_COPIES):
         wait_for_series(prometheus, name)
+
+
+def test_the_metrics_of_copies_exist_with_a_second_datacenter(sandbox):
+    flags = ['-hcl=primary_datacenter = "up"', f"-hcl={guide_block('telemetry.hcl')}"]
+    up = dev_agent(sandbox, "-datacenter=up", *flags, host="127.0.0.7")
+    flags.append("-retry-join-wan=127.0.0.7")
+    down = dev_agent(sandbox, "-datacenter=down", *flags, host="127.0.0.8")
+
+    def names() -> set[str]:
+        path = "/v1/agent/metrics?format=prometheus"
+        pages = [fetch(agent.api.port, path, host=agent.api.host).text for agent in [up, down]]
+        return set(re.findall(r"^consul_copies_\w+", "\n".join(pages), re.MULTILINE))
+
+    eventually(lambda: names() == METRICS_OF_COPIES, "the metrics of copies")
 
 
 def test_every_query_of_the_dashboard_returns_data(prometheus):

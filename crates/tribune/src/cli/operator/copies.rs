@@ -125,7 +125,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Err(Failure { code, ..Failure::text(errors.join("\n")) })
 }
 
-/// Their differences are those of the last comparison.
+/// The listed differences of these copies may be out of date.
 fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     let copies = status.report.iter().flat_map(|report| &report.replication);
     copies.filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty()).map(|copy| {
