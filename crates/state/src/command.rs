@@ -8,8 +8,9 @@ use crate::connect::ConnectCommand;
 use crate::copies::CopyCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
-    LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_FIRST, LEVEL_GATES, LEVEL_HISTORY, LEVEL_MESH,
-    LEVEL_OPERATOR, LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level, known,
+    LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_DELETIONS, LEVEL_FIRST, LEVEL_GATES,
+    LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level,
+    known,
 };
 use crate::outcome::Refusal;
 use crate::prepared_query::PreparedCommand;
@@ -75,6 +76,11 @@ fn level_of(command: &Command) -> Level {
             LEVEL_OPERATOR
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::Copies(command)
+            if matches!(**command, crate::copies::CopyCommand::DeleteIntention(_)) =>
+        {
+            LEVEL_DELETIONS
+        }
         Command::Copies(_) | Command::Connect(ConnectCommand::Inherit(..)) => LEVEL_COPIES,
         Command::Acl(acl::AclCommand::Create(row) | acl::AclCommand::Update(row))
             if row.grants().iter().any(acl::Grant::is_for_replication) =>

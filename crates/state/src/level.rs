@@ -49,8 +49,12 @@ pub const LEVEL_MESH: Level = Level(11);
 /// This level records the lineage of copied rows, and which datacenter is the primary.
 pub const LEVEL_COPIES: Level = Level(12);
 
+/// At this level, a primary records the deletion of what it lacks, and repeats its deletions after
+/// a restore.
+pub const LEVEL_DELETIONS: Level = Level(13);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_COPIES;
+pub const LEVEL_MAX: Level = LEVEL_DELETIONS;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::rows::{Deletion, IntentionId};
 use super::{CopyScope, RowFamily};
 use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
+use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Outcome};
 
@@ -56,13 +57,19 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
 /// After a restore, the owner repeats the deletions that the backup agrees with. A copy that has
 /// missed one would take its intention for one that the restore has lost.
 pub(super) fn restore(writer: &mut Writer<'_>) {
-    let is_owner = !writer.tables.copies.streams.contains_key(&CopyScope::Entries);
+    let is_owner = repeats_deletions(writer, &CopyScope::Entries);
     let all = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
     for (id, _) in all.iter().filter(|_| is_owner) {
         if !is_present(writer, id) {
             note_deletion(writer, id, true);
         }
     }
+}
+
+/// True if this datacenter owns the rows, and all its servers repeat deletions after a restore.
+pub(super) fn repeats_deletions(writer: &Writer<'_>, scope: &CopyScope) -> bool {
+    writer.tables.system.level >= LEVEL_DELETIONS
+        && !writer.tables.copies.streams.contains_key(scope)
 }
 
 fn note_deletion(writer: &mut Writer<'_>, id: &IntentionId, is_own: bool) {

@@ -49,7 +49,7 @@ pub(crate) fn restore(
 /// A copy that has missed a revocation would take its token for one that the restore has lost.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
-    let is_owner = !copies.streams.contains_key(&CopyScope::Access);
+    let is_owner = intentions::repeats_deletions(writer, &CopyScope::Access);
     let gone = copies.revoked().filter(|id| is_owner && find_row(writer.tables, id).is_none());
     let gone = Vec::from_iter(gone.cloned());
     let log = &mut Arc::make_mut(&mut writer.tables.copies).lines.of_mut(RowFamily::Access).log;

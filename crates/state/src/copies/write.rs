@@ -12,6 +12,7 @@ use super::{
 };
 use crate::acl::{self, Access, AclKind, CopyChange, Denial, Resource};
 use crate::config_entry::{EntryCommand, kind};
+use crate::level::LEVEL_DELETIONS;
 use crate::push::rules::require_no_rollout;
 use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal, Rights, history, kv};
@@ -201,7 +202,8 @@ fn store<'a>(
         change_row(writer, change);
     }
     // With the mark and no lineage, its own rows would pass for copies of an earlier version.
-    if *scope == CopyScope::Access && learned.is_some_and(|learned| !learned.is_empty()) {
+    let needs_lineage = writer.tables.system.level >= LEVEL_DELETIONS;
+    if *scope == CopyScope::Access && learned.is_some_and(|it| !needs_lineage || !it.is_empty()) {
         acl::mark_as_copy(writer);
     }
     let tables = tables(writer);

@@ -22,6 +22,7 @@ pub use tribune_federation::Settings;
 use tribune_federation::{CopyError, Site};
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
+use tribune_state::level::LEVEL_DELETIONS;
 use tribune_state::{Command, Outcome, View};
 
 use self::shared::lock;
@@ -59,11 +60,11 @@ pub fn is_primary(server: &Server) -> bool {
     SiteNow::of(server).site().is_primary()
 }
 
-/// True if it is the primary of other datacenters, or may be.
+/// True if it may be the primary of other datacenters, and can record deletions for them.
 pub fn is_source(server: &Server) -> bool {
     let now = SiteNow::of(server);
     now.site().is_primary()
-        && now.view.copies().has_begun()
+        && now.view.system().level >= LEVEL_DELETIONS
         && !arrange::is_alone(server, now.site())
 }
 
