@@ -122,9 +122,7 @@ async fn carry_out(
     let rights = server.rights(caller, Consistency::Default).await?;
     let as_operator = || rights.require(Resource::Operator.write(""));
     match call {
-        MeshCall::Write(write) => timeout(TURN_WAIT_MAX, store(server, &rights, write.into()))
-            .await
-            .or(Err(ClusterError::Overloaded))?,
+        MeshCall::Write(write) => store_as_primary(server, &rights, write.into()).await,
         MeshCall::SignLeaf(request) => {
             rights.require(Resource::Service.write(&request.service))?;
             ca::sign_leaf(server, &request).await
@@ -141,6 +139,21 @@ async fn carry_out(
             as_operator()?;
             Ok(ca::configuration(server, &newest_view(server).await?))
         }
+    }
+}
+
+/// A write that changes nothing here may change something in a datacenter that has just taken over.
+async fn store_as_primary(
+    server: &dyn MeshHost,
+    rights: &tribune_state::Rights,
+    write: Arc<EntryWrite>,
+) -> Result<MeshOutcome, MeshError> {
+    let stored = timeout(TURN_WAIT_MAX, store(server, rights, write)).await;
+    match stored.or(Err(ClusterError::Overloaded))?? {
+        MeshOutcome::Written(keys) if keys.is_empty() && !server.site().site().is_primary() => {
+            Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()))
+        }
+        outcome => Ok(outcome),
     }
 }
 
