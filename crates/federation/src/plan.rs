@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
+use tribune_state::backup::tokens::kept_name;
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, IntentionId, Lineage, RowChange,
     RowId, RowVersion, SourceChanges, SourceHead, VersionedRow,
@@ -131,8 +132,7 @@ impl Plan {
 /// A policy or role whose name another one has.
 pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
     let end = row.id.get(row.id.len().saturating_sub(8)..).unwrap_or_default();
-    let name = format!("{:.100}-kept-{end}", row.name);
-    CopiedRow::Acl(Arc::new(AclRow { name, ..row.clone() }))
+    CopiedRow::Acl(Arc::new(AclRow { name: kept_name(&row.name, end), ..row.clone() }))
 }
 
 /// The source's deletions of intentions, without those that the copy has seen and made too.

@@ -38,8 +38,8 @@ pub enum SettleError {
     #[error("{0} needs rows that differ too, so name them as well: {1}")]
     Linked(String, String),
     #[error(
-        "{0} has seen changes that this copy has missed, so its rows may be outdated. Settle {0} \
-         if it lists any. Then use -keep=source here, or name the rows to keep, or '*' for all"
+        "{0} has seen changes that this copy has missed, so the rows here may be outdated. Settle \
+         {0} if it lists any. Then use -keep=source here, or name the rows to keep, or '*' for all"
     )]
     Behind(String),
     #[error("{0} does not fit the other entries of the source: {1}")]
@@ -62,22 +62,21 @@ pub fn choose(
     let (copies, names) = (site.view.copies(), &settlement.names);
     let (mut chosen, mut unknown) = (BTreeSet::new(), BTreeSet::from_iter(names));
     let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
-    for (id, conflict) in copies.streams().keys().flat_map(|scope| copies.conflicts(scope)) {
-        let (kind, name) = kind_and_name(site.view, id, conflict);
-        let own = [format!("{kind}/{name}"), name];
-        if is_for_all || own.iter().any(|own| names.contains(own)) {
-            need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
-            let returns = settlement.keep == Side::Copy
-                && conflict.kind == ConflictKind::Replaced
-                && site.view.copied_row(id).is_none();
-            if returns && names.is_empty() {
-                return Err(SettleError::Deleted(own.into_iter().next().unwrap_or_default()));
+    let takes_unnamed = settlement.keep == Side::Copy && names.is_empty();
+    for (scope, stream) in copies.streams() {
+        let is_unrelated = takes_unnamed && may_be_promoted_early(site.view, scope);
+        for (id, conflict) in copies.conflicts(scope) {
+            let own = [label(site, id, conflict), kind_and_name(site.view, id, conflict).1];
+            if !is_for_all && !own.iter().any(|own| names.contains(own)) {
+                continue;
             }
-            let stream = copies.streams().iter().find(|(scope, _)| scope.has(id));
-            let early = stream.filter(|(scope, _)| may_be_promoted_early(site.view, scope));
-            if let Some((_, stream)) =
-                early.filter(|_| settlement.keep == Side::Copy && names.is_empty())
-            {
+            need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
+            let is_deleted =
+                conflict.kind == ConflictKind::Replaced && site.view.copied_row(id).is_none();
+            if takes_unnamed && is_deleted {
+                return Err(SettleError::Deleted(label(site, id, conflict)));
+            }
+            if is_unrelated {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
             }
             unknown.retain(|name| !own.contains(name));

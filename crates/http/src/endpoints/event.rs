@@ -13,7 +13,7 @@ use tribune_api::json::{Base64, Layout, to_json};
 use tribune_api::messages;
 use tribune_backup::resync;
 use tribune_runtime::cluster::{ClusterError, Read};
-use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
+use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER, has_acl};
 use tribune_runtime::gossip::{self, EVENT_BYTES_MAX};
 use tribune_runtime::server_call::ServerCall;
 use tribune_state::acl::{Resource, RowFilter};
@@ -74,10 +74,8 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// An event passes no server, and starts programs on other nodes. So neither the settings of this
 /// agent nor the permissions that it remembers suffice.
 async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    let has_acl = |member: &gossip::Member| {
-        member.tags.get(ROLE) == Some(ROLE_SERVER) && member.tags.get("acls") == Some("1")
-    };
-    if !api.membership.agents().iter().any(has_acl) {
+    let is_server = |member: &&gossip::Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
+    if !api.membership.agents().iter().filter(is_server).any(has_acl) {
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {

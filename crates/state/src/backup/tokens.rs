@@ -24,6 +24,11 @@ pub fn is_new_node_policy(name: &str) -> bool {
     name.split(KEPT).next() == Some(NEW_NODE_POLICY)
 }
 
+/// The name for a policy or role that is kept although another one has its name.
+pub fn kept_name(name: &str, suffix: &str) -> String {
+    format!("{name:.100}{KEPT}{suffix:.8}")
+}
+
 /// Identifies a token to whoever knows its secret.
 pub fn fingerprint(secret: &str) -> u64 {
     u64::from_be_bytes(digest(&secret).first_chunk().copied().unwrap_or_default())
@@ -170,7 +175,7 @@ fn keep_policy(restored: &mut AclTables, mut policy: AclRow) -> String {
     if rivals.iter().any(Option::is_some) {
         let hash = digest(&policy).first_chunk().copied().unwrap_or_default();
         policy.id = uuid::Builder::from_custom_bytes(hash).into_uuid().to_string();
-        policy.name = format!("{:.100}{KEPT}{:.8}", policy.name, policy.id);
+        policy.name = kept_name(&policy.name, &policy.id);
     }
     let id = policy.id.clone();
     restored.put(Arc::new(policy));

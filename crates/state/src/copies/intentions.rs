@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::rows::{Deletion, IntentionId};
 use super::{CopyScope, RowFamily};
 use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
-use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Outcome};
 
@@ -46,30 +45,28 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
 
 /// Before a restore: a deletion must not be repeated if the intention was written again.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
-    let all = writer.tables.copies.deleted_intentions.clone();
-    for (id, _) in all.iter() {
-        if is_present(writer, id) {
-            Arc::make_mut(&mut writer.tables.copies).deleted_intentions.remove(id);
-        }
+    for id in written_again(writer) {
+        Arc::make_mut(&mut writer.tables.copies).deleted_intentions.remove(&id);
     }
 }
 
 /// After a restore, the owner repeats the deletions that the backup agrees with. A copy that has
 /// missed one would take its intention for one that the restore has lost.
-pub(super) fn restore(writer: &mut Writer<'_>) {
-    let is_owner = repeats_deletions(writer, &CopyScope::Entries);
+pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
+    let present = written_again(writer);
     let all = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
-    for (id, _) in all.iter().filter(|_| is_owner) {
-        if !is_present(writer, id) {
-            note_deletion(writer, id, true);
-        }
+    for (id, _) in all.iter().filter(|(id, _)| repeats_deletions && !present.contains(id)) {
+        note_deletion(writer, id, true);
     }
 }
 
-/// True if this datacenter owns the rows, and all its servers repeat deletions after a restore.
-pub(super) fn repeats_deletions(writer: &Writer<'_>, scope: &CopyScope) -> bool {
-    writer.tables.system.level >= LEVEL_DELETIONS
-        && !writer.tables.copies.streams.contains_key(scope)
+/// The deleted intentions that the entries have now.
+fn written_again(writer: &Writer<'_>) -> BTreeSet<IntentionId> {
+    let deleted = &writer.tables.copies.deleted_intentions;
+    let keys = BTreeSet::from_iter(deleted.iter().map(|(id, _)| id.entry.clone()));
+    let mut present = intentions(writer, &Vec::from_iter(keys));
+    present.retain(|id| deleted.contains_key(id));
+    present
 }
 
 fn note_deletion(writer: &mut Writer<'_>, id: &IntentionId, is_own: bool) {

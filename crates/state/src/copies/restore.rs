@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::change_log::ChangeLog;
-use super::{CopyScope, CopyTables, RowFamily, find_row, intentions};
+use super::{CopyTables, RowFamily, find_row, intentions};
+use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Index};
 
@@ -38,10 +39,13 @@ pub(crate) fn restore(
     for (_, stream) in tables.streams.iter_mut().filter(|(scope, _)| scope.family() == family) {
         stream.lose_cursor(index);
     }
+    // Only the owner of the rows repeats deletions, and only if all its servers do.
+    let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
+        && !writer.tables.copies.streams.contains_key(&family.scope());
     match family {
-        RowFamily::Access => repeat_revocations(writer),
-        RowFamily::Entries => intentions::restore(writer),
-        RowFamily::Keys => {}
+        RowFamily::Access if repeats_deletions => repeat_revocations(writer),
+        RowFamily::Entries => intentions::restore(writer, repeats_deletions),
+        RowFamily::Access | RowFamily::Keys => {}
     }
     writer.events.push(Event::Copies);
 }
@@ -49,8 +53,7 @@ pub(crate) fn restore(
 /// A copy that has missed a revocation would take its token for one that the restore has lost.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
-    let is_owner = intentions::repeats_deletions(writer, &CopyScope::Access);
-    let gone = copies.revoked().filter(|id| is_owner && find_row(writer.tables, id).is_none());
+    let gone = copies.revoked().filter(|id| find_row(writer.tables, id).is_none());
     let gone = Vec::from_iter(gone.cloned());
     let log = &mut Arc::make_mut(&mut writer.tables.copies).lines.of_mut(RowFamily::Access).log;
     gone.into_iter().for_each(|id| log.add(id, writer.index));

@@ -93,7 +93,12 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
     let scopes = SiteNow::of(server).site().owned_scopes();
     let all = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
     for why in all.iter().filter_map(|result| result.as_ref().err()) {
-        tracing::warn!(source = peer, %why, "cannot fetch the last changes before taking over");
+        tracing::warn!(
+            source = peer,
+            %why,
+            "cannot fetch the last changes before taking over. If that stays so, the source keeps \
+             them, and `tribune operator copies` lists them after the move"
+        );
     }
     // Without the roots, it would begin another trust domain.
     let now = SiteNow::of(server);
@@ -161,10 +166,10 @@ pub(super) fn servers_with_bad_token(server: &Server) -> Vec<String> {
     let has_it = |member: &&Member| {
         member.status == MemberStatus::Alive
             && member.name != *pool.name()
-            && member.tags.get("dc") == Some(&server.profile.datacenter)
             && member.tags.get(BAD_TOKEN).is_some()
     };
-    pool.watch().borrow().values().filter(has_it).map(|it| it.name.to_string()).collect()
+    let members = pool.members_in(&server.profile.datacenter);
+    members.iter().filter(has_it).map(|member| member.name.to_string()).collect()
 }
 
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tribune_api::operator::copies::Promotion;
 use tribune_federation::{Peer, Site, Standing, promotion};
 use tribune_state::acl::Resource;
@@ -14,9 +14,7 @@ use tribune_state::{Caller, Query, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
 use super::settlement::{list, settle};
-use super::{
-    COPY_WAIT_MAX, CallError, REQUEST_POLL_INTERVAL, SiteNow, erasure, follow, link, state, store,
-};
+use super::{CallError, SiteNow, await_end_of, erasure, follow, link, state, store};
 use crate::cluster::{Cluster, ClusterError, Consistency, Read};
 use crate::federation::ALL_WAIT_MAX;
 use crate::server::Server;
@@ -110,14 +108,9 @@ async fn promote(
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
     let peers = arrange::survey(server).await;
-    let compared = async {
-        let is_due =
-            |site: Site<'_>| promotion::is_planned(site, &peers) && promotion::is_comparing(site);
-        while is_due(SiteNow::of(server).site()) {
-            sleep(REQUEST_POLL_INTERVAL).await;
-        }
-    };
-    let _ = timeout(COPY_WAIT_MAX, compared).await;
+    let is_due =
+        |site: Site<'_>| promotion::is_planned(site, &peers) && promotion::is_comparing(site);
+    await_end_of(|| is_due(SiteNow::of(server).site())).await;
     let report = check(server, (caller, rights), &peers).await;
     if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
         return Ok(report);

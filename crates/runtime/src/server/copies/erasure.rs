@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::copies::Unreached;
 use tribune_state::copies::{CopyScope, EpochIndex, RowId};
 use tribune_state::{Caller, Key};
 
-use super::{COPY_WAIT_MAX, REQUEST_POLL_INTERVAL, SiteNow, arrange, link, state};
+use super::{COPY_WAIT_MAX, SiteNow, arrange, await_end_of, link, state};
 use crate::cluster::{Cluster as _, ClusterError};
 use crate::server::Server;
 use crate::server_call::{CallOutcome, CopyCall, ServerCall};
@@ -81,12 +81,10 @@ pub(super) async fn await_write(
             }
         })
     };
-    let reached = async {
-        while is_behind() {
-            sleep(REQUEST_POLL_INTERVAL).await;
-        }
-    };
-    timeout(COPY_WAIT_MAX, reached).await.map_err(|_| match server.view().copies().has_begun() {
+    if await_end_of(is_behind).await {
+        return Ok(());
+    }
+    Err(match server.view().copies().has_begun() {
         true => "its copy lags behind. It erases them when it has caught up",
         false => EARLIER_VERSION,
     })

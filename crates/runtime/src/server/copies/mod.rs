@@ -17,7 +17,7 @@ pub(super) mod writes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 pub use tribune_federation::Settings;
 use tribune_federation::{CopyError, Site};
 use tribune_replica::requests::ServerAccess as _;
@@ -117,7 +117,16 @@ pub(super) async fn await_owner(server: &Server, until: Instant) {
         !arrange::is_alone(server, now.site())
             && lock(&state(server).arranger).is_moving(now.site())
     };
-    while is_moving() && Instant::now() < until {
+    let _ = timeout_at(until, wait_while(is_moving)).await;
+}
+
+/// Waits for a change of the copies, for at most [`COPY_WAIT_MAX`]. False if it has not come.
+async fn await_end_of(condition: impl Fn() -> bool) -> bool {
+    timeout(COPY_WAIT_MAX, wait_while(condition)).await.is_ok()
+}
+
+async fn wait_while(condition: impl Fn() -> bool) {
+    while condition() {
         sleep(REQUEST_POLL_INTERVAL).await;
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::copies::{Differences, Settlement, Side};
 use tribune_federation::settle::{self, SettleError};
@@ -13,9 +13,7 @@ use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead}
 use tribune_state::{Caller, Command, Outcome, Refusal, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
-use super::{
-    COPY_WAIT_MAX, CallError, REQUEST_POLL_INTERVAL, SiteNow, follow, link, source_error, store,
-};
+use super::{CallError, SiteNow, await_end_of, follow, link, source_error, store};
 use crate::cluster::{Cluster as _, Write, WriteNote};
 use crate::server::Server;
 
@@ -69,13 +67,7 @@ pub(super) async fn settle(
         }
         settle_here(server, scope, source, &chosen, settlement.keep).await?;
     }
-    let is_open = || chosen.iter().any(|id| server.view().copies().conflict(id).is_some());
-    let arrived = async {
-        while is_open() {
-            sleep(REQUEST_POLL_INTERVAL).await;
-        }
-    };
-    let _ = timeout(COPY_WAIT_MAX, arrived).await;
+    await_end_of(|| chosen.iter().any(|id| server.view().copies().conflict(id).is_some())).await;
     if settled.count > 0 {
         let (rows, keep, accessor) = (settled.count, settlement.keep, rights.accessor());
         tracing::info!(rows, ?keep, accessor, "an operator has settled differences of the copies");
@@ -98,15 +90,11 @@ async fn await_changes(server: &Server, scope: &CopyScope, source: &str) -> Resu
     let answer = answer.map_err(|why| refusal(&source_error(why)))?;
     let answer = answer.ok_or_else(|| refusal(&CopyError::NoLineage))?;
     let wanted = answer.head.position;
-    let arrived = async {
-        while answer.has_news
-            && !cursor().is_some_and(|it| it.epoch == wanted.epoch && it >= wanted)
-        {
-            sleep(REQUEST_POLL_INTERVAL).await;
-        }
-    };
-    let late = |_| refusal(&"it is behind, see `tribune operator datacenters`").into();
-    timeout(COPY_WAIT_MAX, arrived).await.map_err(late)
+    let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
+    match await_end_of(|| answer.has_news && !has_arrived()).await {
+        true => Ok(()),
+        false => Err(refusal(&"it is behind, see `tribune operator datacenters`").into()),
+    }
 }
 
 /// What the other secondaries have seen, as far as they answer.

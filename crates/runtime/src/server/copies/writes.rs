@@ -10,8 +10,8 @@ use tribune_state::acl::{AclCommand, AclTables};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal};
 
 use super::{
-    COPY_WAIT_MAX, MOVE_WAIT_MAX, POLL_INTERVAL, REQUEST_POLL_INTERVAL, SiteNow, await_owner, link,
-    lookup, state,
+    COPY_WAIT_MAX, MOVE_WAIT_MAX, POLL_INTERVAL, SiteNow, await_end_of, await_owner, link, lookup,
+    state,
 };
 use crate::cluster::{ClusterError, Write};
 use crate::server::Server;
@@ -129,7 +129,7 @@ async fn pass_on(
                 primary = next;
             }
             Ok(outcome) => {
-                let _ = timeout(COPY_WAIT_MAX, await_copy(server, command, &outcome)).await;
+                await_copy(server, command, &outcome).await;
                 return Ok(outcome);
             }
             Err(error) => return Err(error),
@@ -149,9 +149,7 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
         },
         _ => true,
     };
-    while !is_copied(server.view().acl()) {
-        sleep(REQUEST_POLL_INTERVAL).await;
-    }
+    await_end_of(|| !is_copied(server.view().acl())).await;
 }
 
 fn refused(why: String) -> Outcome {

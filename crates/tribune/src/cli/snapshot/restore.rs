@@ -95,12 +95,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             warn_of_origin(console, &report);
         }
         console.eprint(&report.tokens.as_ref().map(tokens_text).unwrap_or_default());
-        warn_of_copies(console, flags, &report)?;
         if let Some(SavedBackup { node, path }) = &report.previous {
             let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
             console.error(&format!("The previous data is saved on {node}. To go back, run there:"));
             console.error(&format!("  tribune snapshot restore{only} {path}"));
         }
+        warn_of_copies(console, flags, &report)?;
     }
     Ok(())
 }
