@@ -68,7 +68,13 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         });
     }
     for scope in site.owned_scopes() {
-        report.obstacles.extend(differences::summary(site.view, &scope, true));
+        let summary = differences::summary(site.view, &scope, true);
+        report.obstacles.extend(summary.map(|summary| match is_planned(site, peers) {
+            true => summary,
+            false => {
+                format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
+            }
+        }));
     }
     if let Some(error) = copy_error.filter(|_| is_planned(site, peers)) {
         report.obstacles.push(format!("{name} cannot copy from {previous}: {error}"));

@@ -42,6 +42,18 @@ pub enum SettleError {
          {0} if it lists any. Then use -keep=source here, or name the rows to keep, or '*' for all"
     )]
     Behind(String),
+    #[error(
+        "{0} does not answer, and may have seen later changes than this copy. Try again when it is \
+         back, or name the rows to keep, or '*' for all"
+    )]
+    Unchecked(String),
+    #[error(
+        "{0} has seen this copy's version of {1}, and has another one by now. Use -keep=source, or \
+         name the rows to keep, or '*' for all"
+    )]
+    Superseded(String, String),
+    #[error("{0} may deny something to {1}, which this copy keeps: settle both together")]
+    InUse(String, String),
     #[error("{0} does not fit the other entries of the source: {1}")]
     Invalid(RowId, String),
     #[error(transparent)]
@@ -139,6 +151,52 @@ pub fn check_peer(
         true => Err(SettleError::Behind(peer.to_owned())),
         false => Ok(()),
     }
+}
+
+/// Checks that the source has never seen the chosen versions. A copy that was promoted may have.
+///
+/// # Errors
+/// If it has: it has replaced such a row since, or an operator has.
+pub fn check_source(
+    site: Site<'_>,
+    (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
+    (source, head): (&str, &SourceHead),
+) -> Result<(), SettleError> {
+    let is_superseded = |(id, conflict): &(&RowId, &Conflict)| {
+        let Some(write) = kept(site, id, conflict).map(|row| row.version.changed) else {
+            return false;
+        };
+        // A restore adds to a token that is in use, and leaves its version.
+        let is_same = conflict.kind != ConflictKind::Replaced
+            && conflict.other.as_ref().is_some_and(|other| other.version.changed == write);
+        !is_same && !head.is_own(write) && head.lineage.knows(id, write)
+    };
+    conflicts(site, scope, chosen).find(is_superseded).map_or(Ok(()), |(id, conflict)| {
+        Err(SettleError::Superseded(source.to_owned(), label(site, id, conflict)))
+    })
+}
+
+/// Checks that the copy drops no policy or role of a row that it goes on to keep.
+///
+/// # Errors
+/// If it would.
+pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
+    let copies = site.view.copies();
+    for (id, conflict) in
+        copies.conflicts(&CopyScope::Access).filter(|(id, _)| !chosen.contains(id))
+    {
+        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else { continue };
+        for grant in row.grants() {
+            let Grant::Link { kind, id: linked, .. } = grant else { continue };
+            let linked = RowId::acl(*kind, linked);
+            let dropped = copies.conflict(&linked).filter(|_| chosen.contains(&linked));
+            if let Some(dropped) = dropped.filter(|it| it.kind == ConflictKind::OnlyHere) {
+                let user = label(site, id, conflict);
+                return Err(SettleError::InUse(label(site, &linked, dropped), user));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The copy's version of a row; none if it has deleted the row.

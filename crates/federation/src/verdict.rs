@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tribune_mesh::intention::merge::{self, Versions};
 use tribune_mesh::{EntryRow, kind};
-use tribune_state::acl::AclKind;
+use tribune_state::acl::{AclKind, AclRow};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, IntentionId, Lineage, RowId,
     VersionedRow,
@@ -190,6 +190,7 @@ impl Comparison<'_> {
         match (id, named) {
             _ if !is_trusted => Verdict::Keep,
             (RowId::Acl(..), _) if was_deleted => Verdict::Keep,
+            (_, Some(named)) if only_relabels(named, theirs, copy) => Verdict::Keep,
             // The operator was told of the difference, and has written the row since.
             (_, Some(_)) => Verdict::Follow,
             (RowId::Acl(..), None) => Verdict::Overrule,
@@ -223,6 +224,19 @@ pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflic
         (false, _) => ConflictKind::OnlyThere,
     };
     Conflict { kind, other: source.cloned() }
+}
+
+/// True for a new name or description of a row whose permissions differ. It decides nothing on them.
+fn only_relabels(named: &Conflict, theirs: &VersionedRow, copy: Option<&VersionedRow>) -> bool {
+    let rows = [named.other.as_ref(), Some(theirs), copy].map(|side| match &side?.row {
+        CopiedRow::Acl(row) => Some(row),
+        _ => None,
+    });
+    let [Some(before), Some(after), Some(copy)] = rows else { return false };
+    let has_details_of = |other: &AclRow| {
+        AclRow { details: other.details.clone(), ..AclRow::clone(after) }.has_content_of(after)
+    };
+    !after.has_content_of(before) && has_details_of(before) && !has_details_of(copy)
 }
 
 /// True if the source's row may lack writes that the source's lineage has.

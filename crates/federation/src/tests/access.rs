@@ -286,5 +286,58 @@ fn a_token_is_not_kept_without_its_role() {
         [(AclKind::Token, 3), (AclKind::Role, 4)].map(|(kind, n)| RowId::acl(kind, &id(n)));
     let refusal = settle::check_links(west.site(), &[token.clone()].into()).unwrap_err();
     assert!(refusal.to_string().ends_with("as well: role/denies"), "{refusal}");
-    assert_eq!(settle::check_links(west.site(), &[token, role].into()), Ok(()));
+    let refusal = settle::check_users(west.site(), &[role.clone()].into()).unwrap_err();
+    assert!(
+        refusal.to_string().starts_with("role/denies may deny something to token/"),
+        "{refusal}"
+    );
+    let both = [token, role].into();
+    assert_eq!(settle::check_links(west.site(), &both), Ok(()));
+    assert_eq!(settle::check_users(west.site(), &both), Ok(()));
+}
+
+fn role_with_policy(policy: &str) -> AclRow {
+    let link = Grant::Link { kind: AclKind::Policy, id: policy.to_owned(), name: String::new() };
+    AclRow { details: Details::Role(vec![link]), ..role(2, "ops") }
+}
+
+#[test]
+fn a_version_that_a_promoted_copy_has_replaced_is_not_kept_without_its_name() {
+    let (mut east, mut west) = pair();
+    let (backup, mut north) = (east.clone(), Datacenter::new("north", 3));
+    east.describe(role(2, "ops"), "wide");
+    north.copy(&east);
+    east.describe(role(2, "ops"), "");
+    west.copy(&east);
+    east.restore(&backup);
+    west.copy(&east);
+    north.copy(&east);
+    let (scope, chosen) = (CopyScope::Access, [RowId::acl(AclKind::Role, &id(2))].into());
+    let check = |own: &Datacenter, source: &Datacenter| {
+        let query = CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
+        settle::check_source(own.site(), (&scope, &chosen), ("it", &source.answer(query).head))
+    };
+    assert_eq!(check(&north, &east), Ok(()));
+    promote(&mut west);
+    north.copy(&west);
+    assert_eq!(check(&north, &west), Err(SettleError::Superseded("it".into(), "role/ops".into())));
+}
+
+#[test]
+fn a_new_description_does_not_bring_back_the_permissions_of_a_backup() {
+    let (mut east, mut west) = pair();
+    let wide = role_with_policy(tribune_state::acl::templates::MANAGEMENT_ID);
+    east.describe(wide.clone(), "");
+    let backup = east.clone();
+    east.describe(role(2, "ops"), "");
+    west.copy(&east);
+    east.restore(&backup);
+    west.copy(&east);
+    east.describe(wide, "edited");
+    west.copy(&east);
+    assert!(west.view.acl().get(AclKind::Role, &id(2)).unwrap().grants().is_empty());
+    assert_eq!(west.conflicts(), [ConflictKind::Differs]);
+    east.describe(role_with_policy(tribune_state::acl::templates::READ_ONLY_ID), "edited");
+    west.copy(&east);
+    assert_eq!((west.description(AclKind::Role, 2), west.conflicts()), ("edited", vec![]));
 }

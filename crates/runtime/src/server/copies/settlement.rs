@@ -9,12 +9,13 @@ use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::copies::{Differences, Settlement, Side};
 use tribune_federation::settle::{self, SettleError};
 use tribune_federation::{CopyError, differences};
+use tribune_state::acl::Denial;
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead};
 use tribune_state::{Caller, Command, Outcome, Refusal, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
 use super::{CallError, SiteNow, await_end_of, follow, link, source_error, store};
-use crate::cluster::{Cluster as _, Write, WriteNote};
+use crate::cluster::{Cluster as _, ClusterError, Write, WriteNote};
 use crate::server::Server;
 
 pub(super) fn list(
@@ -32,32 +33,32 @@ pub(super) async fn settle(
     (caller, rights): (&Caller, &Rights),
     settlement: &Settlement,
 ) -> Result<Differences, CallError> {
-    let choose = || {
-        let now = SiteNow::of(server);
-        match settle::choose(now.site(), rights, settlement) {
-            Ok(chosen) => Ok((now, chosen)),
-            Err(SettleError::Denied(why)) => Err(CallError::from(why)),
-            Err(why) => Err(why.to_string().into()),
-        }
-    };
-    let (mut now, mut chosen) = choose()?;
+    let (mut now, mut chosen) = choose(server, rights, settlement)?;
     if settlement.keep == Side::Copy {
-        for (scope, stream) in now.view.copies().streams() {
-            if chosen.iter().any(|id| scope.has(id)) {
-                await_changes(server, scope, &stream.settings.source).await?;
+        let (mut heads, is_unnamed) = (Vec::new(), settlement.names.is_empty());
+        // Without a known difference, the copy may not have compared its rows yet.
+        let is_concerned = |scope| chosen.is_empty() || has_any(scope, &chosen);
+        for (scope, stream) in now.view.copies().streams().iter().filter(|it| is_concerned(it.0)) {
+            let source = stream.settings.source.clone();
+            let of_peers = match is_unnamed {
+                true => heads_of_other_copies(server, scope, &source, caller).await,
+                false => Ok(Vec::new()),
+            };
+            let of_source = await_changes(server, scope, &source).await?;
+            heads.push((scope.clone(), source, of_source, of_peers));
+        }
+        (now, chosen) = choose(server, rights, settlement)?;
+        heads.retain(|(scope, ..)| is_unnamed && has_any(scope, &chosen));
+        for (scope, source, of_source, of_peers) in heads {
+            settle::check_source(now.site(), (&scope, &chosen), (&source, &of_source))?;
+            for (peer, head) in of_peers? {
+                settle::check_peer(now.site(), (&scope, &chosen), (&peer, &head))?;
             }
         }
-        let is_unnamed = settlement.names.is_empty();
-        let scopes = now.site().owned_scopes();
-        let scopes = scopes.filter(|scope| is_unnamed && chosen.iter().any(|id| scope.has(id)));
-        let heads = heads_of_other_copies(server, &Vec::from_iter(scopes), caller).await;
-        (now, chosen) = choose()?;
-        for (peer, scope, head) in &heads {
-            let checked = settle::check_peer(now.site(), (scope, &chosen), (peer, head));
-            checked.map_err(|why| why.to_string())?;
-        }
-        settle::check_links(now.site(), &chosen).map_err(|why| why.to_string())?;
-        settle::check_entries(now.site(), &chosen).map_err(|why| why.to_string())?;
+        settle::check_links(now.site(), &chosen)?;
+        settle::check_entries(now.site(), &chosen)?;
+    } else {
+        settle::check_users(now.site(), &chosen)?;
     }
     let settled = list(server, rights, &|id| chosen.contains(id));
     for (scope, stream) in now.view.copies().streams() {
@@ -75,8 +76,34 @@ pub(super) async fn settle(
     Ok(settled)
 }
 
+fn choose(
+    server: &Server,
+    rights: &Rights,
+    settlement: &Settlement,
+) -> Result<(SiteNow, BTreeSet<RowId>), SettleError> {
+    let now = SiteNow::of(server);
+    settle::choose(now.site(), rights, settlement).map(|chosen| (now, chosen))
+}
+
+fn has_any(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
+    chosen.iter().any(|id| scope.has(id))
+}
+
+impl From<SettleError> for CallError {
+    fn from(error: SettleError) -> CallError {
+        match error {
+            SettleError::Denied(why) => why.into(),
+            why => why.to_string().into(),
+        }
+    }
+}
+
 /// A copy that is behind would undo what its source has changed since, such as a revocation.
-async fn await_changes(server: &Server, scope: &CopyScope, source: &str) -> Result<(), CallError> {
+async fn await_changes(
+    server: &Server,
+    scope: &CopyScope,
+    source: &str,
+) -> Result<SourceHead, CallError> {
     let cursor = || server.view().copies().streams().get(scope).and_then(|stream| stream.cursor);
     let refusal = |why: &dyn Display| {
         format!(
@@ -87,33 +114,39 @@ async fn await_changes(server: &Server, scope: &CopyScope, source: &str) -> Resu
     let query = CopyQuery { scope: scope.clone(), after: cursor(), detail: CopyDetail::Position };
     let token = SiteNow::of(server).site().token();
     let answer = follow::changes(server, source, query, &token, None).await;
-    let answer = answer.map_err(|why| refusal(&source_error(why)))?;
+    let way_out = match scope {
+        CopyScope::Keys(_) => "",
+        _ => ". If it is lost, `tribune operator promote -force` keeps this copy's rows",
+    };
+    let answer = answer.map_err(|why| refusal(&format!("{}{way_out}", source_error(why))))?;
     let answer = answer.ok_or_else(|| refusal(&CopyError::NoLineage))?;
     let wanted = answer.head.position;
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
     match await_end_of(|| answer.has_news && !has_arrived()).await {
-        true => Ok(()),
+        true => Ok(answer.head),
         false => Err(refusal(&"it is behind, see `tribune operator datacenters`").into()),
     }
 }
 
-/// What the other secondaries have seen, as far as they answer.
+/// What the other datacenters have seen of these rows, unless they can have no copy with a lineage.
 async fn heads_of_other_copies(
     server: &Server,
-    scopes: &[CopyScope],
+    scope: &CopyScope,
+    source: &str,
     caller: &Caller,
-) -> Vec<(String, CopyScope, SourceHead)> {
+) -> Result<Vec<(String, SourceHead)>, SettleError> {
     let mut names = arrange::other_datacenters(server);
-    names.remove(SiteNow::of(server).site().primary());
-    let ask = |name: String, scope: CopyScope| async move {
+    names.remove(source);
+    let ask = |name: String| async move {
         let query = CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
-        let answer = timeout(DIAL_LONGEST, follow::changes(server, &name, query, caller, None));
-        let head = answer.await.ok()?.ok()??.head;
-        Some((name, scope, head))
+        match timeout(DIAL_LONGEST, follow::changes(server, &name, query, caller, None)).await {
+            Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
+            Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
+            _ => Err(SettleError::Unchecked(name)),
+        }
     };
-    let pairs = names.iter().flat_map(|name| scopes.iter().map(move |scope| (name, scope)));
-    let asked = Vec::from_iter(pairs.map(|(name, scope)| ask(name.clone(), scope.clone())));
-    join_all(asked).await.into_iter().flatten().collect()
+    let answers = join_all(names.into_iter().map(ask)).await;
+    answers.into_iter().filter_map(Result::transpose).collect()
 }
 
 async fn adopt(

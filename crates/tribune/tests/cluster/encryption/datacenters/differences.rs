@@ -249,3 +249,35 @@ fn the_status_names_another_server_whose_replication_token_does_not_work() {
     eventually(second.http, "root", "PUT", "/v1/agent/token/replication", r#"{"Token":"root"}"#);
     sites.await_copy("", is_current);
 }
+
+#[test]
+fn a_copy_of_keys_is_not_kept_as_a_whole_if_another_is_newer_or_silent() {
+    let sites = Sites::start("dc2", &with_keys());
+    let (folder, home) = (sites.folder.path(), sites.home.http);
+    run(folder, "tls cert create -server -dc=dc3");
+    let command = far_server(folder, "third", "dc3", &sites.home_command);
+    let command = command.arg("-datacenter=dc3").config(&with_keys());
+    let write = |value: &str, copy: SocketAddr| {
+        eventually(home, "root", "PUT", "/v1/kv/app/color", value);
+        await_text(copy, "root", "/v1/kv/app/color?raw", value);
+    };
+    let third = command.start().unwrap();
+    write("blue", third.http);
+    sites.command("snapshot save", "old.snap").unwrap();
+    write("green", third.http);
+    third.process.kill();
+    write("red", sites.far.http);
+    sites.command("snapshot restore", "old.snap").unwrap();
+    let third = command.start().unwrap();
+    await_text(third.http, "root", "/v1/operator/copies", r#""Count":1"#);
+    eventually(third.http, "root", "GET", "/v1/catalog/nodes?dc=dc2", "");
+    let keep = |names: &str| {
+        let body = format!(r#"{{"Keep":"copy","Names":[{names}]}}"#);
+        send(third.http, "root", "PUT", "/v1/operator/copies", &body).unwrap().text()
+    };
+    assert_has(&keep(""), "dc2 has seen changes that this copy has missed");
+    sites.far.process.kill();
+    assert_has(&keep(""), "dc2 does not answer");
+    assert_has(&keep(r#""*""#), r#""Count":1"#);
+    await_text(home, "root", "/v1/kv/app/color?raw", "green");
+}

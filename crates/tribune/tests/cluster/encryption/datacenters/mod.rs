@@ -39,6 +39,18 @@ struct Sites {
     home_command: AgentCommand,
 }
 
+fn common_config(folder: &Path) -> String {
+    format!("{}{STRICT}\n{CLOSED}\nencrypt = {OLD_KEY:?}", trust(folder))
+}
+
+/// A server that joins another datacenter, and shows the certificate of the one that is `certified`.
+fn far_server(folder: &Path, data: &str, certified: &str, home: &AgentCommand) -> AgentCommand {
+    AgentCommand::server(program_path(), &folder.join(data))
+        .config(&common_config(folder))
+        .arg(format!("-retry-join-wan=127.0.0.1:{}", home.ports["serf_wan"]))
+        .config(&show(folder, "server-consul-0").replace("dc1-", &format!("{certified}-")))
+}
+
 impl Sites {
     /// The server of dc2 shows the certificate of this datacenter.
     fn start(certified: &str, far_config: &str) -> Sites {
@@ -46,15 +58,13 @@ impl Sites {
         let path = folder.path();
         make_ca(path);
         run(path, "tls cert create -server -dc=dc2");
-        let common = format!("{}{STRICT}\n{CLOSED}\nencrypt = {OLD_KEY:?}", trust(path));
-        let certificate = show(path, "server-consul-0");
-        let server = |name| AgentCommand::server(program_path(), &path.join(name)).config(&common);
-        let home_command = server("home").config(&certificate);
-        let far_command = server("far")
+        let common = common_config(path);
+        let home_command = AgentCommand::server(program_path(), &path.join("home"))
+            .config(&common)
+            .config(&show(path, "server-consul-0"));
+        let far_command = far_server(path, "far", certified, &home_command)
             .arg("-datacenter=dc2")
-            .config(far_config)
-            .arg(format!("-retry-join-wan=127.0.0.1:{}", home_command.ports["serf_wan"]))
-            .config(&certificate.replace("dc1-", &format!("{certified}-")));
+            .config(far_config);
         let data = path.join("client");
         let client = AgentCommand::client(
             program_path(),
