@@ -8,8 +8,14 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod latency;
+#[cfg(feature = "rules")]
+pub mod limits;
+#[cfg(feature = "rules")]
+pub mod matcher;
 #[cfg(feature = "proxy")]
 pub mod proxy;
+#[cfg(feature = "proxy")]
+pub mod request_lines;
 pub mod retry_budget;
 #[cfg(feature = "proxy")]
 pub mod route;

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 
+use crate::matcher::{host, path};
 use crate::settings::LoadBalancer;
 
 /// Requests with a host or a path, or both, that go to a service.
@@ -20,28 +21,58 @@ pub struct Route {
 /// Instead of a service: the one that the host names.
 pub const BY_HOST: &str = "*";
 
+/// Where a request goes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Destination<'a> {
+    pub service: Cow<'a, str>,
+    /// What the instance gets instead of the request's path, if it could misread that.
+    pub path: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteError {
+    NoService,
+    /// An instance might read the path as that of another route.
+    Ambiguous,
+}
+
+/// The routes must have [canonical](path::canonical) paths.
+///
+/// # Errors
+/// If no service, or more than one, is for the request.
+pub fn destination<'a>(
+    settings: &'a LoadBalancer,
+    host: &str,
+    sent: &str,
+) -> Result<Destination<'a>, RouteError> {
+    let service_of = |path: &str| service_of(settings, host, path);
+    let tests_path = |route: &Route| !matches!(&*route.path, "" | "/") && is_for(route, host);
+    let (service, path) = if settings.routes.iter().any(tests_path) {
+        let normal = path::normalized(sent);
+        let service = path::in_all_readings(&normal, service_of).ok_or(RouteError::Ambiguous)?;
+        let may_stay = normal == sent || !path::has_dots(sent) && service_of(sent) == service;
+        (service, (!may_stay).then(|| normal.into_owned()))
+    } else {
+        (service_of(sent), None)
+    };
+    Ok(Destination { service: service.ok_or(RouteError::NoService)?, path })
+}
+
+fn is_for(route: &Route, host: &str) -> bool {
+    route.host.is_empty() || host::matches(&route.host, host)
+}
+
 /// The name of the service for a request: the first route that fits, or else that of the balancer.
 /// None if there is none.
-pub fn service_of<'a>(settings: &'a LoadBalancer, host: &str, path: &str) -> Option<Cow<'a, str>> {
-    let host = without_port(host).trim_end_matches('.');
-    let fits = |route: &&Route| {
-        (route.host.is_empty() || is_host(host, &route.host)) && is_below(path, &route.path)
-    };
+fn service_of<'a>(settings: &'a LoadBalancer, host: &str, path: &str) -> Option<Cow<'a, str>> {
+    let fits = |route: &&Route| is_for(route, host) && is_below(path, &route.path);
     if let Some(route) = settings.routes.iter().find(fits) {
         return Some(Cow::Borrowed(&route.service));
     }
     match settings.service.as_str() {
         "" => None,
-        BY_HOST => named_by(host).map(Cow::Owned),
+        BY_HOST => named_by(host::name(host)).map(Cow::Owned),
         service => Some(Cow::Borrowed(service)),
-    }
-}
-
-/// True if a host has a name, or is below it: `*.example.org` has `www.example.org`.
-fn is_host(host: &str, name: &str) -> bool {
-    match name.strip_prefix('*') {
-        None => host.eq_ignore_ascii_case(name),
-        Some(end) => host.to_ascii_lowercase().ends_with(&end.to_ascii_lowercase()),
     }
 }
 
@@ -66,13 +97,6 @@ fn named_by(host: &str) -> Option<String> {
 
 /// Longer names are no host names. Source: RFC 1035, section 2.3.4.
 const NAME_BYTES_MAX: usize = 255;
-
-fn without_port(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    }
-}
 
 #[cfg(test)]
 mod tests {
@@ -115,5 +139,30 @@ mod tests {
         }
         let settings = LoadBalancer { service: "web".to_owned(), ..LoadBalancer::default() };
         assert_eq!(service_of(&settings, "any", "/").as_deref(), Some("web"));
+    }
+
+    #[test]
+    fn no_spelling_of_a_path_gets_past_a_route() {
+        let routes =
+            vec![Route { path: "/admin".into(), service: "closed".into(), ..Route::default() }];
+        let settings = LoadBalancer { service: "site".into(), routes, ..LoadBalancer::default() };
+        for (sent, expected) in [
+            ("/a/../admin/", Ok(("closed", Some("/admin/")))),
+            ("/%61dmin", Ok(("closed", Some("/admin")))),
+            ("/admin/%2e%2e/a", Ok(("site", Some("/a")))),
+            ("/%7ea//b%2fc;d", Ok(("site", None))),
+            ("/admin//a", Ok(("closed", None))),
+            ("//admin", Err(RouteError::Ambiguous)),
+            ("/a/..%2Fadmin", Err(RouteError::Ambiguous)),
+            ("/admin;a/b", Err(RouteError::Ambiguous)),
+        ] {
+            let expected = expected.map(|(service, path): (&str, Option<&str>)| Destination {
+                service: service.into(),
+                path: path.map(str::to_owned),
+            });
+            assert_eq!(destination(&settings, "web", sent), expected, "{sent}");
+        }
+        let settings = LoadBalancer { routes: Vec::new(), ..settings };
+        assert_eq!(destination(&settings, "web", "//a/../b").unwrap().path, None);
     }
 }

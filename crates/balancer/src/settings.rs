@@ -2,7 +2,6 @@
 //! `tribune lb`.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::de::Error as _;
@@ -10,6 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 
+use crate::limits::{LimitError, Limits, trusted_network};
 use crate::route::{BY_HOST, Route};
 use crate::selection::{Policy, Prefer, SelectionSettings, hash_of};
 use crate::target::Instance;
@@ -38,6 +38,11 @@ pub struct LoadBalancer {
     pub connect_timeout: GoDuration,
     /// From the end of the request to the head of the answer.
     pub response_timeout: GoDuration,
+    /// From the end of the request to the end of the answer, with all retries; zero for no limit.
+    pub request_timeout: GoDuration,
+    /// In a block, these stand next to the other settings.
+    #[serde(skip)]
+    pub limits: Limits,
     /// How often a request is repeated at other instances, if that is safe.
     pub retries: u32,
     /// An instance with this many requests under way gets no more.
@@ -110,6 +115,8 @@ pub enum SettingsError {
     UnusedInstanceTls(&'static str),
     #[error("{0} must be greater than 0")]
     Zero(&'static str),
+    #[error("{0} {1}")]
+    Limit(&'static str, LimitError),
     #[error("{0}")]
     Block(String),
 }
@@ -129,6 +136,8 @@ impl Default for LoadBalancer {
             prefer: Prefer::default(),
             connect_timeout: GoDuration::from_secs(1),
             response_timeout: GoDuration::from_secs(60),
+            request_timeout: GoDuration::ZERO,
+            limits: Limits::default(),
             retries: 2,
             max_requests: 1024,
             slow_start: GoDuration::ZERO,
@@ -164,9 +173,21 @@ impl LoadBalancer {
     /// # Errors
     /// The first setting that cannot be used.
     pub fn parse(block: &Value) -> Result<LoadBalancer, SettingsError> {
+        let (mut block, mut limits) = (block.clone(), Limits::default());
+        let mut take = |name| block.as_object_mut()?.shift_remove(name).map(|value| (name, value));
+        for (name, value) in Limits::time_names().filter_map(&mut take) {
+            let time = GoDuration::deserialize(value).ok().filter(|time| *time >= GoDuration::ZERO);
+            let set = limits.set_time(name, time.map(GoDuration::to_std));
+            set.map_err(|why| SettingsError::Limit(name, why))?;
+        }
+        for (name, value) in Limits::count_names().filter_map(&mut take) {
+            limits
+                .set_count(name, value.as_u64())
+                .map_err(|why| SettingsError::Limit(name, why))?;
+        }
         let settings = LoadBalancer::deserialize(block);
         let settings = settings.map_err(|error| SettingsError::Block(error.to_string()))?;
-        settings.check().map(|_| settings)
+        settings.check().map(|_| LoadBalancer { limits, ..settings })
     }
 
     /// Checks the settings, and returns the address to listen on.
@@ -243,18 +264,10 @@ impl LoadBalancer {
     pub fn trusts(&self, client: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|trusted| trusted.contains(&client))
     }
-
-    pub fn times(&self) -> (Duration, Duration) {
-        (self.connect_timeout.to_std(), self.response_timeout.to_std())
-    }
 }
 
 fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
-    let read = |text: String| {
-        let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        let text = format!("trusted_proxies: {text:?} is not a network, such as 10.0.0.0/8");
-        network.map_err(|_| D::Error::custom(text))
-    };
+    let read = |text: String| trusted_network(&text).map_err(D::Error::custom);
     Vec::<String>::deserialize(input)?.into_iter().map(read).collect()
 }
 
@@ -293,8 +306,8 @@ mod tests {
     use super::*;
 
     fn check(json: &str) -> Result<String, String> {
-        let settings: LoadBalancer =
-            serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let settings = LoadBalancer::parse(&json.parse().unwrap());
+        let settings = settings.map_err(|error| error.to_string())?;
         settings.check().map(|address| address.to_string()).map_err(|error| error.to_string())
     }
 
@@ -315,6 +328,9 @@ mod tests {
             (r#"{"service": "web", "key_file": "k"}"#, "needs both cert_file and key_file"),
             (r#"{"service": "web", "instance_skip_verify": true}"#, "no effect without instance"),
             (r#"{"service": "web", "trusted_proxies": ["x"]}"#, "trusted_proxies: \"x\" is no"),
+            (r#"{"service": "web", "max_streams": 0}"#, "max_streams must be a number from 1 to"),
+            (r#"{"service": "web", "idle_timeout": "0s"}"#, "idle_timeout must be a duration"),
+            (r#"{"service": "web", "send_timeout": "x"}"#, "send_timeout must be a duration"),
             (r#"{"sevice": "web"}"#, "unknown field"),
         ] {
             let error = check(json).unwrap_err();

@@ -4,7 +4,7 @@
 //! All threads of a balancer share it, so that each learns from the requests of the others.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -125,6 +125,9 @@ struct Outcomes {
     /// When it was first ejected since it last worked, became critical, or was drained.
     out_since_ms: AtomicU64,
     latencies: Latencies,
+    /// Whether it has ever answered by each protocol.
+    has_http1: AtomicBool,
+    has_http2: AtomicBool,
     /// Why it was ejected last.
     reason: Mutex<String>,
 }
@@ -224,6 +227,19 @@ impl Target {
     /// Remembers how long the instance took to answer.
     pub fn add_latency(&self, time: Duration, now: Duration) {
         self.outcomes.latencies.add(time, now);
+    }
+
+    /// Remembers by which protocol it has answered.
+    pub fn add_protocol(&self, is_http2: bool) {
+        let known = if is_http2 { &self.outcomes.has_http2 } else { &self.outcomes.has_http1 };
+        if !known.load(Relaxed) {
+            known.store(true, Relaxed);
+        }
+    }
+
+    /// True if it has answered by HTTP/1.1, and never by HTTP/2.
+    pub fn has_only_http1(&self) -> bool {
+        self.outcomes.has_http1.load(Relaxed) && !self.outcomes.has_http2.load(Relaxed)
     }
 
     /// Remembers why it is ejected.

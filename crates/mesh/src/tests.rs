@@ -5,11 +5,12 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
+use tribune_balancer::matcher::path;
 use tribune_state::Rights;
 
 use crate::identity::ServiceIdentity;
 use crate::intention::{Policy, rules};
-use crate::request::{Request, path};
+use crate::request::Request;
 use crate::write::{EntryWrite, WriteError, plan};
 use crate::{EntryTables, Fields, entry};
 
@@ -43,6 +44,16 @@ fn allows(entries: &EntryTables, default: bool, method: &str, path: &str, role: 
 
 fn action(allows: bool) -> &'static str {
     if allows { "allow" } else { "deny" }
+}
+
+#[test]
+fn a_variable_that_a_proxy_does_not_fill_in_gets_a_warning() {
+    let values = json!({ "a": "%HOSTNAME% 5%", "b": "%UPSTREAM_HOST%", "c": "to %CLIENT_IP%" });
+    let routes = json!([{ "Destination": { "ResponseHeaders": { "Add": values } } }]);
+    let sent = json!({ "Kind": "service-router", "Name": "db", "Routes": routes });
+    let warnings = entry::support::warnings(&entry::decode(&sent).unwrap());
+    let [of_envoy, unknown] = &*warnings else { panic!("{warnings:?}") };
+    assert!(of_envoy.ends_with("does not: %UPSTREAM_HOST%") && unknown.starts_with("%CLIENT_IP% "));
 }
 
 #[test]
@@ -200,13 +211,6 @@ proptest! {
     #[test]
     fn the_proxy_decides_as_a_naive_model_does(model in model(), request in permission()) {
         compare(model, request);
-    }
-
-    #[test]
-    fn a_normalized_path_stays_as_it_is(text in r"(/|\.|%|2e|2F|25|a|é|\\|;){0,12}") {
-        let once = path::normalized(&text);
-        prop_assert_eq!(&path::normalized(&once), &once);
-        prop_assert!(once.starts_with('/') && !once.contains("//") && !once.contains("/../"));
     }
 
     #[test]

@@ -7,12 +7,13 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::sync::watch;
 use tribune_api::duration::GoDuration;
+use tribune_balancer::limits::Limits;
 use tribune_balancer::proxy::router::Backend;
 use tribune_balancer::settings::Protocol;
 use tribune_balancer::{Instance, LoadBalancer, Policy};
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_mesh::Fields;
-use tribune_mesh::plan::{Instances, Source, SourceKind, Target};
+use tribune_mesh::plan::{Instances, Plan, Source, SourceKind, Target};
 
 use crate::monitor::Monitor;
 use crate::tls::{Expected, Identity};
@@ -31,6 +32,7 @@ pub(crate) struct Backends {
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
+    limits: Limits,
     identity: Option<Arc<Identity>>,
     expected: Arc<Expected>,
 }
@@ -39,14 +41,14 @@ impl Backends {
     /// Returns the backend of each target, unless it cannot be used.
     pub fn replace(
         &mut self,
-        targets: &[Target],
+        Plan { targets, limits, .. }: &Plan,
         own: Option<&Arc<Identity>>,
         monitor: &Monitor,
     ) -> Vec<Option<Arc<Planned>>> {
         self.instances.retain(|known| targets.iter().any(|it| it.source == known.source));
         let backend = |target: &Target| {
             let is_same = |it: &&Arc<Planned>| {
-                it.target == *target
+                (&it.target, &it.limits) == (target, limits)
                     && it.identity.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
             };
             if let Some(known) = self.all.iter().find(is_same) {
@@ -55,7 +57,7 @@ impl Backends {
             let failed = |why: &String| {
                 monitor.warn("the proxy cannot call a service", &target.source.name, why)
             };
-            let new = Planned::new(target, own).inspect_err(failed).ok()?;
+            let new = Planned::new(target, *limits, own).inspect_err(failed).ok()?;
             self.instances.iter().for_each(|known| new.follow(known));
             Some(Arc::new(new))
         };
@@ -84,7 +86,11 @@ impl Backends {
 }
 
 impl Planned {
-    fn new(target: &Target, own: Option<&Arc<Identity>>) -> Result<Planned, String> {
+    fn new(
+        target: &Target,
+        limits: Limits,
+        own: Option<&Arc<Identity>>,
+    ) -> Result<Planned, String> {
         let Source { kind, name, datacenter, .. } = &target.source;
         // A prepared query may fail over to any datacenter.
         let datacenter =
@@ -107,7 +113,8 @@ impl Planned {
                 )
             }
         };
-        let settings = LoadBalancer { instance_server_name: server_name, ..settings(target) };
+        let settings =
+            LoadBalancer { instance_server_name: server_name, limits, ..settings(target) };
         let mut backend =
             Backend::new(settings, tls.map(Arc::new)).map_err(|why| why.to_string())?;
         (backend.is_http2, backend.rewrites_host) = (target.is_http2, target.rewrites_host);
@@ -122,6 +129,7 @@ impl Planned {
         Ok(Planned {
             target: target.clone(),
             backend: backend.into(),
+            limits,
             identity: own.cloned(),
             expected,
         })
@@ -153,6 +161,7 @@ fn settings(target: &Target) -> LoadBalancer {
         },
         connect_timeout: or(target.connect_timeout, CONNECT_TIMEOUT),
         response_timeout: or(target.response_timeout, RESPONSE_TIMEOUT),
+        request_timeout: or(target.response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)
             .ok()
             .filter(|max| *max > 0)

@@ -7,6 +7,8 @@
 
 mod access_log;
 mod backends;
+mod headers;
+mod hygiene;
 mod listener;
 mod monitor;
 mod routing;
@@ -150,7 +152,7 @@ impl Sidecar {
         if own.is_none() && self.running.is_empty() {
             return;
         }
-        let backends = self.backends.replace(&self.plan.targets, own, &self.monitor);
+        let backends = self.backends.replace(&self.plan, own, &self.monitor);
         self.monitor.show(self.backends.all.clone(), self.identities.values().cloned().collect());
         let mut earlier = std::mem::take(&mut self.running);
         for planned in &self.plan.listeners {
@@ -165,6 +167,10 @@ impl Sidecar {
                 Some(at) => {
                     let running = earlier.remove(at);
                     running.listener.sites.send_replace(sites.into());
+                    running
+                        .proxy
+                        .iter()
+                        .for_each(|proxy| proxy.change(rules(&self.plan, &running.listener)));
                     running
                 }
                 None => Running {
@@ -182,9 +188,8 @@ impl Sidecar {
         for Running { address, listener, proxy } in
             self.running.iter_mut().filter(|it| it.proxy.is_none())
         {
-            let start = |socket| {
-                Proxy::start(Rules::of_router(listener.clone()), &socket, self.options.threads)
-            };
+            let start =
+                |socket| Proxy::start(rules(&self.plan, listener), &socket, self.options.threads);
             match TcpListener::bind(&**address).and_then(start) {
                 Ok(started) => {
                     *proxy = Some(started);
@@ -211,6 +216,10 @@ impl Sidecar {
             let _ = self.reports.try_send(report);
         }
     }
+}
+
+fn rules(plan: &Plan, listener: &Arc<Listener>) -> Rules {
+    Rules::of_router(listener.clone(), plan.limits, plan.trusted_proxies.clone())
 }
 
 /// Closes the port at once. The task ends with the last request.

@@ -2,22 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use rustls::{ServerConfig, ServerConnection};
 use serde_json::Value;
 use tokio::sync::watch;
-use tribune_balancer::proxy::router::{Router, Session};
+use tribune_balancer::proxy::router::{Addresses, Router, Session};
 use tribune_mesh::chain::is_http;
 use tribune_mesh::intention::{Policy, Rule};
 use tribune_mesh::plan::{self, Role};
 
 use crate::access_log::AccessLog;
 use crate::backends::Planned;
+use crate::hygiene::Hygiene;
 use crate::monitor::Monitor;
-use crate::routing::{Hygiene, Route};
+use crate::routing::Route;
 use crate::session::Connection;
 use crate::tls::{Identity, identity_of};
 
@@ -137,10 +138,10 @@ impl Router for Listener {
 
     fn admit(
         self: Arc<Self>,
-        client: SocketAddr,
+        addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
     ) -> Option<Rc<dyn Session>> {
-        let (sites, ip) = (self.sites.borrow().clone(), client.ip().to_canonical());
+        let (sites, ip) = (self.sites.borrow().clone(), addresses.client.ip().to_canonical());
         let refuse = |why: &str| {
             self.monitor.warn("refused a connection", &ip.to_string(), why);
             None
@@ -174,7 +175,7 @@ impl Router for Listener {
         Some(Rc::new(Connection::new(
             &self,
             (sites.role, site),
-            (client, caller),
+            (addresses, caller),
             self.connections.clone(),
         )))
     }

@@ -1,85 +1,79 @@
 //! Chooses the route, the split and the backend of a request, and changes its path and headers.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::header::HOST;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use serde_json::Value;
+use tribune_balancer::matcher::{host, path};
 use tribune_balancer::proxy::router::Backend;
-use tribune_balancer::proxy::{Refusal, random};
+use tribune_balancer::proxy::{Refusal, RetryPolicy, random, set_path};
 use tribune_balancer::selection::hash_of;
-use tribune_mesh::request::{Request, RequestMatch, path};
+use tribune_mesh::request::{Request, RequestMatch};
 use tribune_mesh::{Fields, plan};
 
 use crate::backends::Planned;
-
-pub(crate) const CLIENT_CERTIFICATE: HeaderName =
-    HeaderName::from_static("x-forwarded-client-cert");
+use crate::headers::{HeaderChanges, Sender};
 
 pub(crate) struct Route {
     host: String,
     condition: RequestMatch,
     prefix_rewrite: String,
-    splits: Vec<Arc<Split>>,
+    retries: Option<Arc<RetryPolicy>>,
+    splits: Vec<Split>,
 }
 
-pub(crate) struct Split {
+struct Split {
     weight: u64,
     targets: Vec<Arc<Planned>>,
-    retries: u64,
-    pub retry_statuses: Vec<u64>,
-    request_headers: Vec<HeaderChange>,
-    response_headers: Vec<HeaderChange>,
+    request_headers: HeaderChanges,
+    response_headers: Arc<HeaderChanges>,
 }
 
-/// Adds a value; without one, it removes all.
-type HeaderChange = (HeaderName, Option<HeaderValue>);
+/// Where a request or a connection goes.
+pub(crate) struct Chosen {
+    pub backend: Arc<Backend>,
+    /// For its instance.
+    pub key: u64,
+    pub retries: Option<Arc<RetryPolicy>>,
+    pub response_headers: Arc<HeaderChanges>,
+}
 
 impl Route {
     /// None if its condition is invalid.
     pub fn new(route: &plan::Route, backends: &[Option<Arc<Planned>>]) -> Option<Route> {
-        let split = |split: &plan::Split| {
-            Arc::new(Split {
-                weight: split.weight,
-                targets: split.targets.iter().filter_map(|at| backends.get(*at)?.clone()).collect(),
-                retries: route.retries.clamp(1, plan::RETRIES_MAX),
-                retry_statuses: route.retry_statuses.clone(),
-                request_headers: header_changes(&split.headers, "RequestHeaders"),
-                response_headers: header_changes(&split.headers, "ResponseHeaders"),
-            })
+        let split = |split: &plan::Split| Split {
+            weight: split.weight,
+            targets: split.targets.iter().filter_map(|at| backends.get(*at)?.clone()).collect(),
+            request_headers: HeaderChanges::new(&split.headers, "RequestHeaders"),
+            response_headers: HeaderChanges::new(&split.headers, "ResponseHeaders").into(),
         };
-        let (host, prefix_rewrite) = (route.host.clone(), route.prefix_rewrite.clone());
+        let retries = RetryPolicy {
+            count: route.retries.clamp(1, plan::RETRIES_MAX).try_into().ok()?,
+            statuses: route.retry_statuses.clone(),
+            on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
+        };
         Some(Route {
-            host,
+            host: route.host.clone(),
             condition: RequestMatch::new(&route.condition).ok()?,
-            prefix_rewrite,
+            prefix_rewrite: route.prefix_rewrite.clone(),
+            retries: (route.retries > 0 || !retries.statuses.is_empty()).then(|| retries.into()),
             splits: route.splits.iter().map(split).collect(),
         })
     }
 
-    fn matches(&self, head: &Parts) -> bool {
-        (self.host.is_empty() || self.has_host(head))
-            && with_request(head, |request| self.condition.matches(request, false))
+    fn matches(&self, head: &Parts, path: &str) -> bool {
+        let sent =
+            || head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        (self.host.is_empty() || host::matches(&self.host, sent()))
+            && with_request(head, |request| {
+                self.condition.matches(&Request { path, ..*request }, false)
+            })
     }
 
-    fn has_host(&self, head: &Parts) -> bool {
-        let host = head
-            .headers
-            .get(HOST)
-            .and_then(|it| it.to_str().ok())
-            .unwrap_or_default()
-            .to_lowercase();
-        let name = host.split(':').next().unwrap_or_default().trim_end_matches('.');
-        [&host, name].iter().any(|host| match self.host.split_once('*') {
-            Some((start, end)) => host.starts_with(start) && host.ends_with(end),
-            None => *host == self.host,
-        })
-    }
-
-    fn split(&self) -> Option<&Arc<Split>> {
+    fn split(&self) -> Option<&Split> {
         let mut point = random().checked_rem(self.splits.iter().map(|it| it.weight).sum())?;
         self.splits
             .iter()
@@ -87,26 +81,23 @@ impl Route {
     }
 }
 
-impl Split {
-    pub fn retries(&self, status: StatusCode, headers: &HeaderMap, count: u64) -> bool {
-        let of_grpc = headers.get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
-        count < self.retries
-            && self.retry_statuses.contains(&of_grpc.unwrap_or(status.as_u16().into()))
-    }
-
-    pub fn change_response(&self, headers: &mut HeaderMap) {
-        change_headers(&self.response_headers, headers);
-    }
+/// Refuses a request whose route would be another one if its application merged slashes.
+pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusal> {
+    let sent = head.uri.path();
+    let route_of = |path: &str| routes.iter().position(|route| route.matches(head, path));
+    let is_clear = !sent.contains("//") || route_of(sent) == route_of(&path::merged(sent));
+    is_clear.then_some(()).ok_or_else(Refusal::ambiguous_path)
 }
 
-/// The split and the backend of a request or a connection, and the key for its instance.
+/// Makes a request ready for its backend. Without one, it decides for the whole connection.
 pub(crate) fn choose(
     routes: &[Route],
     head: Option<&mut Parts>,
-    client: IpAddr,
-) -> Result<(Arc<Split>, Arc<Backend>, u64), Refusal> {
-    let route = routes.iter().find(|route| head.as_deref().is_none_or(|head| route.matches(head)));
-    let route = route.ok_or_else(|| {
+    sender: Sender,
+) -> Result<Chosen, Refusal> {
+    let matches =
+        |route: &&Route| head.as_deref().is_none_or(|head| route.matches(head, head.uri.path()));
+    let route = routes.iter().find(matches).ok_or_else(|| {
         Refusal::new(StatusCode::NOT_FOUND, "no route matches this host and path")
     })?;
     let unusable = || {
@@ -120,20 +111,28 @@ pub(crate) fn choose(
         [only] => only,
         all => all.iter().min_by_key(|it| it.backend.rank()).ok_or_else(unusable)?,
     };
-    let mut key = 0;
+    let (mut key, mut response_headers) = (0, split.response_headers.clone());
     if let Some(head) = head {
         if !planned.target.balancing.is_null() {
-            key = with_request(head, |it| {
-                hash_key(planned.target.balancing.list("HashPolicies"), it, client)
-            });
+            let policies = planned.target.balancing.list("HashPolicies");
+            key = with_request(head, |request| hash_key(policies, request, sender.origin));
         }
+        if let Some(filled) = response_headers.filled(head, sender) {
+            response_headers = filled.into();
+        }
+        let filled = split.request_headers.filled(head, sender);
+        filled.as_ref().unwrap_or(&split.request_headers).apply(&mut head.headers);
         if !route.prefix_rewrite.is_empty() {
             let rest = head.uri.path().get(route.condition.prefix_bytes()..).unwrap_or_default();
             set_path(head, format!("{}{rest}", route.prefix_rewrite))?;
         }
-        change_headers(&split.request_headers, &mut head.headers);
     }
-    Ok((split.clone(), planned.backend.clone(), key))
+    Ok(Chosen {
+        backend: planned.backend.clone(),
+        key,
+        retries: route.retries.clone(),
+        response_headers,
+    })
 }
 
 /// A request without any of the fields goes to any instance.
@@ -174,94 +173,4 @@ fn header_values(headers: &HeaderMap, name: &str) -> Vec<String> {
         .iter()
         .map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned())
         .collect()
-}
-
-/// The application gets the path that the intention has seen.
-pub(crate) fn normalize_path(head: &mut Parts) -> Result<(), Refusal> {
-    if let Cow::Owned(path) = path::normalized(head.uri.path()) {
-        set_path(head, path)
-    } else {
-        Ok(())
-    }
-}
-
-fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
-    path.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
-    head.uri = path
-        .parse()
-        .map_err(|_| Refusal::new(StatusCode::BAD_REQUEST, "the path of the request is invalid"))?;
-    Ok(())
-}
-
-fn header_changes(owners: &[Value], field: &str) -> Vec<HeaderChange> {
-    let mut all = Vec::new();
-    for changes in owners.iter().map(|owner| owner.at(field)) {
-        let removed = changes
-            .texts("Remove")
-            .into_iter()
-            .chain(changes.pairs("Set").into_iter().map(|it| it.0));
-        all.extend(removed.filter_map(|name| Some((name.parse().ok()?, None))));
-        let added = changes.pairs("Set").into_iter().chain(changes.pairs("Add"));
-        all.extend(added.filter_map(|(name, value)| {
-            Some((name.parse().ok()?, Some(value.text("").parse().ok()?)))
-        }));
-    }
-    all
-}
-
-fn change_headers(changes: &[HeaderChange], headers: &mut HeaderMap) {
-    for (name, value) in changes {
-        match value {
-            // This fails only beyond many thousands of headers.
-            Some(value) => drop(headers.try_append(name, value.clone())),
-            None => drop(headers.remove(name)),
-        }
-    }
-}
-
-/// What the entry `mesh` asks of each request from another service.
-pub(crate) struct Hygiene {
-    names_caller: bool,
-    merges_slashes: bool,
-    escaped_slashes: String,
-    underscores: String,
-}
-
-impl Hygiene {
-    pub fn new(http: &Value) -> Hygiene {
-        let settings = http.at("Incoming.RequestNormalization");
-        Hygiene {
-            names_caller: !http.has("SanitizeXForwardedClientCert"),
-            merges_slashes: settings.has("MergeSlashes"),
-            escaped_slashes: settings.text("PathWithEscapedSlashesAction").to_owned(),
-            underscores: settings.text("HeadersWithUnderscoresAction").to_owned(),
-        }
-    }
-
-    pub fn apply(&self, head: &mut Parts, caller: &HeaderValue) -> Result<(), Refusal> {
-        const REJECT: &str = "REJECT_REQUEST";
-        let refused =
-            |what| Err(Refusal::new(StatusCode::BAD_REQUEST, format!("the mesh rejects {what}")));
-        match self.names_caller {
-            true => head.headers.insert(CLIENT_CERTIFICATE, caller.clone()),
-            false => head.headers.remove(CLIENT_CERTIFICATE),
-        };
-        while [REJECT, "DROP_HEADER"].contains(&&*self.underscores)
-            && let Some(name) = head.headers.keys().find(|it| it.as_str().contains('_')).cloned()
-        {
-            if self.underscores == REJECT {
-                return refused("headers with underscores");
-            }
-            head.headers.remove(name);
-        }
-        if (self.escaped_slashes == REJECT || self.escaped_slashes.starts_with("UNESCAPE"))
-            && let Some(path) = path::with_slashes(head.uri.path())
-        {
-            if self.escaped_slashes == REJECT {
-                return refused("escaped slashes");
-            }
-            set_path(head, path::normalized(&path).into_owned())?;
-        }
-        if self.merges_slashes { normalize_path(head) } else { Ok(()) }
-    }
 }

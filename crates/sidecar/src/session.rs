@@ -3,7 +3,7 @@
 //! Invariant: each request is decided by the newest plan, and so is each one that is still open.
 
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -15,14 +15,16 @@ use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use tokio::sync::watch;
 use tribune_balancer::proxy::Refusal;
-use tribune_balancer::proxy::router::{Choice, Exchange, Session};
+use tribune_balancer::proxy::router::{Addresses, Choice, Exchange, Session};
 use tribune_mesh::identity::ServiceIdentity;
 use tribune_mesh::intention::Decision;
 use tribune_mesh::plan::Role;
 
+use crate::headers::{HeaderChanges, Sender};
+use crate::hygiene::remove_identity;
 use crate::listener::{Listener, Site, Sites, role_name};
 use crate::monitor::{Counters, Monitor};
-use crate::routing::{Split, choose, normalize_path, with_request};
+use crate::routing::{Chosen, check_slashes, choose, with_request};
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,
@@ -31,7 +33,7 @@ pub(crate) struct Connection {
     /// These two stay as they were when it was accepted.
     role: Role,
     is_http: bool,
-    client: SocketAddr,
+    addresses: Addresses,
     /// The service in the client's certificate; empty without one.
     caller: String,
     caller_header: Option<HeaderValue>,
@@ -44,7 +46,7 @@ pub(crate) struct Connection {
 
 struct OpenExchange {
     connection: Rc<Connection>,
-    split: Arc<Split>,
+    response_headers: Arc<HeaderChanges>,
     /// Kept only for an intention with permissions, or for the access log.
     head: Option<Box<Parts>>,
     began: Instant,
@@ -56,7 +58,7 @@ impl Connection {
     pub fn new(
         listener: &Listener,
         (role, site): (Role, &Arc<Site>),
-        (client, identity): (SocketAddr, Option<ServiceIdentity>),
+        (addresses, identity): (Addresses, Option<ServiceIdentity>),
         counted: Arc<()>,
     ) -> Connection {
         let caller_header = identity.as_ref().and_then(|it| format!("URI={it}").try_into().ok());
@@ -69,7 +71,7 @@ impl Connection {
             current: (site.clone(), Arc::default()).into(),
             role,
             is_http: site.is_http,
-            client,
+            addresses,
             counters: listener.monitor.counters(role, &site.service, &caller),
             caller,
             caller_header,
@@ -127,7 +129,7 @@ impl Connection {
             site.hygiene.apply(head, caller)?;
         }
         let is_allowed = match head.as_deref_mut().filter(|_| decision.reads_requests()) {
-            Some(head) => normalize_path(head).map(|()| allows(decision, head))?,
+            Some(head) => site.hygiene.normalize_path(head).map(|()| allows(decision, head))?,
             None => decision.allows_connection(false),
         };
         self.counters.add_request(is_allowed);
@@ -151,7 +153,7 @@ impl Connection {
         log.write(json!({
             "proxy": self.monitor.proxy,
             "listener": role_name(self.role),
-            "client": self.client.to_string(),
+            "client": self.addresses.client.to_string(),
             "source": self.caller,
             "destination": site.service,
             "intention": decision.name,
@@ -176,7 +178,11 @@ impl Session for Connection {
         matches!(self.role, Role::Ingress | Role::TlsIngress)
     }
 
-    fn route(self: Rc<Self>, mut request: Option<&mut Parts>) -> Result<Choice, Refusal> {
+    fn route(
+        self: Rc<Self>,
+        mut request: Option<&mut Parts>,
+        origin: IpAddr,
+    ) -> Result<Choice, Refusal> {
         if self.role == Role::Metrics {
             return Err(Refusal::new(StatusCode::OK, self.monitor.metrics()));
         }
@@ -187,28 +193,32 @@ impl Session for Connection {
             .as_deref_mut()
             .filter(|_| self.role != Role::Inbound && self.role != Role::Upstream)
         {
-            head.headers.remove(crate::routing::CLIENT_CERTIFICATE);
-            if matches!(self.role, Role::Ingress | Role::TlsIngress) {
-                normalize_path(head)?;
+            remove_identity(&mut head.headers);
+            if self.names_client() {
+                site.hygiene.normalize_path(head)?;
+                check_slashes(&site.routes, head)?;
             }
         }
         let keeps_head = decision.reads_requests() || site.access_log.is_some();
         let (head, began) =
             (request.as_deref().filter(|_| keeps_head).cloned().map(Box::new), Instant::now());
-        let chosen = choose(&site.routes, request, self.client.ip());
-        let (split, backend, key) =
+        let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
+        let Chosen { backend, key, retries, response_headers } =
             chosen.inspect_err(|why| self.log(head.as_deref(), Some(why.status), began))?;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
-            split,
+            response_headers,
             head,
             began,
             status: Cell::new(None),
         });
         let mut open = self.open.borrow_mut();
-        open.retain(|earlier| earlier.strong_count() > 0);
+        // Only before it would grow, since a connection may have a thousand.
+        if open.len() == open.capacity() {
+            open.retain(|earlier| earlier.strong_count() > 0);
+        }
         open.push(Rc::downgrade(&exchange));
-        Ok(Choice { backend, key, exchange })
+        Ok(Choice { backend, key, exchange, retries })
     }
 
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
@@ -229,17 +239,9 @@ impl Session for Connection {
 }
 
 impl Exchange for OpenExchange {
-    fn retries(&self, status: StatusCode, headers: &HeaderMap, count: u64) -> bool {
-        self.split.retries(status, headers, count)
-    }
-
-    fn may_retry(&self) -> bool {
-        !self.split.retry_statuses.is_empty()
-    }
-
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.status.set(Some(status));
-        self.split.change_response(headers);
+        self.response_headers.apply(headers);
         if status.is_server_error() {
             self.connection.counters.add_error();
         }

@@ -9,6 +9,8 @@ use tribune_balancer::{Instance, Selection};
 use tribune_mesh::entry::support::ONLY_ENVOY;
 use tribune_mesh::plan::{Certificate, Instances, Plan, Source, Update};
 
+use crate::resources::unsupported;
+
 /// After a restart, an agent needs a moment to register and check its services again. For this
 /// long, a client that has reconnected keeps its instances if the catalog shows no usable one.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
@@ -18,6 +20,7 @@ pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
     pools: Vec<Pool>,
+    is_grpc: bool,
 }
 
 /// The instances of one source.
@@ -31,10 +34,15 @@ pub(crate) struct Pool {
 }
 
 impl Inputs {
+    pub fn new(is_grpc: bool) -> Inputs {
+        Inputs { is_grpc, ..Inputs::default() }
+    }
+
     /// Applies an update, and returns what an operator should know of it.
     pub fn take(&mut self, update: Update, now: Duration) -> Vec<String> {
         match update {
-            Update::Plan(plan) => {
+            Update::Plan(mut plan) => {
+                plan.warnings.extend(unsupported::warning(&plan, self.is_grpc));
                 self.certificates.retain(|it| plan.identities.contains(&it.service));
                 self.pools.retain(|pool| plan.targets.iter().any(|it| it.source == pool.source));
                 let known = self.plan.take().unwrap_or_default().warnings;

@@ -1,6 +1,5 @@
 //! One connection to a gRPC port: its limits, its TLS, and its HTTP/2.
 
-use std::io::Cursor;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use h2::{Ping, PingPong};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tribune_balancer::proxy::PacedFrames;
 use tribune_http::mesh::port::ProxyPort;
 use tribune_http::wire::clients::Clients;
 use tribune_http::wire::listen::Socket;
@@ -25,6 +25,10 @@ const CONNECTIONS_PER_ADDRESS_MAX: usize = 4096;
 const REMOTE_CONNECTIONS_MAX: usize = 1024;
 /// A client needs one.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
+/// The default of HTTP/2.
+const STREAM_WINDOW_BYTES: u32 = 65_535;
+/// The memory of the short frames that wait on one connection: a whole window of single bytes.
+const SMALL_FRAMES_BYTES_MAX: usize = 16 << 20;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// A connection without a stream is closed after this time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -81,11 +85,14 @@ impl Connections {
     }
 
     async fn serve_http2(&self, socket: Socket, client: SocketAddr) -> Option<()> {
-        let (reader, writer) = tokio::io::split(socket);
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
-            .handshake(tokio::io::join(Cursor::new(PREFACE).chain(reader), writer));
+            // So that no stream waits for another, and all may open or end together.
+            .initial_connection_window_size(STREAMS_PER_CONNECTION_MAX * STREAM_WINDOW_BYTES)
+            .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
+            .max_pending_accept_reset_streams(STREAMS_PER_CONNECTION_MAX as usize)
+            .handshake(PacedFrames::of_client(socket, PREFACE));
         let mut connection = timeout(IDLE_TIME_MAX, handshake).await.ok()?.ok()?;
         let mut lost = Box::pin(self.ping(connection.ping_pong()?));
         let (mut streams, mut idle_since) = (JoinSet::new(), Instant::now());

@@ -73,7 +73,7 @@ impl Subject {
             let updates =
                 follow::start(api.clone(), caller.clone(), Proxy::Registered(node.id.clone()))
                     .await?;
-            feeds.insert(node.id.clone(), Feed::new(updates, None));
+            feeds.insert(node.id.clone(), Feed::new(updates, false, None));
         } else {
             access::refuse_blocked(&api, "/v1/health/service/")?;
             let mut readable = direct::readable(api.clone(), caller.clone(), false).await?;
@@ -172,7 +172,7 @@ impl Subject {
                 let slot = direct.slots.clone().try_acquire_owned().map_err(full)?;
                 let updates =
                     follow::start_direct(self.api.clone(), self.caller.clone(), name.clone());
-                self.feeds.insert(name, Feed::new(updates, Some(slot)));
+                self.feeds.insert(name, Feed::new(updates, direct.client.is_grpc, Some(slot)));
             }
         }
         Ok(())
@@ -235,8 +235,12 @@ impl Subject {
 }
 
 impl Feed {
-    fn new(updates: mpsc::Receiver<Update>, slot: Option<OwnedSemaphorePermit>) -> Feed {
-        Feed { updates, inputs: Inputs::default(), snapshot: Snapshot::loading(), _slot: slot }
+    fn new(
+        updates: mpsc::Receiver<Update>,
+        is_grpc: bool,
+        slot: Option<OwnedSemaphorePermit>,
+    ) -> Feed {
+        Feed { updates, inputs: Inputs::new(is_grpc), snapshot: Snapshot::loading(), _slot: slot }
     }
 }
 

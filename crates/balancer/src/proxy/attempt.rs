@@ -1,114 +1,106 @@
-//! Sends a request to one instance, and decides whether it may be sent again.
+//! Sends a request to one instance, and tells whether it may be sent again.
 //!
-//! That is so if the instance did not get it or has not begun with it, or if it is short and
-//! carrying it out twice changes nothing. An instance that is only slow would carry it out twice,
-//! so a request is not sent again after a timeout.
-//! Source: RFC 9110, section 9.2.2.
+//! That is so if the instance did not get it or has not begun with it, or if carrying it out twice
+//! changes nothing. An instance that is only slow would carry it out twice, so a request is not
+//! sent again after a timeout.
+//! Source: RFC 9110, section 9.2.2; RFC 9112, section 9.3.1.
 
 use std::time::Duration;
 
-use hyper::{Method, Request, Response, StatusCode, Version};
+use hyper::{Request, Response, StatusCode, Version};
 use tokio::task::yield_now;
 
-use super::client_io::InterimAnswers;
+use super::interim::Interim;
 use super::upload::RequestBody;
-use super::upstream::{ConnectError, Connection, InstanceBody, SendError, Upstreams, is_go_away};
+use super::upstream::{ConnectError, Connection, InstanceBody, SendError, Upstreams};
+use crate::settings::LoadBalancer;
 use crate::target::RequestResult;
 
 /// A request to an instance.
 pub struct Attempt<'a> {
     pub upstreams: &'a Upstreams,
+    pub settings: &'a LoadBalancer,
     pub address: &'a str,
-    /// How long it may take to connect, and to answer.
-    pub times: (Duration, Duration),
-    pub interim: Option<&'a InterimAnswers>,
+    pub interim: &'a Interim<'a>,
 }
 
 /// Why an instance gave no answer.
 pub struct Failed {
+    pub cause: Cause,
     /// None if the instance is not to blame.
     pub result: Option<RequestResult>,
     pub reason: String,
-    pub status: StatusCode,
-    /// The body from its start, if the request may be sent again.
-    pub again: Option<RequestBody>,
-    /// True if the same instance may take it the next time.
-    pub is_refused: bool,
-    /// True if its connection had been idle, so the instance may have closed it just then.
-    pub was_idle: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// There is no connection.
+    Unreachable,
+    /// The instance has accepted one, and then failed before it got the request.
+    Unusable,
+    /// The instance has not begun with the request, and may take it the next time.
+    Refused,
+    /// The instance has ended the request, and may have carried it out.
+    Broken,
+    /// Its response is not valid.
+    Invalid,
+    /// A timeout, or the client's fault.
+    Final(StatusCode),
 }
 
 impl Attempt<'_> {
-    /// Sends a request, and waits for the head of its answer.
+    /// Sends a request, and waits for the head of its answer. `own` is the client's connection.
     ///
     /// # Errors
     /// If there is none.
     pub async fn send(
         &self,
         request: &mut Request<RequestBody>,
+        own: Option<Connection>,
     ) -> Result<Response<InstanceBody>, Failed> {
-        let wants_http2 = request.version() == Version::HTTP_2;
+        let (wants_http2, is_safe) = (request.version() == Version::HTTP_2, is_safe(request));
+        let reuse = || self.upstreams.take(self.address, wants_http2);
+        let mut open = own.or_else(reuse);
         loop {
-            let body = request.body().clone();
-            let (connection, was_idle) = match self.connect(wants_http2, is_safe(request)).await {
-                Ok(connection) => connection,
-                Err(ConnectError { reason, is_own }) => {
-                    let result = (!is_own).then_some(RequestResult::Unreachable);
-                    let (status, again) = (StatusCode::BAD_GATEWAY, Some(body));
-                    return Err(Failed {
-                        result,
-                        reason,
-                        status,
-                        again,
-                        is_refused: false,
-                        was_idle: false,
-                    });
-                }
+            let was_open = open.is_some();
+            let connection = match open {
+                Some(connection) => connection,
+                // Boxed, so that requests do not carry the memory of a TLS handshake.
+                None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
-            let sent = tokio::select! {
-                biased;
-                sent = connection.send(request, self.interim) => sent,
-                () = body.silence(self.times.1) => return Err(self.late(&body, wants_http2)),
-            };
-            match sent {
-                Ok(response) => return Ok(response),
-                // The instance has closed the idle connection: take another one.
-                Err(SendError::NotSent) if was_idle => {}
-                Err(SendError::Refused(error)) if was_idle && is_go_away(&error) => {
-                    match body.again() {
-                        Some(body) => *request.body_mut() = body,
-                        None => return Err(failed(SendError::Refused(error), request)),
-                    }
-                }
-                Err(error) => return Err(Failed { was_idle, ..failed(error, request) }),
-            }
-        }
-    }
-
-    /// A connection, and whether it was idle before.
-    async fn connect(
-        &self,
-        wants_http2: bool,
-        is_safe: bool,
-    ) -> Result<(Connection, bool), ConnectError> {
-        if let Some(idle) = self.upstreams.take(self.address, wants_http2) {
-            // The instance may have closed it just now. Nobody could say whether it got the
-            // request.
-            if !is_safe {
+            // The instance may have closed it just now. Nobody could say whether it got the request.
+            if was_open && !is_safe && !wants_http2 {
                 yield_now().await;
             }
-            return Ok((idle, true));
+            let (body, time) = (request.body().clone(), self.settings.response_timeout.to_std());
+            let error = tokio::select! {
+                biased;
+                sent = connection.send(request, self.interim) => match sent {
+                    Ok(response) => return Ok(response),
+                    Err(error) => error,
+                },
+                () = body.silence(time) => return Err(Failed::late(&body, wants_http2, time)),
+            };
+            open = match error {
+                // The instance has only done as the client did.
+                _ if self.interim.link().is_some_and(|link| link.has_half_closed()) => {
+                    return Err(SendError::Client("the client has closed its side".into()).into());
+                }
+                error if !was_open || !body.can_restart() => return Err(error.into()),
+                SendError::NotSent | SendError::GoneAway(_) => reuse(),
+                // Other idle connections are probably closed too.
+                SendError::Broken(_) if is_safe && self.settings.retries > 0 => None,
+                error => return Err(error.into()),
+            };
+            request.body_mut().restart();
         }
-        // Boxed, so that requests do not carry the memory of a TLS handshake.
-        let connected =
-            Box::pin(self.upstreams.connect(self.address, wants_http2, self.times.0)).await;
-        connected.map(|connection| (connection, false))
     }
+}
 
+impl Failed {
     /// There was no answer in time.
-    fn late(&self, body: &RequestBody, wants_http2: bool) -> Failed {
-        let time = self.times.1;
-        let is_client_slow = body.waits_for_client();
+    pub fn late(body: &RequestBody, wants_http2: bool, time: Duration) -> Failed {
+        let is_client_slow = body.waits_for_client() && !body.is_complete();
         let status = match is_client_slow {
             // Clients of gRPC often keep their side open. They know only 504 as a timeout.
             true if !wants_http2 => StatusCode::REQUEST_TIMEOUT,
@@ -118,37 +110,58 @@ impl Attempt<'_> {
             true => (None, format!("no request data received for {time:?}")),
             false => (Some(RequestResult::Failed), format!("no answer within {time:?}")),
         };
-        Failed { result, reason, status, again: None, is_refused: false, was_idle: false }
+        Failed { cause: Cause::Final(status), result, reason }
+    }
+}
+
+impl From<ConnectError> for Failed {
+    fn from(error: ConnectError) -> Failed {
+        let (cause, result) = match error {
+            ConnectError::Unreachable(_) => (Cause::Unreachable, Some(RequestResult::Unreachable)),
+            ConnectError::Exhausted(_) => (Cause::Unreachable, None),
+            ConnectError::NoHttp2(_) => (Cause::Unusable, Some(RequestResult::Failed)),
+        };
+        Failed { cause, result, reason: error.to_string() }
+    }
+}
+
+impl From<SendError> for Failed {
+    fn from(error: SendError) -> Failed {
+        let blamed = Some(RequestResult::Failed);
+        let (cause, result, reason) = match error {
+            SendError::NotSent => (Cause::Unusable, blamed, "it closed the connection".into()),
+            SendError::GoneAway(why) | SendError::Refused(why) => (Cause::Refused, None, why),
+            SendError::Broken(why) => (Cause::Broken, blamed, why),
+            SendError::Reset(why) => (Cause::Broken, None, why),
+            SendError::Invalid(why) => (Cause::Invalid, blamed, why),
+            SendError::Client(why) => (Cause::Final(StatusCode::BAD_REQUEST), None, why),
+        };
+        Failed { cause, result, reason: reason.to_string() }
+    }
+}
+
+impl Cause {
+    /// In the mesh, routes name the statuses that Envoy gives.
+    pub fn status(self, is_mesh: bool) -> StatusCode {
+        match self {
+            Cause::Unreachable | Cause::Refused => StatusCode::SERVICE_UNAVAILABLE,
+            Cause::Unusable | Cause::Broken if is_mesh => StatusCode::SERVICE_UNAVAILABLE,
+            Cause::Unusable | Cause::Broken | Cause::Invalid => StatusCode::BAD_GATEWAY,
+            Cause::Final(status) => status,
+        }
+    }
+
+    /// True if another attempt does no harm.
+    pub fn is_safe_to_repeat(self, request: &Request<RequestBody>) -> bool {
+        match self {
+            Cause::Unreachable | Cause::Unusable | Cause::Refused => true,
+            Cause::Broken | Cause::Invalid => is_safe(request),
+            Cause::Final(_) => false,
+        }
     }
 }
 
 /// True if carrying a request out twice changes nothing.
 fn is_safe(request: &Request<RequestBody>) -> bool {
-    request.method().is_idempotent() && request.method() != Method::CONNECT
-}
-
-fn failed(error: SendError, request: &Request<RequestBody>) -> Failed {
-    let (body, wants_http2) = (request.body(), request.version() == Version::HTTP_2);
-    let bad = |reason, again| {
-        let (result, status) = (Some(RequestResult::Failed), StatusCode::BAD_GATEWAY);
-        Failed { result, reason, status, again, is_refused: false, was_idle: false }
-    };
-    match error {
-        SendError::NotSent => bad("it closed the connection".to_owned(), Some(body.clone())),
-        SendError::Refused(error) => {
-            let status = StatusCode::SERVICE_UNAVAILABLE;
-            let failed = bad(error.to_string(), body.again());
-            Failed { result: None, status, is_refused: true, ..failed }
-        }
-        SendError::Client(error) => {
-            let status = StatusCode::BAD_REQUEST;
-            Failed { result: None, status, ..bad(error.to_string(), None) }
-        }
-        SendError::Unclear(error) => {
-            let again = is_safe(request).then(|| body.again()).flatten();
-            let failed = bad(error.to_string(), again);
-            // The client chose HTTP/2, which the instance may not speak.
-            Failed { result: failed.result.filter(|_| !wants_http2), ..failed }
-        }
-    }
+    request.method().is_idempotent()
 }

@@ -2,18 +2,24 @@
 
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
+use super::connection::Client;
+use super::services::Service;
 use super::upload::RequestBody;
-use super::upstream::{BoxError, InstanceBody, Upstreams, cause_of};
+use super::upstream::{BoxError, InstanceBody, Upstreams};
 use crate::target::OpenRequest;
 
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+pub const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+/// Source: gRPC documentation, "Status codes and their use in gRPC".
+pub const GRPC_UNAVAILABLE: &str = "14";
+const GRPC_DEADLINE_EXCEEDED: &str = "4";
 
 /// The body of an answer to a client.
 pub enum AnswerBody {
@@ -26,16 +32,26 @@ pub enum AnswerBody {
         /// True if the client of gRPC still waits for the status of its call.
         needs_status: bool,
     },
+    /// The next poll reports this.
+    Failed(BoxError),
 }
 
 /// What an answer needs until its end.
 pub struct Lease {
-    pub upstreams: Rc<Upstreams>,
-
+    pub owner: Owner,
+    pub is_grpc: bool,
     /// The request, if the instance has refused it. After a success it may still read the rest.
     pub refused: Option<RequestBody>,
     /// Counts as a request under way until this is dropped.
-    pub _open: OpenRequest,
+    pub open: OpenRequest,
+}
+
+/// Who gets a connection with HTTP/1.1 after its request.
+pub enum Owner {
+    Everybody(Rc<Upstreams>),
+    /// The one that is logged in.
+    Client(Rc<Client>, Arc<Service>),
+    Nobody,
 }
 
 impl AnswerBody {
@@ -44,8 +60,9 @@ impl AnswerBody {
     }
 
     pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> AnswerBody {
-        let is_open = matches!(&body, InstanceBody::Http2 { body, .. } if !body.is_end_stream());
+        let is_open = matches!(&body, InstanceBody::Http2(body) if !body.inflow.is_end_stream());
         let needs_status = is_open
+            && lease.is_grpc
             && headers
                 .get(CONTENT_TYPE)
                 .is_none_or(|it| it.as_bytes().starts_with(b"application/grpc"))
@@ -57,18 +74,25 @@ impl AnswerBody {
         body
     }
 
+    /// The trailers for a call of gRPC whose time is over. None for any other answer.
+    pub fn status_of_timeout(&self) -> Option<HeaderMap> {
+        matches!(self, AnswerBody::Instance { needs_status: true, .. })
+            .then(|| grpc_status(GRPC_DEADLINE_EXCEEDED, "the request timeout has expired"))
+    }
+
     /// The answer is complete: its connection can carry the next request, unless the instance has
     /// refused a part of this one.
     fn end(&mut self) {
-        let AnswerBody::Instance { body: InstanceBody::Http1(connection), lease, .. } =
-            std::mem::take(self)
-        else {
-            return;
-        };
-        if lease.refused.is_none_or(|request| request.is_complete()) {
-            lease.upstreams.keep(connection);
-        } else {
-            connection.abort_upload();
+        let AnswerBody::Instance { body, lease, .. } = std::mem::take(self) else { return };
+        let is_cut = lease.refused.is_some_and(|request| !request.is_complete());
+        match (body, lease.owner) {
+            (InstanceBody::Http1(connection), _) if is_cut => connection.abort_upload(),
+            (InstanceBody::Http1(connection), Owner::Everybody(pool)) => pool.keep(connection),
+            (InstanceBody::Http1(connection), Owner::Client(client, service)) => {
+                client.logins.keep(service, connection);
+            }
+            (InstanceBody::Http2(body), _) if !is_cut => body.continue_upload(),
+            _ => {}
         }
     }
 }
@@ -79,25 +103,21 @@ impl Default for AnswerBody {
     }
 }
 
-/// The end of a call whose instance is gone. Clients may repeat such a call elsewhere.
-///
-/// Source: gRPC documentation, "Status codes and their use in gRPC".
-fn unavailable() -> Frame<Bytes> {
-    let message = HeaderValue::from_static("the instance ended the call without a status");
-    let status = HeaderValue::from_static("14");
-    Frame::trailers(HeaderMap::from_iter([(GRPC_STATUS, status), (GRPC_MESSAGE, message)]))
+fn grpc_status(code: &'static str, message: &'static str) -> HeaderMap {
+    let [code, message] = [code, message].map(HeaderValue::from_static);
+    HeaderMap::from_iter([(GRPC_STATUS, code), (GRPC_MESSAGE, message)])
 }
 
 /// True if the instance has ended only this call. The client gets the same reason.
-fn is_reset(error: &hyper::Error) -> bool {
-    cause_of(error).is_some_and(|cause| cause.is_reset() && cause.is_remote())
+fn is_reset(error: &BoxError) -> bool {
+    error.downcast_ref::<h2::Error>().is_some_and(|cause| cause.is_reset() && cause.is_remote())
 }
 
-/// Adds the status of a gRPC call that ends without one.
+/// Adds the status of a gRPC call that ends without one. Clients may repeat such a call elsewhere.
 fn with_status(
-    frame: Option<hyper::Result<Frame<Bytes>>>,
+    frame: Option<Result<Frame<Bytes>, BoxError>>,
     needs_status: &mut bool,
-) -> Option<hyper::Result<Frame<Bytes>>> {
+) -> Option<Result<Frame<Bytes>, BoxError>> {
     let is_broken = match &frame {
         Some(Ok(frame)) => {
             *needs_status &= !frame.is_trailers();
@@ -106,7 +126,11 @@ fn with_status(
         Some(Err(error)) => !is_reset(error),
         None => true,
     };
-    if is_broken && std::mem::take(needs_status) { Some(Ok(unavailable())) } else { frame }
+    if !is_broken || !std::mem::take(needs_status) {
+        return frame;
+    }
+    let status = grpc_status(GRPC_UNAVAILABLE, "the instance ended the call without a status");
+    Some(Ok(Frame::trailers(status)))
 }
 
 impl Body for AnswerBody {
@@ -118,20 +142,32 @@ impl Body for AnswerBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = match &mut *self {
-            AnswerBody::Text(text) => text.take().map(Frame::data),
+            AnswerBody::Text(text) => text.take().map(Frame::data).map(Ok),
             AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
-                ready!(connection.poll_frame(context)).transpose()?
+                ready!(connection.poll_frame(context).map_err(Into::into))
             }
-            AnswerBody::Instance {
-                body: InstanceBody::Http2 { body, .. }, needs_status, ..
-            } => {
-                with_status(ready!(Pin::new(body).poll_frame(context)), needs_status).transpose()?
+            AnswerBody::Instance { body: InstanceBody::Http2(body), needs_status, .. } => {
+                with_status(ready!(body.inflow.poll_frame(context)), needs_status)
+            }
+            AnswerBody::Failed(error) => {
+                return Poll::Ready(Some(Err(std::mem::replace(error, "it has failed".into()))));
             }
         };
-        if frame.is_none() || self.is_end_stream() {
-            self.end();
+        match frame.transpose() {
+            Ok(frame) => {
+                if frame.is_none() || self.is_end_stream() {
+                    self.end();
+                }
+                Poll::Ready(frame.map(Ok))
+            }
+            // What is buffered for the client is dropped when a body fails. A pause lets that leave
+            // first.
+            Err(error) => {
+                *self = AnswerBody::Failed(error);
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
         }
-        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -140,21 +176,24 @@ impl Body for AnswerBody {
             AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
                 connection.bytes_left() == Some(0)
             }
-            AnswerBody::Instance {
-                body: InstanceBody::Http2 { body, .. }, needs_status, ..
-            } => body.is_end_stream() && !needs_status,
+            AnswerBody::Instance { body: InstanceBody::Http2(body), needs_status, .. } => {
+                body.inflow.is_end_stream() && !needs_status
+            }
+            AnswerBody::Failed(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self {
-            AnswerBody::Text(text) => {
-                SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64))
-            }
+        let length = match self {
+            AnswerBody::Text(text) => Some(text.as_ref().map_or(0, |text| text.len() as u64)),
             AnswerBody::Instance { body: InstanceBody::Http1(connection), .. } => {
-                connection.bytes_left().map_or_else(SizeHint::default, SizeHint::with_exact)
+                connection.bytes_left()
             }
-            AnswerBody::Instance { body: InstanceBody::Http2 { body, .. }, .. } => body.size_hint(),
-        }
+            AnswerBody::Instance { body: InstanceBody::Http2(body), .. } => {
+                body.inflow.bytes_left()
+            }
+            AnswerBody::Failed(_) => None,
+        };
+        length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }

@@ -9,6 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::header::{FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue};
 
+use super::connection::Client;
+use crate::LoadBalancer;
+
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -35,20 +38,35 @@ struct Node {
     host: Option<String>,
 }
 
+impl<'a> ClientInfo<'a> {
+    pub fn of(client: &'a Client, settings: &LoadBalancer) -> ClientInfo<'a> {
+        let address = client.address.ip().to_canonical();
+        let (is_trusted, has_tls) = (settings.trusts(address), client.has_tls);
+        ClientInfo { address, is_trusted, has_tls, last: &client.forwarded }
+    }
+}
+
 /// Says who the client is. What it says itself is kept only if it is trusted.
 pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     let describes_client = |name: &&HeaderName| describes_client(name.as_str());
     let scheme = if client.has_tls { "https" } else { "http" };
     let host = headers.get(HOST).filter(|host| !host.is_empty()).cloned();
     if headers.keys().any(|name| describes_client(&name)) {
+        // A trusted proxy sets the usual spellings, and passes on the others as its client sent them.
+        let is_claim = |name: &&HeaderName| {
+            !client.is_trusted
+                || name.as_str().contains(|sign: char| sign != '-' && !sign.is_ascii_alphanumeric())
+        };
+        for name in
+            headers.keys().filter(describes_client).filter(is_claim).cloned().collect::<Vec<_>>()
+        {
+            headers.remove(name);
+        }
         if client.is_trusted {
             let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
             let this_hop =
                 Node { name: client.address.to_string(), scheme: Some(scheme.to_owned()), host };
             return add_to_earlier(headers, this_hop);
-        }
-        for name in headers.keys().filter(describes_client).cloned().collect::<Vec<_>>() {
-            headers.remove(name);
         }
     }
     let host_text = host.as_ref().and_then(|host| host.to_str().ok());
@@ -217,14 +235,18 @@ fn first_of(list: &str) -> Option<String> {
     list.split(',').next().map(str::trim).filter(|first| !first.is_empty()).map(str::to_owned)
 }
 
-/// True for headers that tell an instance about the client. Many programs take `_` for `-`.
-fn describes_client(name: &str) -> bool {
-    let is_like = |known: &str| {
-        let mut pairs = name.bytes().zip(known.bytes());
-        name.len() >= known.len()
-            && pairs.all(|(byte, known)| byte == known || (byte == b'_' && known == b'-'))
-    };
-    is_like("x-forwarded-") || is_like("x-real-ip") || is_like("forwarded")
+/// True for headers that tell an instance about the client.
+pub fn describes_client(name: &str) -> bool {
+    let begins_like =
+        |known: &str| name.get(..known.len()).is_some_and(|start| is_spelling_of(start, known));
+    begins_like("x-forwarded-") || begins_like("x-real-ip") || begins_like("forwarded")
+}
+
+/// Programs that make variables of headers take `_`, `.` and other signs for `-`.
+pub fn is_spelling_of(name: &str, known: &str) -> bool {
+    let is_same =
+        |(byte, known): (u8, u8)| byte == known || known == b'-' && !byte.is_ascii_alphanumeric();
+    name.len() == known.len() && name.bytes().zip(known.bytes()).all(is_same)
 }
 
 /// The address that [`HashKey::Client`](crate::settings::HashKey::Client) stands for: the last one
@@ -334,6 +356,8 @@ mod tests {
         let evil = headers.iter().filter(|(_, value)| *value == "evil");
         assert_eq!(evil.map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["x-for"]);
         assert_eq!(headers["x-forwarded-for"], "10.0.0.9");
+        let headers = add(&[("x_forwarded_for", "evil"), ("x.real.ip", "evil")], true);
+        assert!(headers.values().all(|value| value != "evil"), "{headers:?}");
     }
 
     #[test]

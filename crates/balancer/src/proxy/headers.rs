@@ -3,13 +3,16 @@
 //! Source: RFC 9110, section 7.6.1; RFC 9112, section 6.3.
 
 use hyper::header::{
-    CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, TE,
+    self, CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, TE,
     TRANSFER_ENCODING, UPGRADE,
 };
 use hyper::http::request::Parts;
-use hyper::{Uri, Version};
+use hyper::{Method, StatusCode, Uri, Version};
 
-use super::forwarded::{ClientInfo, add_client};
+use super::forwarded::{ClientInfo, add_client, describes_client, is_spelling_of};
+use super::refusal::Refusal;
+use crate::matcher::host;
+use crate::request_lines::names_http2;
 
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
@@ -18,6 +21,23 @@ const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection")
 /// The headers that are only for one connection.
 static HOP_BY_HOP: [HeaderName; 6] =
     [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE, KEEP_ALIVE, PROXY_CONNECTION];
+
+/// An instance might act on these, although no rule has seen them. Source: RFC 9110, 6.5.1.
+static NOT_IN_TRAILERS: [HeaderName; 13] = [
+    header::AUTHORIZATION,
+    header::CACHE_CONTROL,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::CONTENT_RANGE,
+    header::CONTENT_TYPE,
+    header::COOKIE,
+    header::EXPECT,
+    header::HOST,
+    header::MAX_FORWARDS,
+    header::PROXY_AUTHORIZATION,
+    header::SET_COOKIE,
+    header::TRAILER,
+];
 
 /// Prepares a request for an instance. Returns true if the client wants another protocol on its
 /// connection, such as WebSocket.
@@ -28,52 +48,106 @@ pub fn prepare_request(
     parts: &mut Parts,
     client: Option<&ClientInfo<'_>>,
 ) -> Result<bool, &'static str> {
-    if parts.headers.get_all(HOST).iter().nth(1).is_some() {
-        return Err("the request has more than one Host header");
-    }
+    take_target(parts)?;
     let has_connection_headers =
         parts.headers.keys().any(|name| HOP_BY_HOP.contains(name) || name == HTTP2_SETTINGS);
     if has_connection_headers && has_other_coding(&parts.headers, &["chunked"]) {
         return Err("the request has a transfer coding other than chunked");
     }
-    if let Some(authority) = parts.uri.authority() {
-        if authority.as_str().contains('@') {
-            return Err("the host of the request has a user name");
-        }
-        // HTTP/2, or an absolute URI, which replaces the header.
-        let host = HeaderValue::from_str(authority.as_str());
-        parts.headers.insert(HOST, host.map_err(|_| "the host of the request is invalid")?);
-    }
-    if !parts.headers.contains_key(HOST) {
-        if parts.version != Version::HTTP_10 {
-            return Err("the request has no Host header");
-        }
-        parts.headers.insert(HOST, HeaderValue::from_static(""));
-    }
     join_cookies(&mut parts.headers)?;
-    if parts.uri.authority().is_some() {
-        let path = parts.uri.path_and_query().map_or("/".to_owned(), ToString::to_string);
-        parts.uri = path.parse::<Uri>().map_err(|_| "the path of the request is invalid")?;
-    }
-    parts.version = Version::HTTP_11;
-    let is_upgrade = has_connection_headers && replace_connection_headers(&mut parts.headers);
+    let is_upgrade =
+        has_connection_headers && replace_connection_headers(&mut parts.headers, parts.version);
     if let Some(client) = client {
         add_client(&mut parts.headers, client);
     }
     Ok(is_upgrade)
 }
 
+/// Leaves one valid host in `Host`, and only the path and the query in the target.
+///
+/// Source: RFC 9112, section 3.2; RFC 9113, section 8.3.1.
+fn take_target(parts: &mut Parts) -> Result<(), &'static str> {
+    const INVALID_HOST: &str = "the host of the request is invalid";
+    const INVALID_PATH: &str = "the path of the request is invalid";
+    if parts.method == Method::CONNECT {
+        return Err("CONNECT is not supported: tunnels need the protocol \"tcp\"");
+    }
+    let mut hosts = parts.headers.get_all(HOST).iter();
+    let (sent, authority) = (hosts.next(), parts.uri.authority());
+    if hosts.next().is_some() {
+        return Err("the request has more than one Host header");
+    }
+    let names = [sent.map(HeaderValue::as_bytes), authority.map(|name| name.as_str().as_bytes())];
+    if !names.into_iter().flatten().all(host::is_valid) {
+        return Err(INVALID_HOST);
+    }
+    match (authority, sent) {
+        // HTTP/2, or an absolute URI, which replaces the header.
+        (Some(authority), _) => {
+            parts.uri.scheme().ok_or(INVALID_PATH)?;
+            parts.headers.insert(HOST, authority.as_str().parse().map_err(|_| INVALID_HOST)?);
+            let path = parts.uri.path_and_query().map_or("/".to_owned(), ToString::to_string);
+            parts.uri = path.parse::<Uri>().map_err(|_| INVALID_PATH)?;
+        }
+        (None, Some(_)) => {}
+        (None, None) if parts.version == Version::HTTP_10 => {
+            parts.headers.insert(HOST, HeaderValue::from_static(""));
+        }
+        (None, None) => return Err("the request has no Host header"),
+    }
+    let path = parts.uri.path();
+    let is_path = path.starts_with('/') && parts.uri.authority().is_none();
+    (is_path || path == "*" && parts.method == Method::OPTIONS).then_some(()).ok_or(INVALID_PATH)
+}
+
+/// Replaces the path of a request, and keeps its query.
+///
+/// # Errors
+/// If the new one is not valid.
+pub fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
+    path.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
+    let invalid = |_| Refusal::new(StatusCode::BAD_REQUEST, "the path of the request is invalid");
+    head.uri = path.parse().map_err(invalid)?;
+    Ok(())
+}
+
+/// The trailers of a request, without those that only its head may have.
+pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
+    let is_of_head = |name: &&HeaderName| {
+        let mut known = NOT_IN_TRAILERS.iter().chain(&HOP_BY_HOP);
+        describes_client(name.as_str())
+            || known.any(|known| is_spelling_of(name.as_str(), known.as_str()))
+    };
+    for name in Vec::from_iter(trailers.keys().filter(is_of_head).cloned()) {
+        trailers.remove(name);
+    }
+    trailers
+}
+
+/// Removes what HTTP/2 forbids, which a route may have added. Source: RFC 9113, section 8.2.2.
+pub fn remove_http1_headers(headers: &mut HeaderMap) {
+    let is_forbidden = |(name, value): &(&HeaderName, &HeaderValue)| {
+        HOP_BY_HOP.contains(name) && (*name != TE || *value != "trailers")
+    };
+    while let Some(name) = headers.iter().find(is_forbidden).map(|(name, _)| name.clone()) {
+        headers.remove(name);
+    }
+}
+
 /// Keeps only `TE: trailers` and the upgrade headers. Returns true for an upgrade.
-fn replace_connection_headers(headers: &mut HeaderMap) -> bool {
-    let protocol = headers.get(UPGRADE).cloned();
+///
+/// Source: RFC 9110, sections 7.8 and 10.1.4.
+fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool {
+    let protocol = headers.get(UPGRADE).filter(|_| version == Version::HTTP_11).cloned();
+    let is_trailers = |coding: &[u8]| coding.eq_ignore_ascii_case(b"trailers");
     let has_trailers =
-        headers.get(TE).is_some_and(|te| te.as_bytes().eq_ignore_ascii_case(b"trailers"));
+        headers.get_all(TE).iter().any(|te| list_items(te.as_bytes()).any(is_trailers));
     let wants_upgrade = remove_connection_headers(headers);
     if has_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     headers.remove(HTTP2_SETTINGS);
-    let upgrades = protocol.filter(|protocol| wants_upgrade && !is_http2(protocol));
+    let upgrades = protocol.filter(|protocol| wants_upgrade && !names_http2(protocol.as_bytes()));
     let is_upgrade = upgrades.is_some();
     if let Some(protocol) = upgrades {
         headers.insert(UPGRADE, protocol);
@@ -92,11 +166,6 @@ pub fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
 /// The comma-separated items of a header.
 pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
-}
-
-/// True for HTTP/2 without TLS. Its later requests would not pass the balancer.
-fn is_http2(protocol: &HeaderValue) -> bool {
-    list_items(protocol.as_bytes()).any(|name| name.to_ascii_lowercase().starts_with(b"h2"))
 }
 
 /// HTTP/2 may send each cookie in a header of its own.
@@ -185,7 +254,7 @@ mod tests {
             ("connection", "close, X-Secret, Host"),
             ("x-secret", "1"),
             ("keep-alive", "timeout=5"),
-            ("te", "trailers"),
+            ("te", "gzip;q=0.5, Trailers"),
             ("accept", "*/*"),
         ];
         let (upgrades, headers) = prepare(&sent, false).unwrap();
@@ -244,6 +313,7 @@ mod tests {
     fn a_request_must_have_one_host() {
         assert!(prepare(&[], false).is_err());
         assert!(prepare(&[("host", "a"), ("host", "b")], false).is_err());
+        assert!(prepare(&[("host", "other.example/a?")], false).is_err());
     }
 
     #[test]

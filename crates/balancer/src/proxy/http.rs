@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
+use hyper::body::Body as _;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Uri, Version};
@@ -17,21 +18,20 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::attempt::Attempt;
 use super::body::{AnswerBody, Lease};
-use super::client_io::InterimAnswers;
 use super::connection::{Client, Clients};
 use super::forwarded::{ClientInfo, origin};
 use super::headers::{has_other_coding, prepare_answer, prepare_request};
 use super::hops::answer_as_last;
+use super::interim::{Interim, Way};
 use super::refusal::Refusal;
+use super::retries::{Delivery, RetryPolicy};
 use super::router::{Backend, Exchange, requests};
 use super::rules::Rules;
-use super::services::{self, Service, random};
-use super::upload::{RequestBody, head_of};
+use super::services::Service;
+use super::upload::{Deadline, RequestBody};
 use super::upstream::{InstanceBody, Upstreams};
-use crate::selection::{self, Policy, Selection};
-use crate::target::{OpenRequest, RequestResult, Target};
+use crate::selection::Policy;
 
 /// One thread's part of a balancer.
 pub(super) struct Worker {
@@ -46,15 +46,14 @@ pub(super) struct Worker {
 }
 
 /// The rules in force, and this thread's connections for them.
-struct Current {
-    rules: Arc<Rules>,
-    upstreams: Rc<Upstreams>,
+pub(super) struct Current {
+    pub rules: Arc<Rules>,
+    pub upstreams: Rc<Upstreams>,
 }
 
 type Routed = (Weak<Backend>, Rc<Current>);
 
 /// Where a request goes.
-#[derive(Clone)]
 pub(super) struct Route {
     pub service: Arc<Service>,
     /// Requests with the same one go to the same instance.
@@ -63,12 +62,31 @@ pub(super) struct Route {
     pub upgrade: Option<OnUpgrade>,
     /// None without a router.
     pub exchange: Option<Rc<dyn Exchange>>,
+    pub retries: Option<Arc<RetryPolicy>>,
     pub rewrites_host: bool,
+}
+
+/// What a client gets for a request.
+pub(super) struct Answer {
+    pub response: Response<AnswerBody>,
+    /// It lasts until the end of the response.
+    pub exchange: Option<Rc<dyn Exchange>>,
+    /// When the response must be complete.
+    pub deadline: Option<Box<Deadline>>,
+    /// True if the client may never send the rest of its request, so that no other can follow.
+    pub ends_connection: bool,
+}
+
+impl Answer {
+    pub fn of(refusal: Refusal) -> Answer {
+        let response = refusal.into_response();
+        Answer { response, exchange: None, deadline: None, ends_connection: false }
+    }
 }
 
 impl Current {
     fn new(rules: Arc<Rules>) -> Rc<Current> {
-        let upstreams = Rc::new(Upstreams::new(rules.instance_tls.clone()));
+        let upstreams = Rc::new(Upstreams::new(rules.dialer()));
         Rc::new(Current { rules, upstreams })
     }
 }
@@ -119,170 +137,107 @@ impl Worker {
     /// Answers a request of a client.
     pub async fn answer(
         &self,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
         client: &Rc<Client>,
-    ) -> (Response<AnswerBody>, Option<Rc<dyn Exchange>>) {
-        let (parts, body) = request.into_parts();
-        let has_streams = parts.version == Version::HTTP_2;
-        let body = RequestBody::new(body);
-        let (mut exchange, mut problem) = (None, String::new());
-        let mut answer = match self.forward(parts, body.clone(), client, &mut exchange).await {
-            Ok(answer) => answer,
-            Err(refusal) => {
-                problem.clone_from(&refusal.text);
-                let mut answer = refusal.into_response();
-                if !has_streams && !body.is_complete() {
-                    // The client may wait for `100 Continue`, and never send the rest.
-                    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        way: Way<'_>,
+    ) -> Answer {
+        let (mut parts, body) = request.into_parts();
+        let (interim, is_connect) =
+            (Interim::new(way, &mut parts), parts.method == hyper::Method::CONNECT);
+        let (mut exchange, mut deadline) = (None, None);
+        let request = Request::from_parts(parts, body.clone());
+        let asks_for_body = async {
+            if interim.awaits_continue() {
+                Box::pin(sleep(client.limits.continue_timeout)).await;
+                if !body.has_begun() {
+                    interim.pass_on(StatusCode::CONTINUE, HeaderMap::new());
                 }
-                answer
+            }
+            pending().await
+        };
+        let forwarded = tokio::select! {
+            biased;
+            forwarded = self.forward(request, (client, &interim), &mut exchange, &mut deadline) => forwarded,
+            never = asks_for_body => never,
+        };
+        let (mut response, problem, ends_connection) = match forwarded {
+            Ok(response) => {
+                (response, String::new(), interim.awaits_continue() && !body.has_begun())
+            }
+            Err(refusal) => {
+                let problem = refusal.text.clone();
+                (refusal.into_response(), problem, is_connect || !body.is_complete())
             }
         };
         if let Some(exchange) = &exchange {
-            exchange.answer(answer.status(), answer.headers_mut(), &problem);
+            exchange.answer(response.status(), response.headers_mut(), &problem);
         }
-        (answer, exchange)
+        Answer { response, exchange, deadline, ends_connection }
     }
 
     async fn forward(
         &self,
-        mut parts: Parts,
-        body: RequestBody,
-        client: &Rc<Client>,
+        request: Request<RequestBody>,
+        (client, interim): (&Rc<Client>, &Interim<'_>),
         exchange: &mut Option<Rc<dyn Exchange>>,
+        deadline: &mut Option<Box<Deadline>>,
     ) -> Result<Response<AnswerBody>, Refusal> {
-        if client.session.is_none()
-            && let Some(answer) = answer_as_last(&mut parts)
-        {
-            return Ok(answer);
-        }
-        // Older clients take the first answer for the last.
-        let interim = (parts.version == Version::HTTP_11).then_some(&*client.interim);
-        let (route, current) = match client.session.clone() {
+        let (mut parts, body) = request.into_parts();
+        let mut current = self.current();
+        let route = match client.session.clone() {
             Some(session) => {
-                let (backend, route) = requests::prepare(session, &mut parts, client)?;
-                (route, self.of_backend(&backend))
+                let (backend, route) =
+                    requests::prepare(session, &current.rules.settings, &mut parts, client)?;
+                current = self.of_backend(&backend);
+                route
             }
-            None => {
-                let current = self.current();
-                (prepare(&current.rules, &mut parts, client)?, current)
-            }
+            None => match answer_as_last(&mut parts) {
+                Some(answer) => return Ok(answer),
+                None => prepare(&current.rules, &mut parts, client)?,
+            },
         };
         exchange.clone_from(&route.exchange);
         route.service.retries.earn();
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
-            let invalid =
-                |error: hyper::Error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string());
-            Box::pin(body.gather()).await.map_err(invalid)?;
+            let gathered = Box::pin(body.gather()).await;
+            gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
             // Even an empty body is announced.
-            parts
-                .headers
-                .extend(body.size_hint().exact().map(|length| (CONTENT_LENGTH, length.into())));
+            let length = body.size_hint().exact();
+            parts.headers.extend(length.map(|length| (CONTENT_LENGTH, length.into())));
         }
+        let limit =
+            Deadline::new(current.rules.settings.request_timeout.to_std(), &body).map(Box::new);
         let mut request = Request::from_parts(parts, body);
-        if exchange.as_ref().is_some_and(|it| it.may_retry()) {
-            return Box::pin(self.exchange_with_retries(&current, route, request, client)).await;
+        let delivery = Delivery {
+            current: &current,
+            route: &route,
+            client,
+            interim,
+            deadline: limit.as_deref(),
+        };
+        let (answer, lease) = delivery.run(&mut request).await?;
+        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return self.switch(answer, route, client.clone(), lease);
         }
-        self.exchange(&current, route, &mut request, (client, interim)).await
-    }
-
-    /// Sends a request again while its router asks for that, and its body is at hand.
-    async fn exchange_with_retries(
-        &self,
-        current: &Current,
-        route: Route,
-        mut request: Request<RequestBody>,
-        client: &Rc<Client>,
-    ) -> Result<Response<AnswerBody>, Refusal> {
-        let mut count = 0;
-        loop {
-            let (head, body) = (head_of(&request), request.body().clone());
-            let result = self.exchange(current, route.clone(), &mut request, (client, None)).await;
-            let is_wanted = route.exchange.as_ref().is_some_and(|it| match &result {
-                Ok(answer) => it.retries(answer.status(), answer.headers(), count),
-                Err(refusal) => it.retries(refusal.status, &HeaderMap::new(), count),
-            });
-            let may_repeat = is_wanted && body.is_complete() && route.service.retries.spend();
-            let Some(body) = may_repeat.then(|| body.again()).flatten() else { return result };
-            (request, count) = (head.map(|()| body), count + 1);
-        }
-    }
-
-    /// Sends a request to one instance after the other, until there is an answer.
-    async fn exchange(
-        &self,
-        current: &Current,
-        route: Route,
-        request: &mut Request<RequestBody>,
-        (client, interim): (&Rc<Client>, Option<&InterimAnswers>),
-    ) -> Result<Response<AnswerBody>, Refusal> {
-        let Route { service, key, upgrade, exchange, rewrites_host } = route;
-        let Current { rules, upstreams } = current;
-        let (mut tried, mut last) = (Vec::new(), None::<(Refusal, bool)>);
-        loop {
-            let selection = service.selection().await;
-            let now = services::now();
-            let choice = selection::Request { now, random: random(), key, tried: &tried };
-            let Some(target) = select(&selection, &choice, last.as_ref()) else {
-                let none = || Refusal::no_instance(&rules.settings, &service.name, &selection);
-                return Err(last.map_or_else(none, |(refusal, _)| refusal));
-            };
-            let (open, body) = (target.begin(), request.body().clone());
-            let (address, times) = (&*target.instance.address, rules.settings.times());
-            let attempt = Attempt { upstreams, address, times, interim };
-            if rewrites_host {
-                requests::rewrite_host(request, address);
-            }
-            let failed = match attempt.send(request).await {
-                Ok(answer) => {
-                    let result = match answer.status().as_u16() {
-                        502..=504 => RequestResult::Failed,
-                        _ => RequestResult::Good,
-                    };
-                    learn(&service.name, (target, now), result, answer.status().as_str());
-                    let upgrade = upgrade.map(|upgrade| (upgrade, client.clone()));
-                    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-                        return self.switch(answer, upgrade, target, (open, exchange));
-                    }
-
-                    let refused = (!answer.status().is_success()).then_some(body);
-                    let lease = Lease { upstreams: upstreams.clone(), refused, _open: open };
-                    return pass_on(answer, lease);
-                }
-                Err(failed) => failed,
-            };
-            if let Some(result) = failed.result {
-                learn(&service.name, (target, now), result, &failed.reason);
-            }
-            tried.push(target.instance.id.clone());
-            let text = format!("an instance of {}: {}", service.name, failed.reason);
-            let refusal = Refusal::new(failed.status, text);
-            // A refused stream has cost its instance nothing.
-            let has_budget = || failed.is_refused || service.retries.spend();
-            let may_repeat = |_: &_| tried.len() <= rules.settings.retries as usize && has_budget();
-            match failed.again.filter(may_repeat) {
-                Some(body) => *request.body_mut() = body,
-                None => return Err(refusal),
-            }
-            // A router has its own rules for retries on the same instance.
-            last = Some((refusal, failed.is_refused || failed.was_idle && exchange.is_none()));
-        }
+        *deadline = limit;
+        pass_on(answer, lease)
     }
 
     /// Connects a client to an instance for another protocol.
     fn switch(
         &self,
         answer: Response<InstanceBody>,
-        upgrade: Option<(OnUpgrade, Rc<Client>)>,
-        target: &Target,
-        open: (OpenRequest, Option<Rc<dyn Exchange>>),
+        Route { service, upgrade, exchange, .. }: Route,
+        client: Rc<Client>,
+        lease: Lease,
     ) -> Result<Response<AnswerBody>, Refusal> {
         let (head, body) = answer.into_parts();
-        let (Some((of_client, client)), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
-            let text = format!("{}: it switched protocols without being asked", target.instance.id);
+        let (Some(of_client), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
+            let text =
+                format!("an instance of {} switched protocols without being asked", service.name);
             return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
         };
-
+        let open = (lease.open, exchange);
         self.connections.spawn_local(async move {
             let revoked = client.revoked();
             if let Ok(client) = of_client.await {
@@ -301,18 +256,12 @@ impl Worker {
 /// Finds out where a request goes, and makes it ready for an instance.
 fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, Refusal> {
     let (settings, version) = (&rules.settings, parts.version);
-    let address = client.address.ip().to_canonical();
-    let info = ClientInfo {
-        address,
-        is_trusted: settings.trusts(address),
-        has_tls: client.has_tls,
-        last: &client.forwarded,
-    };
+    let info = ClientInfo::of(client, settings);
     let upgrade = prepare_head(parts, Some(&info))?;
     let header = |name: &str| parts.headers.get(name)?.to_str().ok().map(str::to_owned);
     let key = match settings.policy {
         Policy::Hash => {
-            let origin = origin(&parts.headers, address, |proxy| settings.trusts(proxy));
+            let origin = origin(&parts.headers, info.address, |proxy| settings.trusts(proxy));
             settings.hash_on.hash(origin, header)
         }
         _ => 0,
@@ -332,10 +281,11 @@ fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, R
             parts.headers.insert(HOST, name);
         }
     }
+    parts.version = Version::HTTP_11;
     if version == Version::HTTP_2 && is_grpc(&parts.headers) {
         prepare_http2(parts, rules.instance_tls.is_some())?;
     }
-    Ok(Route { service, key, upgrade, exchange: None, rewrites_host: false })
+    Ok(Route { service, key, upgrade, exchange: None, retries: None, rewrites_host: false })
 }
 
 /// Cleans the head of a request. Returns its upgrade, if the client wants another protocol.
@@ -372,41 +322,6 @@ pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let (kind, rest) = kind.split_at_checked(GRPC.len()).unwrap_or_default();
     kind.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
-}
-
-/// An instance for a request. If there is no other, one that refused it or closed an idle
-/// connection may get it again.
-fn select<'a>(
-    selection: &'a Selection,
-    choice: &selection::Request<'_>,
-    last: Option<&(Refusal, bool)>,
-) -> Option<&'a Target> {
-    let may_return = last.is_some_and(|(_, may_return)| *may_return);
-    let any = selection::Request { tried: &[], ..*choice };
-    selection.select(choice).or_else(|| selection.select(&any).filter(|_| may_return))
-}
-
-/// Learns from a request that an instance got at this time.
-fn learn(
-    service: &str,
-    (target, sent_at): (&Target, Duration),
-    result: RequestResult,
-    reason: &str,
-) {
-    let now = services::now();
-    target.add_latency(now.saturating_sub(sent_at), now);
-    if let Some(time) = target.learn(result, now) {
-        target.set_reason(reason);
-        let (instance, address) = (&*target.instance.id, &*target.instance.address);
-        tracing::warn!(
-            service,
-            instance,
-            address,
-            reason,
-            ?time,
-            "an instance is failing and will get no requests for a while"
-        );
-    }
 }
 
 /// The answer of an instance, for the client.

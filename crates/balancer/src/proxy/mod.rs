@@ -5,21 +5,22 @@
 
 mod attempt;
 mod body;
-mod client_io;
 mod connection;
 mod forwarded;
-#[cfg(test)]
-mod grpc_tests;
 mod headers;
 mod hops;
 mod http;
 mod http1;
-mod limits;
+mod http2;
+mod interim;
+mod login;
 mod refusal;
+mod retries;
 mod room;
 pub mod router;
 mod rules;
 mod services;
+mod socket;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -42,13 +43,21 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tribune_api::balancing::BalancedService;
 
+pub use self::forwarded::is_spelling_of;
+pub use self::headers::set_path;
 use self::http::Worker;
-use self::limits::limit_silence;
+#[cfg(feature = "fuzzing")]
+pub use self::http1::comparison;
+pub use self::http2::PacedFrames;
 pub use self::refusal::Refusal;
-use self::room::{Permit, Room};
+pub use self::retries::RetryPolicy;
+use self::room::{Patience, Permit, Room};
+use self::router::Addresses;
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
+use self::socket::Socket;
 pub use self::tls::TlsConfigs;
+use crate::limits::Limits;
 use crate::settings::Protocol;
 
 /// A running load balancer. It ends when this is dropped, after its requests or `drain_timeout`.
@@ -68,7 +77,7 @@ pub struct Observer {
 /// What the threads of a balancer share.
 struct Shared {
     rules: watch::Sender<Arc<Rules>>,
-    room: Room,
+    room: Arc<Room>,
     stop: CancellationToken,
 }
 
@@ -80,11 +89,9 @@ impl Proxy {
     pub fn start(rules: Rules, listener: &TcpListener, threads: usize) -> io::Result<Proxy> {
         listener.set_nonblocking(true)?;
         rustix::net::listen(listener, WAITING_MAX)?;
-        let shared = Arc::new(Shared {
-            rules: watch::Sender::new(Arc::new(rules)),
-            room: Room::new(CONNECTIONS_MAX),
-            stop: CancellationToken::new(),
-        });
+        let (room, stop) = (Arc::<Room>::default(), CancellationToken::new());
+        room.resize(rules.settings.limits.max_connections);
+        let shared = Arc::new(Shared { rules: watch::Sender::new(Arc::new(rules)), room, stop });
         let start = |number| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (listener, shared) = (listener.try_clone()?, shared.clone());
@@ -98,6 +105,7 @@ impl Proxy {
     /// Follows other rules from the next request on. All connections stay open.
     pub fn change(&self, rules: Rules) {
         rules.inherit(&self.shared.rules());
+        self.shared.room.resize(rules.settings.limits.max_connections);
         self.shared.rules.send_replace(Arc::new(rules));
     }
 
@@ -120,6 +128,10 @@ impl Shared {
     /// The rules in force.
     fn rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
+    }
+
+    fn patience(&self, limits: &Limits) -> Patience {
+        Patience { room: self.room.clone(), send_timeout: limits.send_timeout }
     }
 }
 
@@ -186,11 +198,17 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 
 /// Serves a connection by a task of its own.
 fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
-    limit_silence(&stream);
     let (worker, rules) = (worker.clone(), worker.shared.rules());
+    let (limits, local) = (&rules.settings.limits, stream.local_addr().unwrap_or(client));
+    let stream =
+        Socket::new(stream, limits.dead_peer_timeout, Some(worker.shared.patience(limits)));
+    let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {
-            return match Box::pin(router::admit(router, stream, client)).await {
+            let addresses = Addresses { client, local };
+            return match Box::pin(router::admit(router, stream, addresses, handshake_time_max))
+                .await
+            {
                 Some((stream, session)) if session.is_http() => {
                     connection::serve(worker, stream, client, permit, Some(session)).await
                 }
@@ -200,7 +218,7 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
         }
         let stream = match &rules.tls {
             None => Either::Left(stream),
-            Some(tls) => match tls::accept(tls, stream).await {
+            Some(tls) => match tls::accept(tls, stream, handshake_time_max).await {
                 Ok(stream) => stream,
                 Err(error) => {
                     return tracing::debug!(%client, %error, "TLS handshake with a client failed");
@@ -245,12 +263,6 @@ async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// The connections of clients at a time, and the requests of HTTP/2. Each may buffer the heads of a
-/// request and an answer, and a part of their bodies: about 200 kB.
-#[cfg(not(test))]
-const CONNECTIONS_MAX: usize = 10_000;
-#[cfg(test)]
-const CONNECTIONS_MAX: usize = 100;
 /// The connections that wait for the balancer. The system may allow fewer.
 const WAITING_MAX: i32 = 4096;
 /// Usually no file descriptor is left, and some are free soon.

@@ -19,6 +19,11 @@ impl Refusal {
         Refusal { status, text: text.into() }
     }
 
+    pub fn ambiguous_path() -> Refusal {
+        let text = "the path could belong to several routes: send it without //, ; and %2F";
+        Refusal::new(StatusCode::BAD_REQUEST, text)
+    }
+
     /// No instance can take a request for this service.
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical = selection.out_count();

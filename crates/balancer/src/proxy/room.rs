@@ -1,55 +1,116 @@
-//! The limit on connections and requests. If clients wait for room, idle connections end.
+//! The limit on connections and requests. If clients wait for room, those that are idle or have
+//! stopped reading give way.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
-
-/// Room for a connection of a client, or for a request of HTTP/2, until this is dropped.
-pub type Permit = OwnedSemaphorePermit;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 /// The room of a balancer, for all its threads.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Room {
-    permits: Arc<Semaphore>,
+    used: AtomicU32,
+    size: AtomicU32,
+    freed: Notify,
     /// Tells the threads that somebody waits.
     wanted: Notify,
 }
 
+/// Room for a connection of a client, or for a request of HTTP/2, until this is dropped.
+#[derive(Debug)]
+pub struct Permit(Arc<Room>);
+
+/// How long a client may read nothing.
+#[derive(Clone, Debug)]
+pub struct Patience {
+    pub room: Arc<Room>,
+    /// Zero for no limit while there is room.
+    pub send_timeout: Duration,
+}
+
 impl Room {
-    pub fn new(count: usize) -> Room {
-        Room { permits: Arc::new(Semaphore::new(count)), wanted: Notify::new() }
+    /// Nobody has to leave a smaller one.
+    pub fn resize(&self, size: u32) {
+        self.size.store(size, Relaxed);
     }
 
     /// Waits for room.
-    pub async fn enter(&self) -> Permit {
+    pub async fn enter(self: &Arc<Room>) -> Permit {
         loop {
             if let Some(permit) = self.try_enter() {
                 return permit;
             }
             // Connections that are busy now may be idle later.
-            let entered = timeout(INTERVAL, self.permits.clone().acquire_owned()).await;
-            if let Ok(Ok(permit)) = entered {
-                return permit;
-            }
+            let _ = timeout(INTERVAL, self.freed.notified()).await;
         }
     }
 
     /// None if there is no room now.
-    pub fn try_enter(&self) -> Option<Permit> {
-        let permit = self.permits.clone().try_acquire_owned().ok();
-        if permit.is_none() {
-            self.wanted.notify_waiters();
-        }
-        permit
+    pub fn try_enter(self: &Arc<Room>) -> Option<Permit> {
+        let one_more = |used| (used < self.size.load(Relaxed)).then_some(used + 1);
+        let entered = self.used.fetch_update(Relaxed, Relaxed, one_more);
+        entered.inspect_err(|_| self.wanted.notify_waiters()).ok().map(|_| Permit(self.clone()))
     }
 
     /// Waits until somebody needs room.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }
+
+    fn is_full(&self) -> bool {
+        self.used.load(Relaxed) >= self.size.load(Relaxed)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.used.fetch_sub(1, Relaxed);
+        self.0.freed.notify_one();
+    }
+}
+
+impl Patience {
+    pub fn is_over(&self, pause: Duration) -> bool {
+        pause >= PAUSE_WHEN_FULL_MAX && self.room.is_full()
+            || pause >= self.send_timeout && !self.send_timeout.is_zero()
+    }
+
+    /// How often to ask [`Patience::is_over`].
+    pub fn interval(&self) -> Duration {
+        let limit = Some(self.send_timeout).filter(|time| !time.is_zero());
+        limit.unwrap_or(Duration::MAX).min(PAUSE_WHEN_FULL_MAX) / 4
+    }
+
+    /// Waits until a pause that begins now is too long.
+    pub async fn end(&self) {
+        let began = Instant::now();
+        while !self.is_over(began.elapsed()) {
+            sleep(self.interval()).await;
+        }
+    }
 }
 
 /// How often idle connections are looked for.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// Otherwise clients could keep all others out, at no cost.
+const PAUSE_WHEN_FULL_MAX: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_has_no_end_unless_the_room_is_full_or_a_timeout_is_set() {
+        let (room, hour) = (Arc::<Room>::default(), Duration::from_secs(3600));
+        room.resize(1);
+        let patience = Patience { room: room.clone(), send_timeout: Duration::ZERO };
+        assert!(!patience.is_over(hour));
+        assert!(Patience { send_timeout: hour, ..patience.clone() }.is_over(hour));
+        let _permit = room.try_enter().unwrap();
+        assert!(room.try_enter().is_none());
+        assert!(patience.is_over(hour) && !patience.is_over(Duration::from_secs(59)));
+    }
+}

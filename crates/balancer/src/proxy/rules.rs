@@ -6,14 +6,19 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::header::HOST;
 use hyper::http::request::Parts;
+use ipnet::IpNet;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
+use super::headers::set_path;
 use super::refusal::Refusal;
 use super::router::Router;
 use super::services::{Instances, Service, Services};
 use super::tls::{self, InstanceTls, TlsConfigs};
-use crate::route::{BY_HOST, service_of};
+use super::upstream::Dialer;
+use crate::limits::Limits;
+use crate::matcher::path;
+use crate::route::{BY_HOST, Destination, RouteError, destination};
 use crate::settings::LoadBalancer;
 use crate::target::Instance;
 
@@ -35,10 +40,13 @@ impl Rules {
     /// # Errors
     /// If `instance_server_name` is not a name.
     pub fn new(
-        settings: LoadBalancer,
+        mut settings: LoadBalancer,
         tls: &TlsConfigs,
         own_place: Instance,
     ) -> io::Result<(Rules, mpsc::Receiver<Instances>)> {
+        for route in settings.routes.iter_mut().filter(|route| !route.path.is_empty()) {
+            route.path = path::canonical_prefix(&route.path);
+        }
         let (services, followed) =
             Services::new(settings.selection(own_place), settings.service == BY_HOST);
         // Their instances are known before the first request.
@@ -62,10 +70,14 @@ impl Rules {
     }
 
     /// For a balancer that a router directs.
-    pub fn of_router(router: Arc<dyn Router>) -> Rules {
+    pub fn of_router(
+        router: Arc<dyn Router>,
+        limits: Limits,
+        trusted_proxies: Vec<IpNet>,
+    ) -> Rules {
         let (services, _) = Services::new(Default::default(), false);
         Rules {
-            settings: LoadBalancer::default(),
+            settings: LoadBalancer { limits, trusted_proxies, ..LoadBalancer::default() },
             services,
             tls: None,
             instance_tls: None,
@@ -83,16 +95,29 @@ impl Rules {
         self.services.inherit(&earlier.services, selects_same);
     }
 
-    /// The service for a request.
-    pub(super) fn service_of(&self, parts: &Parts) -> Result<Arc<Service>, Refusal> {
+    /// How it connects to instances.
+    pub(super) fn dialer(&self) -> Dialer {
+        let (connect_timeout, limits) =
+            (self.settings.connect_timeout.to_std(), self.settings.limits);
+        Dialer { tls: self.instance_tls.clone(), connect_timeout, limits }
+    }
+
+    /// The service for a request, which gets the path that the routes have seen.
+    pub(super) fn service_of(&self, parts: &mut Parts) -> Result<Arc<Service>, Refusal> {
         let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let Some(name) = service_of(&self.settings, host, parts.uri.path()) else {
-            let text = format!(
-                "no service matches the host {host:?}: use the name of a service, such as web or \
-                 web.service.consul"
-            );
-            return Err(Refusal::new(StatusCode::NOT_FOUND, text));
+        let refusal = |error| match error {
+            RouteError::Ambiguous => Refusal::ambiguous_path(),
+            RouteError::NoService => Refusal::new(
+                StatusCode::NOT_FOUND,
+                format!(
+                    "no service matches the host {host:?}: use the name of a service, such as web \
+                     or web.service.consul"
+                ),
+            ),
         };
+        let found = destination(&self.settings, host, parts.uri.path());
+        let Destination { service: name, path } = found.map_err(refusal)?;
+        path.map_or(Ok(()), |path| set_path(parts, path))?;
         self.services.get(&name).ok_or_else(|| {
             let text = "requests for too many different services at a time";
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)

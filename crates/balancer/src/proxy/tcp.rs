@@ -7,8 +7,9 @@ use tokio::io::copy_bidirectional;
 
 use super::refusal::Refusal;
 use super::rules::Rules;
+use super::services;
 use super::tls::{ClientStream, InstanceStream};
-use super::{services, upstream};
+use super::upstream::ConnectError;
 use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 
@@ -44,8 +45,7 @@ pub(super) async fn connect(
             break;
         };
         let open = target.begin();
-        let (tls, time_max) = (rules.instance_tls.as_ref(), settings.connect_timeout.to_std());
-        match upstream::connect(&target.instance.address, tls, false, time_max).await {
+        match rules.dialer().connect(&target.instance.address, false).await {
             Ok(instance) => {
                 let connected_at = services::now();
                 target.add_latency(connected_at.saturating_sub(now), connected_at);
@@ -53,9 +53,9 @@ pub(super) async fn connect(
                 return Ok((instance, open));
             }
             Err(error) => {
-                let (instance, reason) = (&*target.instance.id, error.reason);
+                let (instance, reason) = (&*target.instance.id, error.to_string());
                 tracing::debug!(instance, reason, attempt, "cannot connect to an instance");
-                if !error.is_own {
+                if !matches!(error, ConnectError::Exhausted(_)) {
                     target.set_reason(&reason);
                     target.learn(RequestResult::Unreachable, services::now());
                 }

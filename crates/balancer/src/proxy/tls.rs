@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tokio_util::either::Either;
 
+use super::socket::Socket;
 use crate::settings::Protocol;
 
 /// The certificates of a balancer.
@@ -23,10 +23,10 @@ pub struct TlsConfigs {
 }
 
 /// The connection of a client.
-pub(super) type ClientStream = Either<TcpStream, Box<server::TlsStream<TcpStream>>>;
+pub(super) type ClientStream = Either<Socket, Box<server::TlsStream<Socket>>>;
 
 /// The connection to an instance.
-pub(super) type InstanceStream = Either<TcpStream, Box<client::TlsStream<TcpStream>>>;
+pub(super) type InstanceStream = Either<Socket, Box<client::TlsStream<Socket>>>;
 
 /// Accepts TLS connections of clients.
 pub(super) fn acceptor(config: &ServerConfig, protocol: Protocol) -> TlsAcceptor {
@@ -42,8 +42,12 @@ pub(super) fn acceptor(config: &ServerConfig, protocol: Protocol) -> TlsAcceptor
 ///
 /// # Errors
 /// If the client does not speak TLS, or takes too long.
-pub(super) async fn accept(acceptor: &TlsAcceptor, stream: TcpStream) -> io::Result<ClientStream> {
-    let accepted = timeout(HANDSHAKE_TIME_MAX, acceptor.accept(stream)).await;
+pub(super) async fn accept(
+    acceptor: &TlsAcceptor,
+    stream: Socket,
+    time_max: Duration,
+) -> io::Result<ClientStream> {
+    let accepted = timeout(time_max, acceptor.accept(stream)).await;
     accepted
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map(Box::new)
@@ -58,9 +62,16 @@ pub(super) fn has_http2(stream: &ClientStream) -> bool {
     }
 }
 
+pub(super) fn socket_of(stream: &ClientStream) -> &Socket {
+    match stream {
+        Either::Left(socket) => socket,
+        Either::Right(stream) => stream.get_ref().0,
+    }
+}
+
 /// Begins TLS with instances.
 #[derive(Clone)]
-pub(super) struct InstanceTls {
+pub struct InstanceTls {
     http1: TlsConnector,
     http2: TlsConnector,
     /// The name in their certificates. Without it, the host of their address.
@@ -92,7 +103,7 @@ impl InstanceTls {
     pub async fn connect(
         &self,
         address: &str,
-        stream: TcpStream,
+        stream: Socket,
         wants_http2: bool,
     ) -> io::Result<InstanceStream> {
         let name = match &self.server_name {
@@ -110,8 +121,6 @@ fn name_of(host: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.clone()).map_err(|_| io::Error::other(invalid()))
 }
 
-/// How long a client may take for the handshake.
-pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The protocols above TLS. Source: RFC 7301 and RFC 9113.
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP2: &[u8] = b"h2";

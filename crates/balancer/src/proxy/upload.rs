@@ -16,90 +16,125 @@ use hyper::Request;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::HeaderMap;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
+
+use super::headers::clean_trailers;
+use super::http2::Inflow;
+use super::upstream::BoxError;
+use crate::limits::Limits;
 
 /// The body of a request to an instance. A copy of it belongs to the same request.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct RequestBody {
     /// None if there is no body.
     upload: Option<Rc<Upload>>,
-    /// How many of the kept parts the instance has.
-    given: usize,
+    /// How much of the kept data the instance has.
+    given_bytes: usize,
+    has_given_trailers: bool,
     /// The number of the attempt to send it.
     attempt: u32,
 }
 
-#[derive(Debug)]
+/// Where a body comes from.
+pub enum Source {
+    Http1(Incoming),
+    Http2(Inflow),
+}
+
+/// The time for all attempts and the whole response. As in Envoy, it counts from the end of the
+/// request, so it does not limit an upload.
+pub struct Deadline {
+    pub time: Duration,
+    began: Instant,
+    body: RequestBody,
+}
+
 struct Upload {
-    /// None only at the end.
-    rest: RefCell<Option<Incoming>>,
-    kept: RefCell<Vec<Part>>,
-    kept_bytes: Cell<usize>,
+    /// None after its end.
+    rest: RefCell<Option<Source>>,
+    /// A copy, since each part would keep a buffer of the connection.
+    kept: RefCell<Vec<u8>>,
+    kept_bytes_max: Cell<usize>,
+    trailers: RefCell<Option<HeaderMap>>,
     /// False once a part was given and not kept.
     is_whole: Cell<bool>,
-    is_complete: Cell<bool>,
+    has_begun: Cell<bool>,
+    /// When all its data had come.
+    completed_at: Cell<Option<Instant>>,
     /// When its last part came.
     last_at: Cell<Instant>,
     /// True if the instance could read more than the client has sent.
     waits_for_client: Cell<bool>,
     /// The newest. Others read nothing any more.
     attempt: Cell<u32>,
-}
-
-#[derive(Clone, Debug)]
-enum Part {
-    Data(Bytes),
-    Trailers(HeaderMap),
+    discard_timeout: Duration,
 }
 
 impl RequestBody {
-    pub fn new(body: Incoming) -> RequestBody {
-        if body.is_end_stream() {
+    pub fn new(source: Source, limits: &Limits) -> RequestBody {
+        if source.is_end_stream() {
             return RequestBody::default();
         }
         let upload = Upload {
-            rest: RefCell::new(Some(body)),
+            rest: RefCell::new(Some(source)),
             kept: RefCell::default(),
-            kept_bytes: Cell::new(0),
+            kept_bytes_max: Cell::new(limits.max_retry_bytes as usize),
+            trailers: RefCell::default(),
             is_whole: Cell::new(true),
-            is_complete: Cell::new(false),
+            has_begun: Cell::new(false),
+            completed_at: Cell::new(None),
             last_at: Cell::new(Instant::now()),
             waits_for_client: Cell::new(false),
             attempt: Cell::new(0),
+            discard_timeout: limits.discard_timeout,
         };
-        RequestBody { upload: Some(Rc::new(upload)), given: 0, attempt: 0 }
+        RequestBody { upload: Some(Rc::new(upload)), ..RequestBody::default() }
     }
 
     /// Waits a moment for the end of a body without a length. Old servers need one.
     ///
     /// # Errors
     /// If the client does not send it correctly.
-    pub async fn gather(&self) -> Result<(), hyper::Error> {
+    pub async fn gather(&self) -> Result<(), BoxError> {
         let Some(upload) = &self.upload else { return Ok(()) };
         let all = async {
-            while !upload.is_complete.get() && upload.kept_bytes.get() < KEPT_BYTES_MAX {
-                if let Some(part) = poll_fn(|context| upload.poll_rest(context)).await {
-                    upload.keep(part?);
-                }
+            while upload.kept.borrow().len() < GATHER_BYTES_MAX
+                && let Some(data) = poll_fn(|context| upload.poll_data(context)).await?
+            {
+                upload.kept.borrow_mut().extend_from_slice(&data);
             }
             Ok(())
         };
         timeout(GATHER_TIME_MAX, all).await.unwrap_or(Ok(()))
     }
 
-    /// The same body from its start, for another attempt. None if it is too long for that.
-    pub fn again(&self) -> Option<RequestBody> {
-        let Some(upload) = &self.upload else { return Some(RequestBody::default()) };
-        let attempt = upload.attempt.get() + 1;
-        upload.attempt.set(attempt);
+    /// False if a part has been sent that was not kept.
+    pub fn can_restart(&self) -> bool {
+        self.upload.as_ref().is_none_or(|upload| upload.is_whole.get())
+    }
+
+    /// Begins another attempt. All other copies fail from now on.
+    pub fn restart(&mut self) {
+        let Some(upload) = &self.upload else { return };
+        upload.attempt.set(upload.attempt.get() + 1);
         upload.last_at.set(Instant::now());
-        let again = RequestBody { upload: self.upload.clone(), given: 0, attempt };
-        upload.is_whole.get().then_some(again)
+        (self.given_bytes, self.has_given_trailers) = (0, false);
+        self.attempt = upload.attempt.get();
+    }
+
+    /// There will be no other attempt.
+    pub fn stop_keeping(&self) {
+        self.upload.iter().for_each(|upload| upload.kept_bytes_max.set(0));
+    }
+
+    /// False while the client has sent nothing of a body.
+    pub fn has_begun(&self) -> bool {
+        self.upload.as_ref().is_none_or(|upload| upload.has_begun.get())
     }
 
     /// True if the client has sent all of it.
     pub fn is_complete(&self) -> bool {
-        self.upload.as_ref().is_none_or(|upload| upload.is_complete.get())
+        self.upload.as_ref().is_none_or(|upload| upload.completed_at.get().is_some())
     }
 
     /// True if the instance waits for the client.
@@ -116,53 +151,147 @@ impl RequestBody {
     }
 }
 
-impl Upload {
-    /// The next part from the client.
-    fn poll_rest(&self, context: &mut Context<'_>) -> Poll<Option<Result<Part, hyper::Error>>> {
-        let mut rest = self.rest.borrow_mut();
-        let Some(body) = rest.as_mut() else { return Poll::Ready(None) };
-        let frame = Pin::new(&mut *body).poll_frame(context);
-        self.waits_for_client.set(frame.is_pending());
-        let frame = ready!(frame).transpose()?;
-        self.last_at.set(Instant::now());
-        self.is_complete.set(frame.is_none() || body.is_end_stream());
-        Poll::Ready(frame.map(|frame| {
-            let part = frame.into_data().map(Part::Data);
-            let other =
-                |frame: Frame<Bytes>| Part::Trailers(frame.into_trailers().unwrap_or_default());
-            Ok(part.unwrap_or_else(other))
-        }))
+impl Deadline {
+    /// None if the time is zero.
+    pub fn new(time: Duration, body: &RequestBody) -> Option<Deadline> {
+        (!time.is_zero()).then(|| Deadline { time, began: Instant::now(), body: body.clone() })
     }
 
-    fn keep(&self, part: Part) {
-        self.kept_bytes.set(self.kept_bytes.get() + part.length());
-        self.kept.borrow_mut().push(part);
-    }
-
-    /// What is known of the length after the first parts.
-    fn length_after(&self, given: usize) -> Option<u64> {
-        let kept = self.kept.borrow();
-        let mut length = 0;
-        for part in kept.iter().skip(given) {
-            match part {
-                Part::Data(data) => length += u64::try_from(data.len()).ok()?,
-                Part::Trailers(_) => return None,
+    pub async fn reached(&self) {
+        let start =
+            || self.body.upload.as_ref().map_or(Some(self.began), |it| it.completed_at.get());
+        loop {
+            match start() {
+                Some(start) => return sleep_until((start + self.time).into()).await,
+                None => sleep(self.time).await,
             }
         }
-        if self.is_complete.get() {
-            return Some(length);
+    }
+}
+
+impl Upload {
+    /// The next data from the client; none at the end. Trailers are kept.
+    fn poll_data(&self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BoxError>> {
+        let mut rest = self.rest.borrow_mut();
+        let Some(source) = rest.as_mut() else { return Poll::Ready(Ok(None)) };
+        let frame = source.poll_frame(context);
+        self.waits_for_client.set(frame.is_pending());
+        let data = match ready!(frame).transpose()?.map(Frame::into_data) {
+            Some(Ok(data)) => Some(data),
+            Some(Err(last)) => {
+                let trailers = clean_trailers(last.into_trailers().unwrap_or_default());
+                self.trailers.replace(Some(trailers).filter(|trailers| !trailers.is_empty()));
+                None
+            }
+            None => None,
+        };
+        self.has_begun.set(true);
+        self.last_at.set(Instant::now());
+        if data.is_none() || source.bytes_left() == Some(0) {
+            self.completed_at.set(Some(self.last_at.get()));
         }
-        Some(length + self.rest.borrow().as_ref()?.size_hint().exact()?)
+        rest.take_if(|source| data.is_none() || source.is_end_stream());
+        Poll::Ready(Ok(data))
+    }
+
+    fn bytes_to_come(&self) -> Option<u64> {
+        self.rest.borrow().as_ref().map_or(Some(0), Source::bytes_left)
     }
 }
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if let Some(rest) = self.rest.take()
-            && !self.is_complete.get()
-        {
-            spawn_local(discard(rest));
+        if let Some(rest) = self.rest.take() {
+            spawn_local(rest.discard(self.discard_timeout));
         }
+    }
+}
+
+impl Source {
+    fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        match self {
+            Source::Http1(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Source::Http2(inflow) => inflow.poll_frame(context),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Source::Http1(body) => body.is_end_stream(),
+            Source::Http2(inflow) => inflow.is_end_stream(),
+        }
+    }
+
+    fn bytes_left(&self) -> Option<u64> {
+        match self {
+            Source::Http1(body) => body.size_hint().exact(),
+            Source::Http2(inflow) => inflow.bytes_left(),
+        }
+    }
+
+    /// Reads the rest of a body that nobody needs.
+    async fn discard(mut self, time_max: Duration) {
+        let all = async {
+            loop {
+                let next = poll_fn(|context| self.poll_frame(context));
+                let Ok(Some(Ok(_))) = timeout(DISCARD_SILENCE_MAX, next).await else { return };
+            }
+        };
+        // After that, the connection or the stream ends.
+        let _ = timeout(time_max, all).await;
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = self.get_mut();
+        let Some(upload) = &this.upload else { return Poll::Ready(None) };
+        if upload.attempt.get() != this.attempt {
+            return Poll::Ready(Some(Err("another attempt has taken the request over".into())));
+        }
+        let mut kept = upload.kept.borrow_mut();
+        if let Some(rest @ [_, ..]) = kept.get(this.given_bytes..) {
+            this.given_bytes += rest.len();
+            return Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(rest)))));
+        }
+        let Some(data) = ready!(upload.poll_data(context))? else {
+            let are_due = !std::mem::replace(&mut this.has_given_trailers, true);
+            let trailers = upload.trailers.borrow().clone().filter(|_| are_due);
+            return Poll::Ready(trailers.map(Frame::trailers).map(Ok));
+        };
+        let length = (kept.len() + data.len()) as u64;
+        let length = length.saturating_add(upload.bytes_to_come().unwrap_or(0));
+        if upload.is_whole.get() && length <= upload.kept_bytes_max.get() as u64 {
+            kept.extend_from_slice(&data);
+        } else {
+            upload.is_whole.set(false);
+            *kept = Vec::new();
+        }
+        this.given_bytes = kept.len();
+        Poll::Ready(Some(Ok(Frame::data(data))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.upload.as_ref().is_none_or(|upload| {
+            upload.rest.borrow().is_none() && self.size_hint().exact() == Some(0)
+        })
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let Some(upload) = &self.upload else { return SizeHint::with_exact(0) };
+        let has_trailers = !self.has_given_trailers && upload.trailers.borrow().is_some();
+        let kept_bytes = upload.kept.borrow().len().saturating_sub(self.given_bytes) as u64;
+        let length = upload.bytes_to_come().filter(|_| !has_trailers).map(|rest| rest + kept_bytes);
+        length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
@@ -176,80 +305,8 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
     head
 }
 
-/// Reads the rest of a body that nobody needs.
-async fn discard(mut body: Incoming) {
-    let all = async {
-        loop {
-            let next = poll_fn(|context| Pin::new(&mut body).poll_frame(context));
-            let Ok(Some(Ok(_))) = timeout(DISCARD_SILENCE_MAX, next).await else { return };
-        }
-    };
-    // After that, the connection ends.
-    let _ = timeout(DISCARD_TIME_MAX, all).await;
-}
-
-impl Part {
-    fn length(&self) -> usize {
-        match self {
-            Part::Data(data) => data.len(),
-            Part::Trailers(trailers) => {
-                trailers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
-            }
-        }
-    }
-
-    fn into_frame(self) -> Frame<Bytes> {
-        match self {
-            Part::Data(data) => Frame::data(data),
-            Part::Trailers(trailers) => Frame::trailers(trailers),
-        }
-    }
-}
-
-impl Body for RequestBody {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let this = self.get_mut();
-        let Some(upload) = this.upload.as_ref().filter(|body| body.attempt.get() == this.attempt)
-        else {
-            return Poll::Ready(None);
-        };
-        if let Some(part) = upload.kept.borrow().get(this.given) {
-            this.given += 1;
-            return Poll::Ready(Some(Ok(part.clone().into_frame())));
-        }
-        let Some(part) = ready!(upload.poll_rest(context)).transpose()? else {
-            return Poll::Ready(None);
-        };
-        if upload.is_whole.get() && upload.kept_bytes.get() + part.length() <= KEPT_BYTES_MAX {
-            upload.keep(part.clone());
-            this.given += 1;
-        } else {
-            upload.is_whole.set(false);
-            upload.kept.borrow_mut().clear();
-        }
-        Poll::Ready(Some(Ok(part.into_frame())))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.size_hint().exact() == Some(0)
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        let length = self.upload.as_ref().map_or(Some(0), |upload| upload.length_after(self.given));
-        length.map_or_else(SizeHint::default, SizeHint::with_exact)
-    }
-}
-
-/// Longer bodies are not kept, so their requests are not sent again.
-const KEPT_BYTES_MAX: usize = 16 << 10;
+const GATHER_BYTES_MAX: usize = 16 << 10;
 /// Clients that talk with an instance wait for it so much longer, once.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
-/// How long a client may go on to send what nobody needs. nginx has the same times.
-pub const DISCARD_TIME_MAX: Duration = Duration::from_secs(30);
+/// A client that sends what nobody needs may pause for this time. nginx has the same.
 pub const DISCARD_SILENCE_MAX: Duration = Duration::from_secs(5);

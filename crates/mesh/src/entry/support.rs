@@ -1,8 +1,12 @@
 //! What an entry asks for that Tribune does not do. Invariant: none of it is ignored silently.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::schema::Reader;
+use crate::plan::limits;
+use crate::request::template::{self, Part};
 use crate::{EntryRow, Fields, kind};
 
 /// The settings in a proxy's `Config` that have an effect.
@@ -55,7 +59,18 @@ pub fn warnings(row: &EntryRow) -> Vec<String> {
     let (mut reader, fields) = (Reader::default(), row.fields());
     reader.read(&row.kind, &fields, "");
     reader.idle.append(&mut idle_settings(&fields));
+    let mut unknown = BTreeSet::new();
+    for part in header_values(&fields).into_iter().flat_map(template::parse) {
+        match part {
+            Part::OfEnvoy(variable) => reader.for_envoy.push(variable),
+            Part::Unknown(variable) => drop(unknown.insert(variable)),
+            Part::Text(_) | Part::Variable(..) => {}
+        }
+    }
     let mut warnings = without_effect(&reader.idle, reader.for_envoy);
+    warnings.extend(unknown.iter().map(|variable| {
+        format!("{variable} is not a known variable, so the header gets this text as it is")
+    }));
     if reader.idle.iter().any(|path| path.ends_with("SDS")) {
         warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
     }
@@ -74,12 +89,23 @@ pub fn warnings(row: &EntryRow) -> Vec<String> {
     warnings
 }
 
+/// The values that an entry gives to headers.
+fn header_values(entry: &Value) -> Vec<&str> {
+    let of_routes = entry.list("Routes").iter().map(|route| route.at("Destination"));
+    let of_gateway = entry.list("Listeners").iter().flat_map(|listener| listener.list("Services"));
+    let owners = of_routes.chain(entry.list("Splits")).chain(of_gateway);
+    let changes =
+        owners.flat_map(|owner| [owner.at("RequestHeaders"), owner.at("ResponseHeaders")]);
+    let pairs = changes.flat_map(|changes| [changes.pairs("Set"), changes.pairs("Add")]).flatten();
+    pairs.map(|(_, value)| value.text("")).collect()
+}
+
 /// The settings of a proxy, or of its defaults, whose values have no effect.
 pub(crate) fn idle_settings(proxy: &Value) -> Vec<String> {
+    let has_effect = |name| PROXY_SETTINGS.contains(&name) || limits::is_setting(name);
     let modes = ["Mode", "MeshGateway.Mode", "MutualTLSMode"].into_iter();
     let modes = modes.filter(|path| !["", "direct", "none", "strict"].contains(&proxy.text(path)));
-    let settings =
-        proxy.pairs("Config").into_iter().filter(|(name, _)| !PROXY_SETTINGS.contains(name));
+    let settings = proxy.pairs("Config").into_iter().filter(|(name, _)| !has_effect(name));
     modes.map(str::to_owned).chain(settings.map(|(name, _)| format!("Config.{name}"))).collect()
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tribune_api::json::Base64;
 
-pub use self::policy::{Decision, Policy, with_normal_path};
+pub use self::policy::{Decision, Policy, normal_forms};
 use crate::fields::object;
 use crate::{EntryRow, EntryTables, Fields, WILDCARD, entry, kind};
 

@@ -2,12 +2,14 @@
 //!
 //! Invariant: a rule that cannot be applied denies.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
+use tribune_balancer::matcher::path;
 
 use super::Rule;
-use crate::request::{Request, RequestMatch, path};
+use crate::request::{Request, RequestMatch};
 use crate::{Fields, WILDCARD};
 
 /// The rules of one service, ready for use.
@@ -35,24 +37,28 @@ impl Policy {
     }
 }
 
-/// Rules see normalized paths, so their own need that form too.
-pub fn with_normal_path(http: &Value) -> Value {
-    let mut normal = http.clone();
-    if http.has("PathExact") {
-        normal.set("PathExact", path::normalized(http.text("PathExact")).into());
-    }
-    if http.has("PathPrefix") {
-        // The last segment is only a beginning: `/.` stands for `/.git`, not for `/`.
-        let longer = format!("{}x", http.text("PathPrefix"));
-        normal.set("PathPrefix", path::normalized(&longer).strip_suffix('x').into());
-    }
-    normal
+/// The field `HTTP` of a permission, with the path in the form that rules see. A path with `//`
+/// stands for the one without too, which is one of its readings.
+pub fn normal_forms(http: &Value) -> Vec<Value> {
+    let (name, normal) = match (http.text("PathExact"), http.text("PathPrefix")) {
+        ("", "") => return vec![http.clone()],
+        ("", prefix) => ("PathPrefix", path::canonical_prefix(prefix)),
+        (whole, _) => ("PathExact", path::canonical(whole)),
+    };
+    let with = |path: String| {
+        let mut form = http.clone();
+        form.set(name, path.into());
+        form
+    };
+    BTreeSet::from([path::merged(&normal), normal]).into_iter().map(with).collect()
 }
 
 impl Decision {
     fn new(Rule { name, allows, permissions, .. }: &Rule) -> Decision {
-        let all = permissions.iter().map(|it| {
-            Ok((RequestMatch::new(&with_normal_path(it.at("HTTP")))?, it.text("Action") != "allow"))
+        let all = permissions.iter().flat_map(|permission| {
+            let denies = permission.text("Action") != "allow";
+            let forms = normal_forms(permission.at("HTTP")).into_iter();
+            forms.map(move |form| Ok((RequestMatch::new(&form)?, denies)))
         });
         match all.collect::<Result<_, String>>() {
             Ok(permissions) => Decision { name: name.clone(), allows: *allows, permissions },
@@ -76,8 +82,10 @@ impl Decision {
             let found = all.find(|(it, denies)| it.matches(&Request { path, ..*request }, *denies));
             found.map_or(self.allows, |(_, denies)| !denies)
         };
-        allows(request.path)
-            && (!self.reads_requests()
-                || path::other_readings(request.path).iter().all(|it| allows(it)))
+        if self.reads_requests() {
+            path::in_all_readings(request.path, allows) == Some(true)
+        } else {
+            self.allows
+        }
     }
 }

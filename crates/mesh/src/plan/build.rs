@@ -7,7 +7,10 @@ use tribune_api::address::host_and_port;
 use tribune_api::duration::GoDuration;
 
 use super::defaults::{is_query, with_defaults};
-use super::{Listener, Plan, Role, Route, Site, Source, SourceKind, Split, Target, gateways};
+use super::{
+    Listener, Plan, RETRY_ON_RESET, Role, Route, Site, Source, SourceKind, Split, Target, gateways,
+    limits,
+};
 use crate::chain::{self, ChainError, ChainRequest};
 use crate::entry::{share, support};
 use crate::fields::or;
@@ -61,6 +64,7 @@ pub fn build(inputs: &Inputs<'_>) -> Result<Plan, String> {
     if logs.has("Enabled") {
         plan.access_log = or(logs.text("Path"), or(logs.text("Type"), "stdout")).to_owned();
     }
+    limits::read(proxy.at("Config"), &mut plan);
     plan.warnings.extend(support::of_registration(proxy));
     Ok(plan)
 }
@@ -377,6 +381,7 @@ fn retry_statuses(destination: &Value) -> Vec<u64> {
         statuses.extend(match condition {
             "5xx" => 500..=599,
             "gateway-error" => 502..=504,
+            "reset" => RETRY_ON_RESET..=RETRY_ON_RESET,
             "retriable-4xx" => 409..=409,
             "cancelled" => 1..=1,
             "deadline-exceeded" => 4..=4,

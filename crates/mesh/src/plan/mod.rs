@@ -8,11 +8,13 @@ mod build;
 mod defaults;
 mod direct;
 mod gateways;
+pub(crate) mod limits;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tribune_api::duration::GoDuration;
 use tribune_api::duration::json::as_text;
+use tribune_balancer::limits::{IpNet, Limits};
 use tribune_state::Secret;
 
 pub use self::build::{Inputs, build};
@@ -25,6 +27,9 @@ pub const HEARTBEAT_INTERVAL: std::time::Duration = std::time::Duration::from_se
 
 /// More retries would multiply the load on a service that is failing already.
 pub const RETRIES_MAX: u64 = 10;
+
+/// Among the statuses of a route's retries, this stands for a request that ends without a response.
+pub const RETRY_ON_RESET: u64 = 1000;
 
 /// One line of the stream from an agent to a proxy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -94,6 +99,11 @@ pub struct Plan {
     /// The field `HTTP` of the entry `mesh`.
     pub http: Value,
     pub warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Limits::is_default")]
+    pub limits: Limits,
+    /// The clients of an ingress gateway whose `X-Forwarded-*` headers count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trusted_proxies: Vec<IpNet>,
     /// The fields `Config` and `AccessLogs` of the proxy.
     #[serde(skip)]
     pub proxy: Value,
@@ -193,6 +203,7 @@ pub struct Target {
     pub rewrites_host: bool,
     #[serde(serialize_with = "as_text")]
     pub connect_timeout: GoDuration,
+    /// For the whole response, with all retries; 0 for no limit.
     #[serde(serialize_with = "as_text")]
     pub response_timeout: GoDuration,
     /// For each instance; 0 for no limit.

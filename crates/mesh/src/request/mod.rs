@@ -3,7 +3,7 @@
 //! Source: Consul 2.1 documentation, "Service intentions configuration reference"; Envoy 1.39
 //! documentation, "HeaderMatcher".
 
-pub mod path;
+pub mod template;
 
 use serde_json::Value;
 use tribune_state::filter::{Budget, Pattern};

@@ -462,6 +462,16 @@ pub struct ChainMatch {
     pub source_type: i32,
     #[prost(string, repeated, tag = "11")]
     pub server_names: Vec<String>,
+    #[prost(message, repeated, tag = "6")]
+    pub source_prefix_ranges: Vec<CidrRange>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct CidrRange {
+    #[prost(string, tag = "1")]
+    pub address_prefix: String,
+    #[prost(message, optional, tag = "2")]
+    pub prefix_len: Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
@@ -533,6 +543,8 @@ pub struct HttpManager {
     pub merge_slashes: bool,
     #[prost(enumeration = "PathWithEscapedSlashesAction", tag = "45")]
     pub path_with_escaped_slashes_action: i32,
+    #[prost(uint32, tag = "19")]
+    pub xff_num_trusted_hops: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
@@ -617,6 +629,8 @@ pub struct RouteTable {
     pub virtual_hosts: Vec<VirtualHost>,
     #[prost(bool, tag = "14")]
     pub ignore_port_in_host_matching: bool,
+    #[prost(string, repeated, tag = "8")]
+    pub request_headers_to_remove: Vec<String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
@@ -778,8 +792,16 @@ pub struct HashPolicy {
     pub connection_properties: Option<HashSource>,
     #[prost(message, optional, tag = "5")]
     pub query_parameter: Option<HashParameter>,
+    #[prost(message, optional, tag = "6")]
+    pub filter_state: Option<HashState>,
     #[prost(bool, tag = "4")]
     pub terminal: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct HashState {
+    #[prost(string, tag = "1")]
+    pub key: String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]

@@ -50,6 +50,9 @@ pub(super) fn for_envoy(name: &str, target: &Target, endpoints: &Endpoints) -> C
 /// Only round robin and the ring hash work in all of gRPC's languages.
 pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cluster {
     let mut cluster = discovered(name, target);
+    // By default, gRPC fails all calls beyond 1,024. With a plain address it has no limit.
+    let unlimited = message!(Thresholds { max_requests: u32::MAX });
+    cluster.circuit_breakers = Some(CircuitBreakers { thresholds: vec![unlimited] });
     if !endpoints.is_empty() && !endpoints.hosts().any(is_ip) {
         list_instances(&mut cluster, DiscoveryType::LogicalDns, &endpoints.only_first());
     }
@@ -67,21 +70,24 @@ pub(super) fn failover(name: &str, clusters: Vec<String>) -> Cluster {
     })
 }
 
+pub(super) fn uses_hash(target: &Target) -> bool {
+    ["ring_hash", "maglev"].contains(&target.balancing.text("Policy"))
+}
+
 fn discovered(name: &str, target: &Target) -> Cluster {
-    let (ring, policy) = (target.balancing.at("RingHashConfig"), target.balancing.text("Policy"));
+    let ring = target.balancing.at("RingHashConfig");
     let size = |name, default: u64| ring.at(name).as_u64().unwrap_or(default).min(RING_SIZE_MAX);
     let maximum_ring_size = size("MaximumRingSize", RING_SIZE_MAX);
     let sizes = message!(RingHash {
         minimum_ring_size: size("MinimumRingSize", RING_SIZE).min(maximum_ring_size),
         maximum_ring_size
     });
-    let uses_hash = ["ring_hash", "maglev"].contains(&policy);
     message!(Cluster {
         name,
         r#type: DiscoveryType::Eds,
         eds_cluster_config: message!(EdsConfig { eds_config: ads() }),
         connect_timeout: duration(target.connect_timeout),
-        lb_policy: if uses_hash { LbPolicy::RingHash } else { LbPolicy::RoundRobin },
+        lb_policy: if uses_hash(target) { LbPolicy::RingHash } else { LbPolicy::RoundRobin },
         ring_hash_lb_config: ring.has("").then_some(sizes),
         circuit_breakers: circuit_breakers(&target.limits),
     })

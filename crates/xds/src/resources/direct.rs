@@ -1,7 +1,7 @@
 //! The resources of one service, for gRPC or an Envoy outside the mesh. All have the service's
 //! name.
 
-use super::endpoints::Endpoints;
+use super::endpoints::{Endpoints, join_localities};
 use super::{cluster, listener, route};
 use crate::inputs::{Inputs, Pool};
 use crate::messages::message;
@@ -32,7 +32,11 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     snapshot.add(name, cluster.into());
     endpoints.drop_host_names();
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
-    snapshot.add(name, Resource { is_placeholder, ..endpoints.assignment(name).packed().into() });
+    let mut assignment = endpoints.assignment(name);
+    if client.is_grpc && cluster::uses_hash(first) {
+        join_localities(&mut assignment);
+    }
+    snapshot.add(name, Resource { is_placeholder, ..assignment.packed().into() });
     let (mut table, clusters) = route::table(name, &direct.routes, plan, &mut |split| {
         Some(plan.targets.get(*split.targets.first()?)?.server_name.clone())
     });

@@ -121,6 +121,23 @@ impl Endpoints {
     }
 }
 
+/// For a hash ring, gRPC multiplies the weight of an endpoint with that of its locality. So each
+/// priority becomes one locality.
+pub(super) fn join_localities(assignment: &mut Assignment) {
+    assignment.endpoints.dedup_by(|next, first| {
+        let is_equal = next.priority == first.priority;
+        if is_equal {
+            first.lb_endpoints.append(&mut next.lb_endpoints);
+        }
+        is_equal
+    });
+    for group in &mut assignment.endpoints {
+        group.locality =
+            Some(message!(Locality { sub_zone: format!("priority-{}", group.priority) }));
+        group.load_balancing_weight = count(1);
+    }
+}
+
 pub(super) fn is_ip(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok()
 }

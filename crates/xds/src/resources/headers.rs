@@ -2,13 +2,9 @@
 
 use serde_json::Value;
 use tribune_mesh::Fields;
+use tribune_mesh::request::template;
 
 use crate::messages::{HeaderOption, message};
-
-/// The variables of Envoy that a value may consist of. Others, such as `%ENVIRONMENT()%`, would let
-/// the owner of a service read the secrets of its callers.
-const VARIABLES: [&str; 6] =
-    ["%DOWNSTREAM_", "%UPSTREAM_", "%REQ(", "%START_TIME%", "%HOSTNAME%", "%PROTOCOL%"];
 
 /// Envoy removes headers first, and then adds.
 #[derive(Default)]
@@ -44,13 +40,10 @@ impl HeaderChanges {
         if value.contains(['\r', '\n', '\0']) {
             return;
         }
-        let is_variable = VARIABLES.iter().any(|start| value.starts_with(start))
-            && value.ends_with('%')
-            && value.matches('%').count() == 2;
         if key == "host" {
             self.host = value.to_owned();
         } else if is_plain(&key) {
-            let value = if is_variable { value } else { &value.replace('%', "%%") };
+            let value = template::for_envoy(value);
             self.added.push(message!(HeaderOption {
                 header: message!(Header { key, value }),
                 keep_empty_value: true

@@ -1,8 +1,10 @@
 //! The listeners of a proxy. Routes and HTTP intentions are resources of their own, because Envoy
 //! drains the connections of a listener that changes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_balancer::limits::IpNet;
 use tribune_mesh::Fields;
 use tribune_mesh::chain::is_http;
 use tribune_mesh::plan::{Listener, Plan, Role, Site, Split};
@@ -60,7 +62,7 @@ impl Listeners<'_> {
         });
         // Otherwise two sidecars could share a port, and calls would get either identity.
         listener.enable_reuse_port = (planned.role == Role::Upstream).then_some(false);
-        let mut clusters = Vec::new();
+        let (mut clusters, mut of_trusted) = (Vec::new(), None);
         for site in &planned.sites {
             let filters = if is_http(&site.protocol) {
                 let routes = site.server_name.clone()
@@ -69,6 +71,7 @@ impl Listeners<'_> {
                     .routes(&routes, (planned.role, site), &mut |it| add_split(site, it, snapshot));
                 snapshot.add(&routes, table);
                 let manager = self.manager(planned, site, &routes);
+                of_trusted = self.trusted_chain(planned, site, &manager);
                 vec![filter("http_connection_manager", manager.packed())]
             } else {
                 let split = site.routes.first().and_then(|it| it.splits.first());
@@ -79,6 +82,7 @@ impl Listeners<'_> {
             };
             listener.filter_chains.push(self.chain(planned, site, filters));
         }
+        listener.filter_chains.extend(of_trusted);
         if is_terminating(planned) {
             let (name, typed_config) =
                 ("envoy.filters.listener.tls_inspector", TlsInspector {}.packed());
@@ -114,6 +118,36 @@ impl Listeners<'_> {
         FilterChain { filter_chain_match, filters, transport_socket }
     }
 
+    /// With one trusted hop, Envoy keeps `X-Forwarded-Proto`, and takes the client's address from
+    /// `X-Forwarded-For`.
+    fn trusted_chain(
+        &self,
+        planned: &Listener,
+        site: &Site,
+        manager: &HttpManager,
+    ) -> Option<FilterChain> {
+        let networks = BTreeSet::from_iter(self.plan.trusted_proxies.iter().map(IpNet::trunc));
+        if networks.is_empty() || !is_ingress(planned.role) {
+            return None;
+        }
+        let range = |network: IpNet| {
+            let prefix_len = u32::from(network.prefix_len());
+            message!(CidrRange { address_prefix: network.addr().to_string(), prefix_len })
+        };
+        let source_prefix_ranges = Vec::from_iter(networks.into_iter().map(range));
+        let manager = HttpManager { xff_num_trusted_hops: 1, ..manager.clone() };
+        let chain =
+            self.chain(planned, site, vec![filter("http_connection_manager", manager.packed())]);
+        Some(FilterChain {
+            filter_chain_match: Some(message!(ChainMatch { source_prefix_ranges })),
+            ..chain
+        })
+    }
+
+    fn merges_slashes(&self) -> bool {
+        self.plan.http.has("Incoming.RequestNormalization.MergeSlashes")
+    }
+
     fn tcp_filters(&self, planned: &Listener, site: &Site, cluster: &str) -> Vec<Filter> {
         let proxy = message!(TcpProxy {
             stat_prefix: stat_prefix(planned, site),
@@ -135,7 +169,13 @@ impl Listeners<'_> {
         (role, site): (Role, &Site),
         cluster_of: route::ClusterOf<'_>,
     ) -> Resource {
-        let (table, clusters) = route::table(name, &site.routes, self.plan, cluster_of);
+        let (mut table, clusters) = route::table(name, &site.routes, self.plan, cluster_of);
+        if role != Role::Upstream {
+            route::remove_claimed_identities(&mut table);
+        }
+        if is_ingress(role) && !self.merges_slashes() {
+            route::refuse_hidden_routes(&mut table);
+        }
         let guarded = |site: &Site| {
             let mut table = table.clone();
             for host in table.virtual_hosts.iter_mut().filter(|_| role == Role::Inbound) {
@@ -175,9 +215,10 @@ impl Listeners<'_> {
             );
         }
         match planned.role {
-            Role::Inbound => self.guard(&mut manager, site),
+            Role::Inbound => self.guard(&mut manager),
             Role::Ingress | Role::TlsIngress => {
-                (manager.normalize_path, manager.merge_slashes) = (Some(true), true);
+                (manager.normalize_path, manager.merge_slashes) =
+                    (Some(true), self.merges_slashes());
                 manager.use_remote_address = Some(true);
             }
             _ => {}
@@ -186,7 +227,7 @@ impl Listeners<'_> {
     }
 
     /// Prepares the requests of other services for their intentions.
-    fn guard(&self, manager: &mut HttpManager, site: &Site) {
+    fn guard(&self, manager: &mut HttpManager) {
         // This denies every request, unless the routes have other rules.
         let typed_config = message!(HttpRbac { rules: Rbac::default() }).packed();
         manager.http_filters.insert(0, message!(HttpFilter { name: HTTP_RBAC, typed_config }));
@@ -196,8 +237,7 @@ impl Listeners<'_> {
         }
         let settings = self.plan.http.at("Incoming.RequestNormalization");
         manager.normalize_path = Some(true);
-        manager.merge_slashes = settings.has("MergeSlashes")
-            || site.intentions.iter().any(|it| !it.permissions.is_empty());
+        manager.merge_slashes = self.merges_slashes();
         manager.set_path_with_escaped_slashes_action(
             match settings.text("PathWithEscapedSlashesAction") {
                 "REJECT_REQUEST" => PathWithEscapedSlashesAction::RejectRequest,
@@ -228,6 +268,10 @@ pub(super) fn http_manager(stat_prefix: &str, route_config_name: &str) -> HttpMa
 
 fn filter(name: &str, typed_config: Any) -> Filter {
     message!(Filter { name: format!("envoy.filters.network.{name}"), typed_config })
+}
+
+fn is_ingress(role: Role) -> bool {
+    matches!(role, Role::Ingress | Role::TlsIngress)
 }
 
 fn is_terminating(listener: &Listener) -> bool {

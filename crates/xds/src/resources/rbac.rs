@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use tribune_mesh::chain::is_http;
-use tribune_mesh::intention::{Rule, with_normal_path};
+use tribune_mesh::intention::{Rule, normal_forms};
 use tribune_mesh::plan::Site;
 use tribune_mesh::request::RequestMatch;
 use tribune_mesh::{Fields, WILDCARD};
 
-use super::spellings::{hidden_dots, hidden_separators, with_each_value, with_other_readings};
+use super::spellings::{
+    double_slash, hidden_dots, hidden_separators, with_each_value, with_other_readings,
+};
 use super::{matchers, tls};
 use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, message};
 
@@ -63,8 +65,16 @@ fn allowed_requests(Rule { allows, permissions, .. }: &Rule, is_http: bool) -> O
         not_denied.push(not(path(hidden_dots())));
     }
     let denies = |permission: &Value| permission.text("Action") != "allow";
+    let tests_target = |permission: &Value| {
+        permission.list("HTTP.Header").iter().any(|header| header.text("Name") == ":path")
+    };
+    // A match on this header has no other readings.
+    if permissions.iter().any(|permission| denies(permission) && tests_target(permission)) {
+        not_denied.push(not(path(double_slash())));
+    }
     for run in permissions.chunk_by(|one, next| denies(one) == denies(next)) {
-        let matches = any(run.iter().map(|it| requests(it.at("HTTP"), denies(it))).collect());
+        let forms = run.iter().flat_map(|permission| normal_forms(permission.at("HTTP")));
+        let matches = any(forms.map(|http| requests(&http, run.iter().any(denies))).collect());
         if run.iter().any(denies) {
             not_denied.push(not(matches));
         } else {
@@ -76,7 +86,7 @@ fn allowed_requests(Rule { allows, permissions, .. }: &Rule, is_http: bool) -> O
 }
 
 fn requests(http: &Value, denies: bool) -> Principal {
-    let paths = matchers::text(&with_normal_path(http), "Path");
+    let paths = matchers::text(http, "Path");
     let paths = paths.map(|it| path(if denies { with_other_readings(&it) } else { it }));
     let headers = matchers::headers(http)
         .into_iter()

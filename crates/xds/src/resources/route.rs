@@ -6,9 +6,10 @@ use tribune_mesh::plan::{self, Plan, RETRIES_MAX, SourceKind, Split, Target};
 
 use super::headers::HeaderChanges;
 use super::matchers;
+use super::spellings::with_more_slashes;
 use crate::messages::{
-    ClusterWeight, DirectResponse, HashPolicy, HashSource, PreviousHosts, RetryPolicy, RouteAction,
-    RouteMatch, RouteTable, StreamLimit, WeightedClusters, count, duration, message,
+    ClusterWeight, DirectResponse, HashPolicy, HashSource, PreviousHosts, RetryPolicy, Route,
+    RouteAction, RouteMatch, RouteTable, StreamLimit, WeightedClusters, count, duration, message,
 };
 
 /// No instance has seen such a request, so it is always retried.
@@ -53,11 +54,17 @@ pub(super) fn table(
     (table, used)
 }
 
-/// gRPC reads its timeout from another field. It sees no method, which is always POST.
+/// gRPC reads its timeout from another field. It sees no method, which is always POST, and no
+/// address of its own, for which its channel stands.
 pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
     for route in table.virtual_hosts.iter_mut().flat_map(|host| &mut host.routes) {
         if let Some(action) = &mut route.route {
             action.max_stream_duration = Some(StreamLimit { max_stream_duration: action.timeout });
+            for policy in &mut action.hash_policy {
+                if policy.connection_properties.take().is_some() {
+                    policy.filter_state = Some(message!(HashState { key: "io.grpc.channel_id" }));
+                }
+            }
         }
         if let Some(condition) = &mut route.r#match {
             condition.headers.retain(|it| {
@@ -66,6 +73,34 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
             });
         }
     }
+}
+
+/// Refuses a request whose route would be another one if its application merged slashes.
+pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
+    let refusal = |route: &Route| {
+        let condition = route.r#match.clone().filter(|condition| condition.prefix != "/")?;
+        let safe_regex = Some(with_more_slashes(&condition));
+        let (prefix, path) = (String::new(), String::new());
+        let direct_response = DirectResponse { status: 400 };
+        Some(message!(Route {
+            r#match: RouteMatch { prefix, path, safe_regex, ..condition },
+            direct_response
+        }))
+    };
+    for host in &mut table.virtual_hosts {
+        let routes = std::mem::take(&mut host.routes).into_iter();
+        let with_refusals =
+            routes.flat_map(|route| refusal(&route).into_iter().chain([route]).rev());
+        host.routes = with_refusals.collect();
+    }
+}
+
+/// Envoy replaces the header that names the caller, but passes its other spellings on.
+pub(super) fn remove_claimed_identities(table: &mut RouteTable) {
+    let sign = |bits: u8, bit: u8| if bits & bit == 0 { '-' } else { '_' };
+    let name =
+        |bits| format!("x{}forwarded{}client{}cert", sign(bits, 1), sign(bits, 2), sign(bits, 4));
+    table.request_headers_to_remove = (1..8).map(name).collect();
 }
 
 fn condition(http: &Value) -> RouteMatch {

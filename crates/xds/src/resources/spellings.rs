@@ -7,7 +7,7 @@ use regex_syntax::ast::{self, AssertionKind, Ast};
 use regex_syntax::escape;
 use regex_syntax::hir::{Class, HirKind};
 
-use crate::messages::{HeaderMatcher, StringMatcher, regex};
+use crate::messages::{HeaderMatcher, RegexMatcher, RouteMatch, StringMatcher, regex};
 
 /// Any bytes, even if they are not UTF-8.
 const ANYTHING: &str = r"\C*";
@@ -23,6 +23,23 @@ pub(super) fn hidden_dots() -> StringMatcher {
 /// A path that an application may split at other places than Envoy does.
 pub(super) fn hidden_separators() -> StringMatcher {
     regex(format!("{ANYTHING}(?i:%2F|%5C|%3B|;){ANYTHING}"))
+}
+
+pub(super) fn double_slash() -> StringMatcher {
+    regex(format!("{ANYTHING}//{ANYTHING}"))
+}
+
+/// The paths that match a route once their slashes are merged.
+pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
+    let literal = || {
+        let flags = if route.case_sensitive == Some(false) { "i" } else { "" };
+        format!("(?{flags}:{}{})", escape(&route.path), escape(&route.prefix))
+    };
+    let text = route.safe_regex.as_ref().map_or_else(literal, |pattern| pattern.regex.clone());
+    let more =
+        &mut |atom: &str| if matches!(atom, "/" | r"\/") { "(?:/+)" } else { atom }.to_owned();
+    let rest = if route.prefix.is_empty() { "" } else { ANYTHING };
+    RegexMatcher { regex: format!("(?:{}){rest}", rewritten(&text, more)) }
 }
 
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {

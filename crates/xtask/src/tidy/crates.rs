@@ -175,7 +175,7 @@ const BELOW_AGENT: &[&str] = &["runtime", "config", "client", "agent-core", "sta
 const ARROWS: &[(&str, &[&str])] = &[
     ("replica", &["state", "storage", "gossip"]),
     ("state", &["api"]),
-    ("mesh", &["state", "api"]),
+    ("mesh", &["state", "balancer", "api"]),
     ("federation", &["mesh", "state", "api"]),
     ("runtime", &["federation"]),
     ("bench", &["federation"]),

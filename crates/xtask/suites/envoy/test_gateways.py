@@ -107,6 +107,36 @@ def test_intentions_apply_to_an_ingress_gateway(agent, ingress):
     eventually(lambda: status() == 200)
 
 
+@pytest.mark.parametrize("proxy", PROXIES)
+def test_an_ingress_gateway_believes_only_trusted_proxies_and_keeps_paths(agent, ingress, proxy):
+    name, port = f"front-{proxy}", free_port()
+    hidden = {"Match": {"HTTP": {"PathPrefix": "/hidden/a"}}, "Destination": {"Service": "shop"}}
+    agent.api.write_entry("service-router", "api", Routes=[hidden])
+    listener = {"Port": port, "Protocol": "http", "Services": [{"Name": "api", "Hosts": ["*"]}]}
+    agent.api.write_entry("ingress-gateway", name, Listeners=[listener])
+
+    def trust(network: str) -> None:
+        config = {"trusted_proxies": [network]}
+        agent.api.register(name, port, Kind="ingress-gateway", Proxy={"Config": config})
+
+    def headers() -> dict:
+        sent = {"X-Forwarded-Proto": "https", "X-Forwarded-For": "203.0.113.9"}
+        return fetch(port, headers=sent).json()["headers"]
+
+    trust("127.0.0.1/8")
+    if proxy == "envoy":
+        connect_envoy(agent, name, f"-proxy-id={name}")
+    else:
+        agent.spawn(name, "connect", "proxy", f"-proxy-id={name}")
+    seen = eventually(headers)
+    assert seen["x-forwarded-proto"] == "https"
+    assert seen["x-forwarded-for"].startswith("203.0.113.9")
+    assert fetch(port, "/a//b").json()["path"] == "/a//b"
+    assert fetch(port, "/hidden//a").status == 400
+    trust("10.0.0.0/8")
+    eventually(lambda: headers()["x-forwarded-proto"] == "http")
+
+
 def register_tls_services(sandbox, agent) -> list[dict]:
     """Returns the gateway's settings for services that require mutual TLS."""
     agent.run("tls", "ca", "create")

@@ -81,3 +81,14 @@ def test_a_ring_hash_keeps_each_user_on_one_instance(agent, library):
     users = [replace(client, headers={"user": str(user)}).call(4) for user in range(30)]
     assert all(len(instances) == 1 for instances in users)
     assert len(set().union(*users)) > 1
+
+
+def test_a_ring_hash_follows_the_weights_whatever_the_zones(agent, library):
+    start_instance(agent, "a", Weights={"Passing": 3, "Warning": 1})
+    for instance in ("b", "c", "d"):
+        start_instance(agent, instance, Locality={"Region": "eu", "Zone": "north"})
+    agent.api.write_entry("service-defaults", "web", Protocol="grpc")
+    # Without a key, each call gets a random place on the ring.
+    ring = {"Policy": "ring_hash", "RingHashConfig": {"MinimumRingSize": 4096}}
+    agent.api.write_entry("service-resolver", "web", LoadBalancer=ring)
+    start_client(agent, library).assert_shares(a=3, b=1, c=1, d=1)

@@ -7,14 +7,14 @@ use std::mem::MaybeUninit;
 use bytes::{Buf as _, Bytes};
 use httparse::{Header, ParserConfig, Status};
 use hyper::ext::ReasonPhrase;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::Http1Error;
 use super::framing::Framing;
 use crate::proxy::headers::list_items;
 
-/// In a head, and in trailers.
+/// In trailers. A head with up to as many needs no allocation.
 pub const FIELDS_MAX: usize = 100;
 
 pub enum Head {
@@ -26,14 +26,29 @@ pub enum Head {
 ///
 /// # Errors
 /// If it is invalid, or its body has no clear length.
-pub fn take<B>(unread: &mut Bytes, request: &mut Request<B>) -> Result<Option<Head>, Http1Error> {
-    let mut fields = [const { MaybeUninit::uninit() }; FIELDS_MAX];
+pub fn take<B>(
+    unread: &mut Bytes,
+    request: &mut Request<B>,
+    fields_max: usize,
+) -> Result<Option<Head>, Http1Error> {
+    let (mut usual, mut many) = ([const { MaybeUninit::uninit() }; FIELDS_MAX], Vec::new());
+    let fields = usual.get_mut(..fields_max).unwrap_or_else(|| {
+        many.resize(fields_max, MaybeUninit::uninit());
+        &mut many
+    });
     let mut parsed = httparse::Response::new(&mut []);
     let outcome = ParserConfig::default()
         .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
         .ignore_invalid_headers_in_responses(true)
-        .parse_response_with_uninit_headers(&mut parsed, unread, &mut fields)?;
+        .parse_response_with_uninit_headers(&mut parsed, unread, fields)?;
     let Status::Complete(length) = outcome else { return Ok(None) };
+    // A line without a valid name means nothing to a client, but one with an invalid value would be
+    // missed. It is a fold over all bytes, so that the compiler tests many at once.
+    let is_control = |byte: &u8| byte.is_ascii_control() & !matches!(byte, b'\t' | b'\r' | b'\n');
+    if unread.split_at(length).0.iter().fold(false, |found, byte| found | is_control(byte)) {
+        return Err(Http1Error::Invalid("a control character in its head"));
+    }
     let status = parsed.code.and_then(|code| StatusCode::from_u16(code).ok());
     let status = status.ok_or(httparse::Error::Status)?;
     let head = if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
@@ -65,9 +80,6 @@ fn framing(
     status: StatusCode,
     fields: &[Header<'_>],
 ) -> Result<Framing, Http1Error> {
-    if method == Method::CONNECT && status.is_success() {
-        return Err(Http1Error::Tunnel);
-    }
     if method == Method::HEAD || matches!(status.as_u16(), 101 | 204 | 304) {
         return Ok(Framing::Length(0));
     }
@@ -93,11 +105,18 @@ pub fn header_map(mut map: HeaderMap, fields: &[Header<'_>], source: &Bytes) -> 
     for field in fields {
         if let Ok(name) = HeaderName::from_bytes(field.name.as_bytes())
             && let Ok(value) = HeaderValue::from_maybe_shared(source.slice_ref(field.value))
+                .or_else(|_| unfolded(field.value))
         {
             map.append(name, value);
         }
     }
     map
+}
+
+/// Joins the lines of a folded value with spaces. Source: RFC 9112, section 5.2.
+fn unfolded(value: &[u8]) -> Result<HeaderValue, InvalidHeaderValue> {
+    let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    HeaderValue::from_bytes(&Vec::from_iter(lines.filter(|line| !line.is_empty())).join(&b' '))
 }
 
 fn items_of<'a>(fields: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {

@@ -3,8 +3,8 @@
 //!
 //! Invariant: a connection is reused only if both messages are complete and no byte follows them.
 
-#[cfg(test)]
-mod exchange_tests;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod comparison;
 mod framing;
 mod head;
 mod reader;
@@ -17,6 +17,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -27,9 +28,11 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use self::reader::Reader;
 use self::writer::Writer;
-use super::client_io::InterimAnswers;
+use super::connection::Http1Link;
+use super::interim::Interim;
 use super::tls::InstanceStream;
 use super::upload::RequestBody;
+use crate::limits::Limits;
 
 pub struct Http1 {
     pub address: String,
@@ -38,6 +41,8 @@ pub struct Http1 {
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
+    /// The client of the last request, if it has HTTP/1.
+    client: Option<Arc<Http1Link>>,
 }
 
 /// Why there is no complete response.
@@ -51,18 +56,16 @@ pub enum Http1Error {
     Syntax(#[from] httparse::Error),
     #[error("its response has {0}")]
     Invalid(&'static str),
-    #[error("it accepted CONNECT, but tunnels need the protocol \"tcp\"")]
-    Tunnel,
     #[error("the client sent an incomplete or invalid body")]
     RequestBody,
 }
 
 impl Http1 {
-    pub fn new(address: &str, stream: InstanceStream) -> Box<Http1> {
+    pub fn new(address: &str, stream: InstanceStream, limits: &Limits) -> Box<Http1> {
         let (reading, writing) = tokio::io::split(stream);
         let writer = Rc::new(RefCell::new(Some(Writer::new(writing))));
-        let (address, reader) = (address.to_owned(), Reader::new(reading));
-        Box::new(Http1 { address, reader, writer, upload: None })
+        let (address, reader) = (address.to_owned(), Reader::new(reading, limits));
+        Box::new(Http1 { address, reader, writer, upload: None, client: None })
     }
 
     /// True once the whole request is written.
@@ -83,18 +86,22 @@ impl Http1 {
     pub async fn send(
         &mut self,
         request: &mut Request<RequestBody>,
-        interim: Option<&InterimAnswers>,
+        interim: &Interim<'_>,
     ) -> Result<Response<()>, Http1Error> {
         let mut writer = self.writer.take().ok_or(Http1Error::Closed)?;
         let body_format = writer.begin(request);
+        self.client = interim.link().cloned();
+        let Http1 { reader, writer: slot, client, .. } = self;
+        let pass_on = |status, headers| interim.pass_on(status, headers);
+        let on_wait = || pass_half_close(client.as_deref(), slot);
         if request.body().is_end_stream() {
             // An instance that has stopped reading may still have said why.
             if writer.flush().await.is_ok() {
-                self.writer.replace(Some(writer));
+                slot.replace(Some(writer));
             }
-            return self.reader.head(request, interim).await;
+            return reader.head(request, pass_on, on_wait).await;
         }
-        let (slot, mut body) = (self.writer.clone(), request.body().clone());
+        let (slot, mut body) = (Rc::clone(slot), request.body().clone());
         let mut upload = Box::pin(async move {
             match writer.send_body(&mut body, body_format).await {
                 Ok(()) => drop(slot.replace(Some(writer))),
@@ -107,7 +114,7 @@ impl Http1 {
             }
             Ok(())
         });
-        let mut head = pin!(self.reader.head(request, interim));
+        let mut head = pin!(reader.head(request, pass_on, on_wait));
         tokio::select! {
             biased;
             head = &mut head => head.inspect(|_| self.upload = Some(spawn_local(upload))),
@@ -128,7 +135,11 @@ impl Http1 {
             self.upload = None;
             ended.unwrap_or(Ok(()))?;
         }
-        self.reader.poll_frame(context)
+        let frame = self.reader.poll_frame(context);
+        if frame.is_pending() {
+            pass_half_close(self.client.as_deref(), &self.writer);
+        }
+        frame
     }
 
     /// The bytes that are left of the response's body, if that is known.
@@ -156,6 +167,13 @@ impl Http1 {
         let (unread, reading) = self.reader.rest();
         let mut instance = tokio::io::join(unread.chain(reading), &mut writer.stream);
         tokio::io::copy_bidirectional(&mut client, &mut instance).await.map(drop)
+    }
+}
+
+/// Only the instance can decide whether a client that has closed its side is still worth an answer.
+fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>) {
+    if client.is_some_and(Http1Link::has_half_closed) {
+        writer.take();
     }
 }
 

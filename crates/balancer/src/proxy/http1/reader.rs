@@ -1,6 +1,6 @@
 //! Reads the responses of an instance.
 //!
-//! Invariant: at most `HEAD_BYTES_MAX` bytes wait to be parsed.
+//! Invariant: at most `max_header_bytes` bytes wait to be parsed.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -8,18 +8,18 @@ use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::body::Frame;
-use hyper::{Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::task::coop::unconstrained;
 
 use super::Http1Error;
 use super::framing::Framing;
 use super::head::{self, Head};
-use crate::proxy::client_io::InterimAnswers;
-use crate::proxy::limits::HEAD_BYTES_MAX;
+use crate::limits::Limits;
 
 /// Reads grow from this size while they fill the buffer.
 const READ_BYTES_MIN: usize = 4 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
 
 pub struct Reader<S> {
     stream: S,
@@ -29,15 +29,22 @@ pub struct Reader<S> {
     read_bytes: usize,
     framing: Framing,
     keeps_alive: bool,
-    /// An error that the next poll reports.
-    failure: Option<Http1Error>,
+    head_bytes_max: usize,
+    fields_max: usize,
 }
 
 impl<S: AsyncRead + Unpin> Reader<S> {
-    pub fn new(stream: S) -> Reader<S> {
-        let (unread, buffer, failure) = Default::default();
-        let (read_bytes, framing) = (READ_BYTES_MIN, Framing::Length(0));
-        Reader { stream, unread, buffer, read_bytes, framing, keeps_alive: true, failure }
+    pub fn new(stream: S, limits: &Limits) -> Reader<S> {
+        Reader {
+            stream,
+            unread: Bytes::new(),
+            buffer: BytesMut::new(),
+            read_bytes: READ_BYTES_MIN,
+            framing: Framing::Length(0),
+            keeps_alive: true,
+            head_bytes_max: limits.max_header_bytes as usize,
+            fields_max: limits.max_headers as usize,
+        }
     }
 
     /// Between responses, the instance must be silent. This usually needs no system call.
@@ -60,19 +67,23 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     pub async fn head<B>(
         &mut self,
         request: &mut Request<B>,
-        interim: Option<&InterimAnswers>,
+        pass_on: impl Fn(StatusCode, HeaderMap),
+        on_wait: impl Fn(),
     ) -> Result<Response<()>, Http1Error> {
         loop {
-            poll_fn(|context| self.poll_more(context)).await?;
-            while let Some(head) = head::take(&mut self.unread, request)? {
-                match (head, interim) {
-                    (Head::Final { response, framing, keeps_alive }, _) => {
+            let more = poll_fn(|context| {
+                let more = self.poll_more(context);
+                more.is_pending().then(&on_wait);
+                more
+            });
+            more.await?;
+            while let Some(head) = head::take(&mut self.unread, request, self.fields_max)? {
+                match head {
+                    Head::Final { response, framing, keeps_alive } => {
                         (self.framing, self.keeps_alive) = (framing, keeps_alive);
                         return Ok(response);
                     }
-                    // The balancer itself asks clients to continue.
-                    (Head::Interim(StatusCode::CONTINUE, _), _) | (_, None) => {}
-                    (Head::Interim(status, headers), Some(interim)) => interim.add(status, headers),
+                    Head::Interim(status, headers) => pass_on(status, headers),
                 }
             }
             // Endless interim responses must not keep the task from its timer.
@@ -84,19 +95,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Http1Error>>> {
-        if let Some(error) = self.failure.take() {
-            return Poll::Ready(Some(Err(error)));
-        }
-        match ready!(self.poll_body(context)) {
-            Ok(frame) => Poll::Ready(frame.map(Ok)),
-            // hyper drops what it has buffered for the client when a body fails. A pause lets it
-            // write that first.
-            Err(error) => {
-                self.failure = Some(error);
-                context.waker().wake_by_ref();
-                Poll::Pending
-            }
-        }
+        self.poll_body(context).map(Result::transpose)
     }
 
     pub fn bytes_left(&self) -> Option<u64> {
@@ -129,15 +128,17 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     /// Adds at least one byte to the unread ones.
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
         self.buffer.extend_from_slice(&std::mem::take(&mut self.unread));
-        let room = self.read_bytes.min(HEAD_BYTES_MAX - self.buffer.len());
+        let room = self.read_bytes.min(self.head_bytes_max - self.buffer.len());
         if room == 0 {
-            return Poll::Ready(Err(Http1Error::Invalid("more than 64 KiB of headers")));
+            return Poll::Ready(Err(Http1Error::Invalid(
+                "more headers than max_header_bytes allows",
+            )));
         }
         self.buffer.reserve(room);
         let mut limited = (&mut self.buffer).limit(room);
         let count = ready!(pin!(self.stream.read_buf(&mut limited)).poll(context))?;
         self.read_bytes =
-            (2 * count).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, HEAD_BYTES_MAX);
+            (2 * count).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         self.unread = self.buffer.split().freeze();
         Poll::Ready(if count == 0 { Err(Http1Error::Closed) } else { Ok(()) })
     }

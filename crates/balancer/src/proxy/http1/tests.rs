@@ -13,7 +13,8 @@ async fn describe(
     reader: &mut Reader<impl AsyncRead + Unpin>,
 ) -> Result<String, Http1Error> {
     let mut request = Request::builder().method(method).body(()).unwrap();
-    let mut text = format!("{} ", reader.head(&mut request, None).await?.status().as_str());
+    let mut text =
+        format!("{} ", reader.head(&mut request, |_, _| (), || ()).await?.status().as_str());
     while let Some(frame) = poll_fn(|context| reader.poll_frame(context)).await {
         match frame?.into_data() {
             Ok(data) => text += &data.escape_ascii().to_string(),
@@ -32,7 +33,9 @@ async fn read(method: &str, response: &[u8], part_bytes: usize) -> String {
         let _ = instance.write_all(&response).await;
         let _ = tokio::time::timeout(std::time::Duration::from_secs(1), instance.read_u8()).await;
     });
-    describe(method, &mut Reader::new(stream)).await.unwrap_or_else(|error| error.to_string())
+    describe(method, &mut Reader::new(stream, &Limits::default()))
+        .await
+        .unwrap_or_else(|error| error.to_string())
 }
 
 const LENGTH: &str = "its response has an invalid Content-Length";
@@ -51,6 +54,8 @@ const CASES: &[(&str, &str)] = &[
     ("1.1 200 OK|Content-Length:||", LENGTH),
     ("1.1 200 OK|Content-Length: 18446744073709551615||", LENGTH),
     ("1.1 200 OK|Transfer-Encoding: chunked||000000000000000000001|a|0||", "200 a kept"),
+    ("1.1 200 OK|Content-Length:|\t2||ab", "200 ab kept"),
+    ("1.1 200 OK|Content-Length: 2\x01||ab", "its response has a control character in its head"),
     ("1.1 200 OK||ab", "200 ab closed"),
     ("1.1 200 OK|", CLOSED),
     ("1.1 304 Same|Content-Length: 2||", "304  kept"),
@@ -79,14 +84,16 @@ fn a_response_ends_where_its_head_says() {
     }
     let head = bytes_of("1.1 200 OK|Content-Length: 2||");
     assert_eq!(read("HEAD", &head, 100), "200  kept");
-    assert_eq!(read("CONNECT", &head, 100), Http1Error::Tunnel.to_string());
 }
 
 #[test]
 fn headers_extensions_and_trailers_have_a_limit() {
     for start in ["A: ", "|1;", "|0|A: "] {
         let case = format!("1.1 200 OK|Transfer-Encoding: chunked|{start}{}", "a".repeat(70_000));
-        assert!(read("GET", &bytes_of(&case), 9000).ends_with("64 KiB of headers"), "{start}");
+        assert!(
+            read("GET", &bytes_of(&case), 9000).ends_with("max_header_bytes allows"),
+            "{start}"
+        );
     }
 }
 
@@ -100,6 +107,26 @@ proptest! {
         let mut response = bytes_of(case);
         damage.iter().for_each(|(at, byte)| *at.get_mut(&mut response) = *byte);
         prop_assert_eq!(read("GET", &response, part_bytes), read("GET", &response, 1000));
+    }
+
+    #[test]
+    fn a_damaged_response_is_read_as_hyper_reads_it(
+        (case, _) in proptest::sample::select(CASES),
+        damage: [(proptest::sample::Index, u8); 2],
+    ) {
+        let mut response = bytes_of(case);
+        damage.iter().for_each(|(at, byte)| *at.get_mut(&mut response) = *byte);
+        comparison::compare_response(&response);
+    }
+
+    #[test]
+    fn a_damaged_request_keeps_its_body(damage: [(proptest::sample::Index, u8); 2]) {
+        let requests = "PUT /a HTTP/1.1|Content-Length: 3||\"b\"\
+            PUT /c HTTP/1.1|Expect: 100-continue|Transfer-Encoding: chunked||2;d|\"<|0|E: <||\
+            GET /f HTTP/1.1||";
+        let mut requests = requests.replace('|', "\r\n").into_bytes();
+        damage.iter().for_each(|(at, byte)| *at.get_mut(&mut requests) = *byte);
+        comparison::compare_requests(&requests);
     }
 
     #[test]

@@ -21,22 +21,6 @@ use crate::proxy::upload::RequestBody;
 /// Shorter parts of a body are joined, if they have already arrived.
 const WRITE_BYTES_MIN: usize = 8 << 10;
 
-/// An instance might act on these, although no rule has seen them. Source: RFC 9110, 6.5.1.
-static NOT_IN_TRAILERS: [HeaderName; 12] = [
-    header::AUTHORIZATION,
-    header::CACHE_CONTROL,
-    header::CONTENT_ENCODING,
-    header::CONTENT_LENGTH,
-    header::CONTENT_RANGE,
-    header::CONTENT_TYPE,
-    header::HOST,
-    header::MAX_FORWARDS,
-    header::SET_COOKIE,
-    header::TE,
-    header::TRAILER,
-    header::TRANSFER_ENCODING,
-];
-
 pub struct Writer {
     pub stream: WriteHalf<InstanceStream>,
     buffer: Vec<u8>,
@@ -71,7 +55,7 @@ impl Writer {
         }
         let Some(length) = request.body().size_hint().exact() else {
             self.put([b"transfer-encoding: chunked\r\n\r\n"]);
-            return BodyFormat::Chunked { trailers: allowed_trailers(request.headers()) };
+            return BodyFormat::Chunked { trailers: announced_trailers(request.headers()) };
         };
         if length > 0 || announces_body {
             self.put_field(&header::CONTENT_LENGTH, &length.into());
@@ -110,15 +94,14 @@ impl Writer {
         }
         match format {
             BodyFormat::Length(0) => {}
-            BodyFormat::Chunked { trailers } if body.is_end_stream() => {
+            BodyFormat::Chunked { trailers } => {
                 self.put([b"0\r\n"]);
                 for (name, value) in fields.iter().filter(|(name, _)| trailers.contains(name)) {
                     self.put_field(name, value);
                 }
                 self.put([b"\r\n"]);
             }
-            // It is too short, or a retry has taken it over.
-            _ => return Err(Http1Error::RequestBody),
+            BodyFormat::Length(_) => return Err(Http1Error::RequestBody),
         }
         self.flush().await?;
         self.buffer.shrink_to(WRITE_BYTES_MIN);
@@ -164,8 +147,7 @@ impl Drop for Writer {
     }
 }
 
-fn allowed_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
+fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
     let names = headers.get_all(header::TRAILER).iter().flat_map(|it| list_items(it.as_bytes()));
-    let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
-    names.filter(|name| !NOT_IN_TRAILERS.contains(name)).collect()
+    names.filter_map(|name| HeaderName::from_bytes(name).ok()).collect()
 }

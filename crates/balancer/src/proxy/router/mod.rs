@@ -4,24 +4,26 @@
 pub(super) mod requests;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use rustls::{ClientConfig, ServerConfig, ServerConnection};
 use tokio::io::copy_bidirectional;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::either::Either;
 use tribune_api::balancing::BalancedInstance;
 
 use super::refusal::Refusal;
+use super::retries::RetryPolicy;
 use super::services::{Service, now};
-use super::tls::{ClientStream, HANDSHAKE_TIME_MAX};
+use super::socket::Socket;
+use super::tls::ClientStream;
 use super::{Instances, Rules, TlsConfigs, tcp};
 use crate::{Instance, LoadBalancer};
 
@@ -35,23 +37,35 @@ pub trait Router: Send + Sync {
     /// Decides on a client by its handshake, if it has made one. None closes the connection.
     fn admit(
         self: Arc<Self>,
-        client: SocketAddr,
+        addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
     ) -> Option<Rc<dyn Session>>;
+}
+
+/// The two ends of a client's connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Addresses {
+    pub client: SocketAddr,
+    pub local: SocketAddr,
 }
 
 /// Decides for one connection.
 pub trait Session {
     fn is_http(&self) -> bool;
 
-    /// True if requests get `X-Forwarded-For`, and lose the client's own.
+    /// True if requests get `X-Forwarded-For`, and lose the client's own unless that is trusted.
     fn names_client(&self) -> bool;
 
-    /// Where a request goes; without one, the whole connection.
+    /// Where a request goes; without one, the whole connection. `origin` is the address of the
+    /// client, or the one that a trusted proxy names.
     ///
     /// # Errors
     /// The response for the client.
-    fn route(self: Rc<Self>, request: Option<&mut Parts>) -> Result<Choice, Refusal>;
+    fn route(
+        self: Rc<Self>,
+        request: Option<&mut Parts>,
+        origin: IpAddr,
+    ) -> Result<Choice, Refusal>;
 
     /// Ends when the connection must be closed.
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
@@ -59,12 +73,6 @@ pub trait Session {
 
 /// A request or a connection under way, until it is dropped.
 pub trait Exchange {
-    /// False if no response makes it repeat the request.
-    fn may_retry(&self) -> bool;
-
-    /// True to send the request again after this response, and so many earlier retries.
-    fn retries(&self, status: StatusCode, headers: &HeaderMap, count: u64) -> bool;
-
     /// The client gets this response. A connection has 200 if it has reached an instance.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
 }
@@ -74,6 +82,7 @@ pub struct Choice {
     /// Requests with the same one go to the same instance, if the policy is to hash.
     pub key: u64,
     pub exchange: Rc<dyn Exchange>,
+    pub retries: Option<Arc<RetryPolicy>>,
 }
 
 /// One set of instances. Its connections are its own, so each has the certificate that it expects.
@@ -126,8 +135,9 @@ impl Backend {
 /// Makes the handshake that the router wants, and asks it about the client.
 pub(super) async fn admit(
     router: Arc<dyn Router>,
-    stream: TcpStream,
-    client: SocketAddr,
+    stream: Socket,
+    client: Addresses,
+    handshake_time_max: Duration,
 ) -> Option<(ClientStream, Rc<dyn Session>)> {
     if !router.has_tls() {
         return Some((Either::Left(stream), router.admit(client, Ok(None))?));
@@ -140,7 +150,7 @@ pub(super) async fn admit(
             .ok_or_else(|| io::Error::other(format!("no service here is named {name:?}")))?;
         start.into_stream(config).await.map(Box::new)
     };
-    match timeout(HANDSHAKE_TIME_MAX, handshake).await.unwrap_or_else(|late| Err(late.into())) {
+    match timeout(handshake_time_max, handshake).await.unwrap_or_else(|late| Err(late.into())) {
         Ok(stream) => {
             router.admit(client, Ok(Some(stream.get_ref().1))).map(|it| (Either::Right(stream), it))
         }
@@ -154,7 +164,11 @@ pub(super) async fn serve_tcp(
     mut client: ClientStream,
     address: SocketAddr,
 ) {
-    let Ok(Choice { backend, exchange, .. }) = session.clone().route(None) else { return };
+    let Ok(Choice { backend, exchange, .. }) =
+        session.clone().route(None, address.ip().to_canonical())
+    else {
+        return;
+    };
     let carry = async {
         match Box::pin(tcp::connect(&backend.rules, address.ip())).await {
             Ok((mut instance, _open)) => {
@@ -163,7 +177,9 @@ pub(super) async fn serve_tcp(
                 // Either side may end the connection at any time.
                 let _ = copy_bidirectional(&mut client, &mut instance).await;
             }
-            Err(why) => exchange.answer(StatusCode::BAD_GATEWAY, &mut HeaderMap::new(), &why),
+            Err(why) => {
+                exchange.answer(StatusCode::SERVICE_UNAVAILABLE, &mut HeaderMap::new(), &why)
+            }
         }
     };
     tokio::select! {

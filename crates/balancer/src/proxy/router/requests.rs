@@ -9,31 +9,34 @@ use hyper::http::request::Parts;
 use hyper::{Request, Uri, Version};
 
 use super::{Backend, Choice, Session};
+use crate::LoadBalancer;
 use crate::proxy::connection::Client;
-use crate::proxy::forwarded::ClientInfo;
+use crate::proxy::forwarded::{ClientInfo, origin};
 use crate::proxy::http::{Route, is_grpc, prepare_head, prepare_http2};
 use crate::proxy::refusal::Refusal;
 use crate::proxy::upload::RequestBody;
 
+/// `settings` are those of the listener.
 pub(in crate::proxy) fn prepare(
     session: Rc<dyn Session>,
+    settings: &LoadBalancer,
     parts: &mut Parts,
     client: &Client,
 ) -> Result<(Arc<Backend>, Route), Refusal> {
     let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
-    let info = ClientInfo {
-        address: client.address.ip().to_canonical(),
-        is_trusted: false,
-        has_tls: client.has_tls,
-        last: &client.forwarded,
+    let info = session.names_client().then(|| ClientInfo::of(client, settings));
+    let upgrade = prepare_head(parts, info.as_ref())?;
+    let origin = match info {
+        Some(info) => origin(&parts.headers, info.address, |proxy| settings.trusts(proxy)),
+        None => client.address.ip().to_canonical(),
     };
-    let upgrade = prepare_head(parts, session.names_client().then_some(&info))?;
-    let Choice { backend, key, exchange } = session.route(Some(parts))?;
+    let Choice { backend, key, exchange, retries } = session.route(Some(parts), origin)?;
+    parts.version = Version::HTTP_11;
     if (is_grpc || backend.is_http2) && upgrade.is_none() {
         prepare_http2(parts, backend.rules.instance_tls.is_some())?;
     }
     let (service, rewrites_host) = (backend.service.clone(), backend.rewrites_host);
-    Ok((backend, Route { service, key, upgrade, exchange: Some(exchange), rewrites_host }))
+    Ok((backend, Route { service, key, upgrade, exchange: Some(exchange), retries, rewrites_host }))
 }
 
 /// Addresses a request to the host name of its instance; none if that has no name.

@@ -151,8 +151,8 @@ INTENTIONS = [
     paths(
         "an allowed prefix cannot be left",
         [allow(PathPrefix="/a/"), DENY_REST],
-        allows="/a/b //a/b /b/../a/b /a/b%2Fc /a/b;x /a/..b",
-        denies="/a/../b /a/%2e%2e/b /a/..%2Fb /a/..%5Cb /a/..;x/b /a%2Fb",
+        allows="/a/b /a//b /b/../a/b /a/b%2Fc /a/b;x /a/..b",
+        denies="/a/../b /a/%2e%2e/b /a/..%2Fb /a/..%5Cb /a/..;x/b /a%2Fb //a/b",
     ),
     paths(
         "an allowed regex must match every reading",
@@ -166,10 +166,24 @@ INTENTIONS = [
         allows="/e",
         denies="/%C3%A9 /%c3%a9",
     ),
+    paths(
+        "a rule with two slashes covers both readings",
+        [deny(PathPrefix="/a//b/c"), allow(PathPrefix="/a//b"), DENY_REST],
+        allows="/a//b /a/b",
+        denies="/a//b/c /a/b/c /a",
+    ),
+    paths(
+        "a denied target covers two slashes",
+        [deny(Header=[{"Name": ":path", "Prefix": "/a"}])],
+        allows="/b",
+        denies="/a //a",
+    ),
     permissions(
         "the application gets the path that was checked",
         [deny(PathPrefix="/z")],
-        allowed("//a/./b/../%63?d=//", app_path="/a/c?d=//"),
+        allowed("//a/./b/../%63?d=//", app_path="//a/c?d=//"),
+        allowed("/fit/https://a.test/b%2fc", app_path="/fit/https://a.test/b%2fc"),
+        allowed("/", ["x_forwarded-client_cert: a"], app_headers={"x_forwarded-client_cert": None}),
         allowed("/a%2Fb;x", app_path="/a%2Fb;x"),
     ),
 ]

@@ -7,6 +7,9 @@ from .model import Call, Case
 hit = partial(Call, reaches="admin")
 miss = partial(Call, reaches="v1 v2")
 
+VARIABLES = {"x-one": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT% %PROTOCOL% %REQ(X-Two)% 5%% %NONE%"}
+FILLED = {"x-one": "127.0.0.1 HTTP/1.1 sent 5% %NONE%"}
+
 
 def route(match: dict | None = None, **destination) -> dict:
     return {"Match": {"HTTP": match or {"PathPrefix": "/"}}, "Destination": destination}
@@ -150,6 +153,11 @@ ROUTING = [
         calls=[Call(app_headers={"host": "a.test"})],
     ),
     Case(
+        name="a route fills in variables",
+        routes=[route(RequestHeaders={"Set": VARIABLES}, ResponseHeaders={"Set": VARIABLES})],
+        calls=[Call("/", ["x-two: sent"], app_headers=FILLED, response_headers=FILLED)],
+    ),
+    Case(
         name="a route changes headers after its split",
         routes=[route(RequestHeaders={"Set": {"x-one": "route"}})],
         splits=[split(100, "v1", RequestHeaders={"Set": {"x-one": "split", "x-two": "split"}})],
@@ -175,6 +183,11 @@ ROUTING = [
             failing("409", 200),
             failing("reset", 200),
         ],
+    ),
+    Case(
+        name="a response is not retried on reset",
+        routes=[route(NumRetries=1, RetryOn=["reset"])],
+        calls=[failing("503", 503, method="POST")],
     ),
     Case(
         name="a route has a timeout",

@@ -81,7 +81,12 @@ fn permissions_see_normalized_paths_and_end_open_requests() {
     for path in ["//admin", "/a/../admin", "/%61dmin", "/a/..%2Fadmin"] {
         assert_eq!(get(upstream, path).status, 403, "{path}");
     }
-    assert!(get(upstream, "/a//b/../c").text().starts_with("db\nGET /a/c "));
+    let mut claim = std::net::TcpStream::connect(upstream).unwrap();
+    let head = "GET / HTTP/1.0\r\nX_Forwarded_Client.Cert: admin\r\n\r\n";
+    claim.write_all(head.as_bytes()).unwrap();
+    let seen = std::io::read_to_string(claim).unwrap();
+    assert!(seen.contains("/svc/web") && !seen.contains("admin"), "{seen}");
+    assert!(get(upstream, "/a//b/../c").text().starts_with("db\nGET /a//c "));
     await_text(
         metrics,
         "",

@@ -18,9 +18,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-use super::tests::{Behaviour, World, answers, change, read_head, tls};
 use super::*;
-use crate::settings::LoadBalancer;
 
 type Channel = UnboundedReceiver<Result<Frame<Bytes>, Infallible>>;
 

@@ -1,8 +1,6 @@
 //! What is between a client and hyper, for what hyper lacks with HTTP/1.1: it encodes odd targets
-//! of requests, sends interim answers such as `103 Early Hints` before the last one, and reads the
-//! rest of a request that it has refused.
-
-mod request_lines;
+//! of requests, sends interim answers, reads the rest of a refused request, lets a client that has
+//! closed its side wait for its answer, and resets the connection if an answer is cut off.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use hyper::StatusCode;
@@ -17,11 +16,10 @@ use hyper::header::HeaderMap;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use self::request_lines::RequestLines;
-use super::headers::remove_connection_headers;
-use super::limits::HEAD_BYTES_MAX;
-use super::tls::ClientStream;
-use super::upload::{DISCARD_SILENCE_MAX, DISCARD_TIME_MAX};
+use crate::limits::Limits;
+use crate::proxy::tls::{ClientStream, socket_of};
+use crate::proxy::upload::DISCARD_SILENCE_MAX;
+use crate::request_lines::{Reader, RequestLines};
 use crate::short_write::poll_write_parts;
 
 /// The connection of a client, for hyper.
@@ -30,72 +28,114 @@ pub struct ClientIo {
     requests: RequestLines,
     /// What hyper reads next.
     encoded: Bytes,
-    interim: Arc<InterimAnswers>,
-    /// The rest of those that are under way.
+    link: Arc<Http1Link>,
+    /// The rest of the interim answers that are under way.
     sending: Bytes,
     /// How long the rest of a refused request may still take: in all, and without a byte.
     rest: Option<(Instant, Pin<Box<Sleep>>)>,
+    /// Runs from the client's half close, or from the last part of its answer after that.
+    half_close: Option<Pin<Box<Sleep>>>,
+    half_close_timeout: Duration,
+    discard_timeout: Duration,
 }
 
-/// The answers that a client gets before the last one.
+/// What a connection and its requests tell each other, past hyper.
 #[derive(Debug, Default)]
-pub struct InterimAnswers {
-    waiting: Mutex<Vec<u8>>,
-    has_some: AtomicBool,
+pub struct Http1Link {
+    interim: Mutex<Vec<u8>>,
+    has_interim: AtomicBool,
     /// True while hyper has more to write.
     is_writing: AtomicBool,
+    /// True from the head of a request until hyper has all of its answer.
+    is_answering: AtomicBool,
+    has_half_closed: AtomicBool,
+    needs_reset: AtomicBool,
 }
 
-impl InterimAnswers {
-    /// The task that serves the client must call this: it sends the answer before it waits again.
-    ///
+impl Http1Link {
     /// Source: RFC 9110, section 15.2.
-    pub fn add(&self, status: StatusCode, mut headers: HeaderMap) {
-        remove_connection_headers(&mut headers);
+    pub fn add_interim(&self, status: StatusCode, headers: &HeaderMap) {
         let reason = status.canonical_reason().unwrap_or_default();
         let mut answer = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
-        for (name, value) in &headers {
+        for (name, value) in headers {
             answer.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
         answer.extend(b"\r\n");
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.interim.lock().unwrap_or_else(PoisonError::into_inner);
         // They are only hints. An instance could send them without an end.
-        if waiting.len() + answer.len() <= HEAD_BYTES_MAX {
+        if waiting.len() + answer.len() <= INTERIM_BYTES_MAX {
             waiting.extend(answer);
-            self.has_some.store(true, Relaxed);
+            self.has_interim.store(true, Relaxed);
         }
     }
 
     /// The last answer comes next. hyper appends it to an earlier one that is still under way, so
     /// that there is no place for others between them.
-    pub fn end(&self) {
+    pub fn end_interim(&self) {
         if self.is_writing.load(Relaxed) {
-            drop(self.take());
+            drop(self.take_interim());
         }
     }
 
-    fn take(&self) -> Bytes {
-        if !self.has_some.load(Relaxed) {
+    pub fn set_answering(&self, is_answering: bool) {
+        self.is_answering.store(is_answering, Relaxed);
+    }
+
+    /// True if the client has closed its side, and its answer has stalled since. It may be gone, or
+    /// may still wait.
+    pub fn has_half_closed(&self) -> bool {
+        self.has_half_closed.load(Relaxed)
+    }
+
+    /// For an answer that ends with its connection, so that a part would look like the whole.
+    ///
+    /// Source: RFC 9112, section 8.
+    pub fn reset_unless_complete(&self) {
+        self.needs_reset.store(true, Relaxed);
+    }
+
+    fn take_interim(&self) -> Bytes {
+        if !self.has_interim.load(Relaxed) {
             return Bytes::new();
         }
-        self.has_some.store(false, Relaxed);
-        std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner)).into()
+        self.has_interim.store(false, Relaxed);
+        std::mem::take(&mut *self.interim.lock().unwrap_or_else(PoisonError::into_inner)).into()
+    }
+
+    fn is_busy(&self) -> bool {
+        self.is_answering.load(Relaxed) || self.is_writing.load(Relaxed)
     }
 }
 
 impl ClientIo {
-    pub fn new(stream: ClientStream, interim: Arc<InterimAnswers>) -> ClientIo {
-        let (requests, encoded, sending) = Default::default();
-        ClientIo { stream, requests, encoded, interim, sending, rest: None }
+    /// `begun` has been read from the client already.
+    pub fn new(
+        stream: ClientStream,
+        begun: &[u8],
+        link: Arc<Http1Link>,
+        limits: &Limits,
+    ) -> ClientIo {
+        let mut requests = RequestLines::new(Reader::Proxy);
+        ClientIo {
+            stream,
+            encoded: requests.encode(begun).unwrap_or_else(|| begun.to_vec()).into(),
+            requests,
+            link,
+            sending: Bytes::new(),
+            rest: None,
+            half_close: None,
+            half_close_timeout: limits.half_close_timeout,
+            discard_timeout: limits.discard_timeout,
+        }
     }
 
     /// Sends interim answers, unless another answer is under way.
     fn send_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.interim.is_writing.load(Relaxed) {
+        if self.link.is_writing.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
         if self.sending.is_empty() {
-            self.sending = self.interim.take();
+            self.sending = self.link.take_interim();
         }
         while !self.sending.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.sending))? {
@@ -107,16 +147,48 @@ impl ClientIo {
     }
 
     /// Remembers whether hyper has more to write than the system took.
-    fn after_write(&self, written: &Poll<io::Result<usize>>, length: usize) {
+    fn after_write(&mut self, written: &Poll<io::Result<usize>>, length: usize) {
         let is_writing = !matches!(written, Poll::Ready(Ok(count)) if *count == length);
-        self.interim.is_writing.store(is_writing, Relaxed);
+        self.link.is_writing.store(is_writing, Relaxed);
+        let time = self.half_close_wait();
+        if let Some(timer) = &mut self.half_close {
+            timer.as_mut().reset(Instant::now() + time);
+        }
+    }
+
+    /// Ready when hyper is to learn that the client has closed its side: it then drops the request.
+    ///
+    /// Source: RFC 9112, section 9.6.
+    fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        while self.link.is_busy()
+            && !self.requests.is_inside()
+            && !self.half_close_timeout.is_zero()
+        {
+            let time = self.half_close_wait();
+            let timer = self.half_close.get_or_insert_with(|| Box::pin(sleep(time)));
+            ready!(timer.as_mut().poll(context));
+            // While the client is slow to read, the wait is not the instance's.
+            if !self.link.is_writing.load(Relaxed) && self.link.has_half_closed.swap(true, Relaxed)
+            {
+                break;
+            }
+            self.half_close = None;
+        }
+        Poll::Ready(())
+    }
+
+    /// First the instance learns of a half close, and later the request ends.
+    fn half_close_wait(&self) -> Duration {
+        let first = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
+        if self.link.has_half_closed() { self.half_close_timeout - first } else { first }
     }
 
     /// Reads the rest of a request. If a connection closes before that, the system of the client
     /// throws away the answer.
     fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (until, silence) = self.rest.get_or_insert_with(|| {
-            (Instant::now() + DISCARD_TIME_MAX, Box::pin(sleep(DISCARD_SILENCE_MAX)))
+            let time = self.discard_timeout;
+            (Instant::now() + time, Box::pin(sleep(time.min(DISCARD_SILENCE_MAX))))
         });
         let mut buffer = [0; 8 << 10];
         while self.requests.is_inside() && silence.as_mut().poll(context).is_pending() {
@@ -134,6 +206,14 @@ impl ClientIo {
     }
 }
 
+impl Drop for ClientIo {
+    fn drop(&mut self) {
+        if self.link.needs_reset.load(Relaxed) {
+            socket_of(&self.stream).reset_on_close();
+        }
+    }
+}
+
 impl AsyncRead for ClientIo {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -145,6 +225,9 @@ impl AsyncRead for ClientIo {
             let before = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
             let read = buffer.filled().split_at(before).1;
+            if read.is_empty() {
+                return this.poll_half_close(context).map(Ok);
+            }
             let Some(encoded) = this.requests.encode(read) else { return Poll::Ready(Ok(())) };
             buffer.set_filled(before);
             this.encoded = encoded.into();
@@ -188,6 +271,10 @@ impl AsyncWrite for ClientIo {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.send_interim(context))?;
+        if this.half_close.take_if(|_| !this.link.is_busy()).is_some() {
+            // hyper reads again only if it is woken.
+            context.waker().wake_by_ref();
+        }
         Pin::new(&mut this.stream).poll_flush(context)
     }
 
@@ -195,6 +282,8 @@ impl AsyncWrite for ClientIo {
         let this = self.get_mut();
         if this.rest.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;
+            // hyper shuts down only without an error, but also at the end of the client's side.
+            this.link.needs_reset.fetch_and(this.link.is_busy(), Relaxed);
         }
         if this.requests.is_inside() {
             ready!(this.poll_rest(context));
@@ -202,6 +291,10 @@ impl AsyncWrite for ClientIo {
         Poll::Ready(Ok(()))
     }
 }
+
+const INTERIM_BYTES_MAX: usize = 64 << 10;
+/// Many servers drop a request when its client closes its side. Most answers come sooner.
+const HALF_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -217,12 +310,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let interim = Arc::<InterimAnswers>::default();
-        let mut client_io = ClientIo::new(Either::Left(stream), interim.clone());
+        let (link, limits) = (Arc::<Http1Link>::default(), Limits::default());
+        let stream =
+            Either::Left(crate::proxy::Socket::new(stream, limits.dead_peer_timeout, None));
+        let mut client_io = ClientIo::new(stream, &[], link.clone(), &limits);
         // The client does not read, and gets another answer after this one.
         while client_io.write(&[b'x'; 64 << 10]).now_or_never().is_some() {}
-        interim.add(StatusCode::EARLY_HINTS, HeaderMap::new());
-        interim.end();
+        link.add_interim(StatusCode::EARLY_HINTS, &HeaderMap::new());
+        link.end_interim();
         let write = async {
             client_io.write_all(b"the next answer").await.unwrap();
             client_io.flush().await.unwrap();

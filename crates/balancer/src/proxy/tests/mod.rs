@@ -1,5 +1,13 @@
 //! A balancer between raw connections: what instances get, and what clients see.
 
+mod grpc;
+mod guards;
+mod neighbours;
+mod pauses;
+mod peers;
+mod retries;
+mod uploads;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
@@ -77,6 +85,16 @@ fn start(settings: LoadBalancer, tls: &TlsConfigs) -> (Proxy, mpsc::Receiver<Ins
     let (rules, services) = Rules::new(settings, tls, Instance::default()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     (Proxy::start(rules, &listener, 1).unwrap(), services)
+}
+
+const CONNECTIONS_MAX: u32 = 100;
+
+fn small() -> LoadBalancer {
+    with_limits(Limits { max_connections: CONNECTIONS_MAX, ..Limits::default() })
+}
+
+fn with_limits(limits: Limits) -> LoadBalancer {
+    LoadBalancer { limits, ..LoadBalancer::default() }
 }
 
 fn instances(addresses: &[SocketAddr]) -> Vec<Instance> {
@@ -273,7 +291,7 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
         assert!(!web.set(Vec::new()), "the service is still in use");
     };
     tokio::select! {
-        () = tcp::serve(Arc::new(rules), Either::Left(stream), address) => panic!("it ended"),
+        () = tcp::serve(Arc::new(rules), Either::Left(Socket::new(stream, Duration::from_secs(60), None)), address) => panic!("it ended"),
         () = uses => {}
     }
 }
@@ -282,7 +300,7 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
 #[tokio::test]
 async fn the_end_of_a_full_balancer_takes_no_longer_than_it_may() {
     let (protocol, drain_timeout) = (Protocol::Tcp, Duration::from_millis(100).into());
-    let settings = LoadBalancer { protocol, drain_timeout, ..LoadBalancer::default() };
+    let settings = LoadBalancer { protocol, drain_timeout, ..small() };
     let greets: Behaviour = |_, mut stream| {
         let _ = stream.write_all(b"x");
         let _ = stream.read(&mut [0]);
@@ -390,7 +408,7 @@ fn a_client_whose_head_is_refused_gets_the_answer_after_its_upload() {
 
 #[test]
 fn idle_connections_give_way_to_new_ones() {
-    let world = World::start(LoadBalancer::default(), &[answers]);
+    let world = World::start(small(), &[answers]);
     let mut idle: Vec<_> = (0..CONNECTIONS_MAX).map(|_| BufReader::new(world.connect())).collect();
     for client in &mut idle {
         client.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").unwrap();

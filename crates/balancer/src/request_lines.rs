@@ -1,8 +1,7 @@
 //! Follows the requests in what a client with HTTP/1.1 sends, and encodes the characters in their
 //! targets that hyper refuses and other servers accept, such as the quotes of JSON in a query.
 //!
-//! Invariant: nothing outside of a request line changes. If it is not clear where a request ends,
-//! nothing changes any more.
+//! Invariant: no body changes. If it is not clear where a request ends, nothing changes any more.
 
 use std::io::BufRead;
 
@@ -24,9 +23,22 @@ enum Place {
     Other,
 }
 
+/// Who reads the requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reader {
+    /// It passes targets on, and lets an instance decide on `Expect`.
+    #[default]
+    Proxy,
+    /// It decodes targets as Go does, and never changes to another protocol.
+    Api,
+}
+
 /// The requests of one connection.
 #[derive(Debug, Default)]
 pub struct RequestLines {
+    reader: Reader,
+    /// True after a line that makes hyper send `100 Continue` by itself.
+    has_expect: bool,
     place: Place,
     /// What comes after the headers.
     next: Place,
@@ -35,6 +47,10 @@ pub struct RequestLines {
 }
 
 impl RequestLines {
+    pub fn new(reader: Reader) -> RequestLines {
+        RequestLines { reader, ..RequestLines::default() }
+    }
+
     /// What hyper is to read instead of the next bytes. None if it can read them as they are.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         let (mut encoded, mut rest) = (None::<Vec<u8>>, bytes);
@@ -48,14 +64,19 @@ impl RequestLines {
                 _ => (&mut &*rest).skip_until(b'\n').unwrap_or(rest.len()),
             };
             let (part, after) = rest.split_at(length);
-            if self.place == Place::RequestLine && part.iter().any(needs_encoding) {
-                let before = bytes.len() - rest.len();
+            let (reader, before) = (self.reader, bytes.len() - rest.len());
+            if self.place == Place::RequestLine && part.iter().any(|byte| reader.encodes(*byte)) {
                 let encoded = encoded.get_or_insert_with(|| bytes.split_at(before).0.to_vec());
-                part.iter().for_each(|byte| encode(*byte, encoded));
+                part.iter().for_each(|byte| encode(*byte, reader, encoded));
             } else if let Some(encoded) = &mut encoded {
                 encoded.extend(part);
             }
             self.pass(part);
+            if std::mem::take(&mut self.has_expect) {
+                // hyper looks only at the last one.
+                let passed = || bytes.split_at(before + length).0.to_vec();
+                encoded.get_or_insert_with(passed).extend(b"expect:\r\n");
+            }
             rest = after;
         }
         encoded
@@ -93,7 +114,7 @@ impl RequestLines {
     }
 
     fn after_line(&mut self, line: &[u8]) -> Place {
-        let line = line.trim_ascii_end();
+        let (is_cut, line) = (!line.ends_with(b"\n"), line.trim_ascii_end());
         match self.place {
             // Some clients send an empty line after a body.
             Place::RequestLine if line.is_empty() => Place::RequestLine,
@@ -107,42 +128,68 @@ impl RequestLines {
             }
             Place::Headers if line.is_empty() => self.next,
             Place::Headers => {
-                self.next = after_header(line, self.next);
+                self.after_header(line, is_cut);
                 Place::Headers
             }
+            Place::ChunkSize if is_cut && !line.contains(&b';') => Place::Unknown,
             Place::ChunkSize => after_chunk_size(line),
             Place::Trailers if line.is_empty() => Place::RequestLine,
             Place::Trailers => Place::Trailers,
             _ => Place::Unknown,
         }
     }
-}
 
-/// What comes after the headers, if this is one of them.
-fn after_header(line: &[u8], next: Place) -> Place {
-    let value_of = |name: &[u8]| {
-        let (line_name, value) = line.split_at_checked(name.len())?;
-        line_name.eq_ignore_ascii_case(name).then(|| value.trim_ascii())
-    };
-    // Most headers are none of these.
-    let may_count = matches!(line.first(), Some(b'c' | b'C' | b't' | b'T' | b'u' | b'U'));
-    if !may_count || next == Place::Other {
-        return next;
-    }
-    if let Some(length) = value_of(b"content-length:") {
-        return match (next, number(length, 10)) {
-            (Place::RequestLine, Some(0)) => Place::RequestLine,
-            (Place::RequestLine, Some(length)) => Place::Body(length),
-            (Place::RequestLine, None) => Place::Unknown,
-            // Chunks count more than a length.
-            _ => next,
+    /// Works out what comes after the headers.
+    fn after_header(&mut self, line: &[u8], is_cut: bool) {
+        // Most headers are none of these.
+        if !matches!(line.first().map(u8::to_ascii_lowercase), Some(b'c' | b'e' | b't' | b'u')) {
+            return;
+        }
+        let value_of = |name: &[u8]| {
+            let (line_name, value) = line.split_at_checked(name.len())?;
+            line_name
+                .eq_ignore_ascii_case(name)
+                .then(|| if is_cut { b"?" } else { value.trim_ascii() })
+        };
+        let is_proxy = self.reader == Reader::Proxy;
+        let expects = |value: &[u8]| value.eq_ignore_ascii_case(b"100-continue");
+        self.has_expect = is_proxy && value_of(b"expect:").is_some_and(expects);
+        self.next = match self.next {
+            Place::Other => Place::Other,
+            next => match (value_of(b"content-length:"), value_of(b"transfer-encoding:")) {
+                (Some(length), _) if next == Place::RequestLine => match number(length, 10) {
+                    Some(0) => Place::RequestLine,
+                    length => length.map_or(Place::Unknown, Place::Body),
+                },
+                (_, Some(coding))
+                    if next != Place::Unknown && coding.eq_ignore_ascii_case(b"chunked") =>
+                {
+                    Place::ChunkSize
+                }
+                (_, Some(_)) => Place::Unknown,
+                _ if is_proxy && value_of(b"upgrade:").is_some_and(|it| !names_http2(it)) => {
+                    Place::Other
+                }
+                // Chunks count more than a length.
+                _ => next,
+            },
         };
     }
-    if let Some(coding) = value_of(b"transfer-encoding:") {
-        let is_clear = next != Place::Unknown && coding.eq_ignore_ascii_case(b"chunked");
-        return if is_clear { Place::ChunkSize } else { Place::Unknown };
+}
+
+impl Reader {
+    /// True for characters that are invalid in a URI, but that other servers accept. For Go, `#` is
+    /// an ordinary one, because clients send no fragments.
+    fn encodes(self, byte: u8) -> bool {
+        matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x80..)
+            || self == Reader::Api && matches!(byte, b'#' | b'\\' | b'^' | b'{' | b'|' | b'}')
     }
-    if value_of(b"upgrade:").is_some() { Place::Other } else { next }
+}
+
+/// True if `Upgrade` asks for HTTP/2. A proxy ignores that, since it would not see later requests.
+pub(crate) fn names_http2(protocols: &[u8]) -> bool {
+    let mut names = protocols.split(|byte| *byte == b',');
+    names.any(|name| matches!(name.trim_ascii(), [b'h' | b'H', b'2', ..]))
 }
 
 fn after_chunk_size(line: &[u8]) -> Place {
@@ -160,14 +207,9 @@ fn number(text: &[u8], radix: u32) -> Option<u64> {
     u64::from_str_radix(text, radix).ok()
 }
 
-/// True for characters that are invalid in a URI, but that other servers accept.
-fn needs_encoding(byte: &u8) -> bool {
-    matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x80..)
-}
-
-fn encode(byte: u8, encoded: &mut Vec<u8>) {
+fn encode(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    if needs_encoding(&byte) {
+    if reader.encodes(byte) {
         let digit = |value: u8| DIGITS.get(usize::from(value)).copied();
         encoded.push(b'%');
         encoded.extend([digit(byte >> 4), digit(byte & 15)].into_iter().flatten());
@@ -196,7 +238,7 @@ mod tests {
         let others = [
             "X-Quoted: \"<a>\"\r\n\r\n",
             "Content-Length: 9\r\n\r\nGET /\"\r\n\r\n",
-            "Content-Length: 0\r\n\r\n",
+            "Content-Length: 0\r\nUpgrade: h2c\r\n\r\n",
             "Transfer-Encoding: chunked\r\nContent-Length: 1\r\n\r\nA;x=\"\"\r\nGET /\"\r\n\r\n\r\n\
              0\r\nX-Trailer: \"\r\n\r\n",
             "\n\n",
@@ -213,6 +255,18 @@ mod tests {
             let part_bytes = usize::try_from(*random >> 32).unwrap() % 90 + 1;
             let read = String::from_utf8(read(sent.as_bytes(), part_bytes)).unwrap();
             assert_eq!(read, expected, "in parts of {part_bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn a_length_that_is_too_long_to_keep_changes_no_body() {
+        let zeros = "0".repeat(300);
+        for head in [
+            format!("Content-Length: {zeros}9\r\n\r\n"),
+            format!("Transfer-Encoding: chunked\r\n\r\n{zeros}9\r\n"),
+        ] {
+            let sent = format!("PUT / HTTP/1.1\r\n{head}\r\n\"quote\"");
+            assert_eq!(read(sent.as_bytes(), 7), sent.as_bytes());
         }
     }
 

@@ -1,0 +1,120 @@
+//! Serves a client with HTTP/1.0 or 1.1, on hyper.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::server::conn::http1::{Builder, UpgradeableConnection};
+use hyper::service::service_fn;
+use hyper::{Request, Response, Version};
+use hyper_util::rt::TokioIo;
+use tokio::task::spawn_local;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::client_io::{ClientIo, Http1Link};
+use super::{Client, ClientRequest, until_end};
+use crate::limits::Limits;
+use crate::proxy::body::AnswerBody;
+use crate::proxy::http::{Answer, Worker};
+use crate::proxy::interim::Way;
+use crate::proxy::router::Exchange;
+use crate::proxy::tls::ClientStream;
+use crate::proxy::upload::{RequestBody, Source};
+use crate::proxy::upstream::BoxError;
+
+/// The body of an answer, with what lasts until its end.
+struct ClientBody {
+    body: AnswerBody,
+    _request: OpenRequest,
+    _exchange: Option<Rc<dyn Exchange>>,
+    /// Ends the connection at the deadline, also while the client does not read.
+    _timer: Option<AbortOnDropHandle<()>>,
+}
+
+struct OpenRequest {
+    link: Arc<Http1Link>,
+    counted: ClientRequest,
+}
+
+/// `begun` has been read from the client already.
+pub async fn serve(
+    worker: &Rc<Worker>,
+    client: &Rc<Client>,
+    stream: ClientStream,
+    begun: &[u8],
+) -> Result<(), BoxError> {
+    let (limits, link) = (&client.limits, Arc::<Http1Link>::default());
+    let stream = TokioIo::new(ClientIo::new(stream, begun, link.clone(), limits));
+    let service = service_fn(|request| {
+        link.set_answering(true);
+        let open = OpenRequest { link: link.clone(), counted: ClientRequest::begin(client) };
+        answer(worker.clone(), open, request)
+    });
+    let mut server = Builder::new();
+    server.header_read_timeout(None).max_buf_size(limits.max_header_bytes as usize);
+    // With any number, hyper allocates for each request.
+    if limits.max_headers != Limits::default().max_headers {
+        server.max_headers(limits.max_headers as usize);
+    }
+    let connection = server.serve_connection(stream, service).with_upgrades();
+    Ok(until_end(connection, UpgradeableConnection::graceful_shutdown, worker, client).await?)
+}
+
+async fn answer(
+    worker: Rc<Worker>,
+    open: OpenRequest,
+    request: Request<Incoming>,
+) -> Result<Response<ClientBody>, Infallible> {
+    let (client, link) = (&open.counted.0, &open.link);
+    let is_old = request.version() == Version::HTTP_10;
+    let request = request.map(|body| RequestBody::new(Source::Http1(body), &client.limits));
+    // In a box, so that an idle connection does not hold this memory.
+    let answering = Box::pin(worker.answer(request, client, Way::Http1(link)));
+    let Answer { mut response, exchange, deadline, ends_connection } = answering.await;
+    link.end_interim();
+    if ends_connection || worker.shared.stop.is_cancelled() && response.status() != 101 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    if is_old && response.body().size_hint().exact().is_none() {
+        link.reset_unless_complete();
+    }
+    let timer = deadline.filter(|_| !response.body().is_end_stream()).map(|deadline| {
+        let client = client.clone();
+        AbortOnDropHandle::new(spawn_local(async move {
+            deadline.reached().await;
+            client.cut.notify_one();
+        }))
+    });
+    Ok(response.map(|body| ClientBody { body, _request: open, _exchange: exchange, _timer: timer }))
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        self.link.set_answering(false);
+    }
+}
+
+impl Body for ClientBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

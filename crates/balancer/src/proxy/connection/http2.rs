@@ -1,0 +1,145 @@
+//! Serves a client with HTTP/2. Each stream has a task.
+
+use std::cell::RefCell;
+use std::future::{pending, poll_fn};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use h2::server::{Builder, Connection, SendResponse};
+use h2::{Ping, PingPong, Reason, RecvStream};
+use hyper::body::Body as _;
+use hyper::header::{CONTENT_LENGTH, DATE, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Client, ClientRequest, ending, until_end};
+use crate::proxy::body::AnswerBody;
+use crate::proxy::headers::remove_http1_headers;
+use crate::proxy::http::{Answer, Worker};
+use crate::proxy::http2::{Inflow, PacedFrames, is_too_large, send_body, streams_max, with_limits};
+use crate::proxy::interim::Way;
+use crate::proxy::refusal::Refusal;
+use crate::proxy::tls::ClientStream;
+use crate::proxy::upload::{RequestBody, Source};
+use crate::proxy::upstream::BoxError;
+
+/// Accepts streams until the connection ends.
+struct Streams<'a> {
+    connection: Connection<PacedFrames<ClientStream>, Bytes>,
+    worker: &'a Rc<Worker>,
+    client: &'a Rc<Client>,
+}
+
+/// `begun` has been read from the client already.
+pub async fn serve(
+    worker: &Rc<Worker>,
+    client: &Rc<Client>,
+    stream: ClientStream,
+    begun: &[u8],
+) -> Result<(), BoxError> {
+    let mut builder = Builder::new();
+    with_limits!(builder, &client.limits).max_concurrent_streams(streams_max(&client.limits));
+    let mut connection = tokio::select! {
+        connection = builder.handshake(PacedFrames::of_client(stream, begun)) => connection?,
+        _ = ending(worker.clone(), client.clone()) => return Ok(()),
+    };
+    let _pings =
+        connection.ping_pong().map(|pings| AbortOnDropHandle::new(spawn_local(ping(pings))));
+    let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
+    Ok(until_end(Streams { connection, worker, client }, end, worker, client).await?)
+}
+
+/// Keeps a quiet connection open in proxies on its way. A late answer means nothing: it waits
+/// behind all that a slow client has not read yet.
+async fn ping(mut pings: PingPong) {
+    loop {
+        sleep(PING_INTERVAL).await;
+        let Ok(_) = pings.ping(Ping::opaque()).await else { return };
+    }
+}
+
+impl Future for Streams<'_> {
+    type Output = Result<(), h2::Error>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        while let Some(accepted) = ready!(self.connection.poll_accept(context)) {
+            let (request, mut stream) = accepted?;
+            let Some(permit) = self.worker.shared.room.try_enter() else {
+                // An answer would need memory too.
+                stream.send_reset(Reason::REFUSED_STREAM);
+                continue;
+            };
+            let (worker, open) = (self.worker.clone(), ClientRequest::begin(self.client));
+            spawn_local(async move {
+                serve_stream(&worker, &open.0, request, stream).await;
+                drop((open, permit));
+            });
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+async fn serve_stream(
+    worker: &Worker,
+    client: &Rc<Client>,
+    request: Request<RecvStream>,
+    stream: SendResponse<Bytes>,
+) {
+    let (limits, stream) = (&client.limits, RefCell::new(stream));
+    let (head, body) = request.into_parts();
+    let inflow = Inflow::new(body, &head.headers, limits.max_header_bytes);
+    let has_body = head.method != Method::HEAD;
+    let request = Request::from_parts(head, RequestBody::new(Source::Http2(inflow), limits));
+    let answering = async {
+        if is_too_large(request.headers(), limits.max_header_bytes) {
+            let text = "the head of the request is longer than max_header_bytes";
+            return Answer::of(Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text));
+        }
+        worker.answer(request, client, Way::Http2(&stream)).await
+    };
+    let Answer { response, deadline, exchange: _exchange, .. } = tokio::select! {
+        biased;
+        _ = poll_fn(|context| stream.borrow_mut().poll_reset(context)) => return,
+        answer = answering => answer,
+    };
+    let (head, mut body) = split(response);
+    let (is_complete, mut stream) = (!has_body || body.is_end_stream(), stream.into_inner());
+    let Ok(mut stream) = stream.send_response(head, is_complete) else {
+        return stream.send_reset(Reason::INTERNAL_ERROR);
+    };
+    if is_complete {
+        return;
+    }
+    let overdue = async {
+        let Some(deadline) = &deadline else { return pending().await };
+        deadline.reached().await;
+    };
+    tokio::select! {
+        () = send_body(&mut stream, &mut body, || client.patience.end()) => return,
+        () = overdue => {}
+    }
+    if body.status_of_timeout().is_none_or(|status| stream.send_trailers(status).is_err()) {
+        stream.send_reset(Reason::CANCEL);
+    }
+}
+
+/// The head as HTTP/2 needs it, and the body.
+fn split(response: Response<AnswerBody>) -> (Response<()>, AnswerBody) {
+    let (mut head, body) = response.into_parts();
+    remove_http1_headers(&mut head.headers);
+    if !head.headers.contains_key(DATE) {
+        let now = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()));
+        head.headers.extend(now.ok().map(|now| (DATE, now)));
+    }
+    if let AnswerBody::Text(Some(text)) = &body {
+        head.headers.insert(CONTENT_LENGTH, text.len().into());
+    }
+    (Response::from_parts(head, ()), body)
+}
+
+const PING_INTERVAL: Duration = Duration::from_secs(20);

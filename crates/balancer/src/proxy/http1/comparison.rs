@@ -1,0 +1,166 @@
+//! Reads the same bytes with our own code and with hyper, for property tests and for the fuzzer.
+//! Each check panics at a difference that has no reason here.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use hyper::body::{Body as _, Frame, Incoming};
+use hyper::header::CONTENT_LENGTH;
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf, join, sink};
+
+use super::reader::Reader;
+use crate::limits::Limits;
+use crate::request_lines::{self, RequestLines};
+
+/// A body as far as it could be read, and whether that is all of it.
+#[derive(Debug, Default, PartialEq)]
+struct Content {
+    data: Vec<u8>,
+    is_complete: bool,
+}
+
+type Message = (StatusCode, HeaderMap, Content);
+
+/// Whatever an instance sends, both read the same response, or one of them refuses it.
+///
+/// # Panics
+/// If they differ.
+pub fn compare_response(bytes: &[u8]) {
+    let (own, of_hyper) = (run(read_ourselves(bytes)), run(read_with_hyper(bytes)));
+    let has = |text: &[u8]| bytes.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text));
+    // Control characters are refused, since lines with them would be dropped.
+    let is_stricter = bytes.iter().any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
+    // Old servers send chunks with HTTP/1.0, and mean them.
+    let is_more_tolerant = has(b"HTTP/1.0") && has(b"transfer-encoding");
+    match (&own, &of_hyper) {
+        (Some((status, headers, body)), Some((their_status, their_headers, their_body))) => {
+            assert_eq!((status, fields(headers)), (their_status, fields(their_headers)));
+            let common = body.data.len().min(their_body.data.len());
+            let is_chunked = has(b"chunked");
+            // They differ in the white space and the line ends that they accept around chunks.
+            if is_chunked && !(body.is_complete && their_body.is_complete) {
+                assert_eq!(body.data.get(..common), their_body.data.get(..common));
+            } else {
+                assert_eq!(body, their_body);
+            }
+        }
+        (None, None) => {}
+        (None, Some(_)) => {
+            assert!(is_stricter || has_huge_number(bytes), "only hyper reads {of_hyper:?}")
+        }
+        (Some(_), None) => assert!(is_more_tolerant, "only we read {own:?}"),
+    }
+}
+
+/// Whatever a client sends, hyper reads the same bodies from it with encoded request lines.
+///
+/// # Panics
+/// If it does not.
+pub fn compare_requests(bytes: &[u8]) {
+    let plain = run(bodies_of_requests(bytes));
+    for reader in [request_lines::Reader::Proxy, request_lines::Reader::Api] {
+        let mut lines = RequestLines::new(reader);
+        let parts = bytes.chunks(1 + bytes.len() % 50);
+        let parts = parts.flat_map(|part| lines.encode(part).unwrap_or_else(|| part.to_vec()));
+        let encoded = run(bodies_of_requests(&Vec::from_iter(parts)));
+        // Encoding may make more requests valid.
+        assert!(encoded.starts_with(&plain), "{reader:?}: {encoded:?} instead of {plain:?}");
+    }
+}
+
+/// Without the length, which counts only through the body, and without the spaces of folded lines.
+fn fields(headers: &HeaderMap) -> BTreeSet<(&str, Vec<u8>)> {
+    let fields = headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH);
+    let visible =
+        |value: &[u8]| value.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    fields.map(|(name, value)| (name.as_str(), visible(value.as_bytes()))).collect()
+}
+
+/// We refuse a length that most clients would read as negative.
+fn has_huge_number(bytes: &[u8]) -> bool {
+    bytes.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() >= 19)
+}
+
+async fn read_ourselves(bytes: &[u8]) -> Option<Message> {
+    let mut reader = Reader::new(bytes, &Limits::default());
+    let (head, ()) = reader.head(&mut Request::new(()), |_, _| (), || ()).await.ok()?.into_parts();
+    Some((head.status, head.headers, content(|context| reader.poll_frame(context)).await))
+}
+
+async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    builder
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .ignore_invalid_headers_in_responses(true);
+    // hyper takes bytes that come before its request for an error.
+    let stream = TokioIo::new(join(AfterRequest(false).chain(bytes), sink()));
+    let (mut sender, connection) = builder.handshake(stream).await.ok()?;
+    let response = sender.send_request(Request::new(String::new()));
+    let reading = async {
+        let (head, body) = response.await.ok()?.into_parts();
+        Some((head.status, head.headers, content_of(body).await))
+    };
+    drop(sender);
+    tokio::join!(biased; connection, reading).1
+}
+
+async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
+    let bodies = RefCell::new(Vec::new());
+    let service = service_fn(|request: Request<Incoming>| async {
+        let Content { data, is_complete } = content_of(request.into_body()).await;
+        bodies.borrow_mut().extend(is_complete.then_some(data));
+        Ok::<_, Infallible>(Response::new(String::new()))
+    });
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder.half_close(true).header_read_timeout(None).max_headers(2 * bytes.len());
+    // An error ends the list.
+    let _ = builder.serve_connection(TokioIo::new(join(bytes, sink())), service).await;
+    bodies.take()
+}
+
+async fn content_of(mut body: Incoming) -> Content {
+    content(|context| Pin::new(&mut body).poll_frame(context)).await
+}
+
+async fn content<E>(
+    mut next: impl FnMut(&mut Context<'_>) -> Poll<Option<Result<Frame<bytes::Bytes>, E>>>,
+) -> Content {
+    let mut data = Vec::new();
+    loop {
+        match poll_fn(&mut next).await {
+            Some(Ok(frame)) => data.extend(frame.into_data().unwrap_or_default()),
+            end => return Content { data, is_complete: end.is_none() },
+        }
+    }
+}
+
+/// An empty stream that is not ready at its first poll.
+struct AfterRequest(bool);
+
+impl AsyncRead for AfterRequest {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        _: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        if std::mem::replace(&mut self.0, true) { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+}
+
+/// All input is in memory, so nothing has to wait for long.
+fn run<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return output;
+        }
+    }
+}

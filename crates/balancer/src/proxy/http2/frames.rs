@@ -1,0 +1,160 @@
+//! Stands between a socket and h2, so that ordinary traffic does not look like a flood to that.
+//!
+//! h2 reads all that has arrived before any stream gets a turn, and keeps 250 bytes for each frame.
+//! It also ends a connection at the 101st empty DATA frame.
+//! Source: RFC 9113, sections 4.1 and 5.5.
+
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+
+/// What a client sends first.
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A connection whose reader gets a limited number of frames before other tasks run.
+pub struct PacedFrames<S> {
+    stream: S,
+    unread: BytesMut,
+    /// So many of the unread bytes may be passed on.
+    checked_bytes: usize,
+    /// The bytes between those and the next frame.
+    payload_bytes: usize,
+    frames_in_turn: usize,
+}
+
+impl<S> PacedFrames<S> {
+    /// `begun` has been read from the client already.
+    pub fn of_client(stream: S, begun: &[u8]) -> PacedFrames<S> {
+        let (unread, payload_bytes) = (begun.into(), PREFACE.len());
+        PacedFrames { unread, payload_bytes, ..PacedFrames::of_server(stream) }
+    }
+
+    pub fn of_server(stream: S) -> PacedFrames<S> {
+        let unread = BytesMut::new();
+        PacedFrames { stream, unread, checked_bytes: 0, payload_bytes: 0, frames_in_turn: 0 }
+    }
+
+    fn check(&mut self) {
+        while self.frames_in_turn < FRAMES_PER_TURN {
+            let payload_bytes = self.payload_bytes.min(self.unread.len() - self.checked_bytes);
+            self.checked_bytes += payload_bytes;
+            self.payload_bytes -= payload_bytes;
+            let rest = self.unread.get_mut(self.checked_bytes..).unwrap_or_default();
+            let Some(head) = rest.first_chunk_mut::<HEAD_BYTES>() else { return };
+            if let [0, 0, 0, kind @ DATA, 0, ..] = head {
+                *kind = IGNORED;
+            }
+            self.payload_bytes = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
+            self.checked_bytes += HEAD_BYTES;
+            self.frames_in_turn += 1;
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        this.check();
+        while this.checked_bytes == 0 {
+            if this.frames_in_turn == FRAMES_PER_TURN {
+                this.frames_in_turn = 0;
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            this.unread.reserve(READ_BYTES);
+            if ready!(pin!(this.stream.read_buf(&mut this.unread)).poll(context))? == 0 {
+                break;
+            }
+            this.check();
+        }
+        let length = this.checked_bytes.min(buffer.remaining());
+        buffer.put_slice(this.unread.split_at(length).0);
+        this.unread.advance(length);
+        this.checked_bytes -= length;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+const HEAD_BYTES: usize = 9;
+const DATA: u8 = 0;
+/// A type of frame that is not assigned, so h2 skips it.
+const IGNORED: u8 = 0xee;
+const FRAMES_PER_TURN: usize = 256;
+/// One record of TLS, and the usual frame.
+const READ_BYTES: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn only_empty_data_changes_and_no_turn_has_too_many_frames(
+            frames in prop::collection::vec((0..2_u8, 0..2_u8, 0..3_u8), 0..700),
+            begun_bytes in 0..24_usize,
+            part_bytes in 1..40_usize,
+        ) {
+            let (mut sent, mut expected) = (PREFACE.to_vec(), PREFACE.to_vec());
+            for &(kind, flags, length) in &frames {
+                let frame = |kind| [vec![0, 0, length, kind, flags], vec![0; 4 + usize::from(length)]];
+                sent.extend(frame(kind).concat());
+                expected.extend(frame(if kind + flags + length == 0 { IGNORED } else { kind }).concat());
+            }
+            let (begun, rest) = sent.split_at(begun_bytes);
+            let (first, second) = rest.split_at(part_bytes.min(rest.len()));
+            let mut paced = PacedFrames::of_client(tokio::io::AsyncReadExt::chain(first, second), begun);
+            let (mut read, mut turns) = (Vec::<u8>::new(), 1);
+            loop {
+                let (mut part, mut context) = (vec![0; part_bytes], Context::from_waker(Waker::noop()));
+                match pin!(paced.read(&mut part)).poll(&mut context).map(Result::unwrap) {
+                    Poll::Ready(0) => break,
+                    Poll::Ready(length) => read.extend(&part[..length]),
+                    Poll::Pending => turns += 1,
+                }
+            }
+            prop_assert_eq!(read, expected);
+            prop_assert_eq!(turns, frames.len() / FRAMES_PER_TURN + 1);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Clients and instances that wait for each other, and the timeouts that end the wait.
+
+use std::net::Shutdown;
+
+use bytes::Bytes;
+use hyper::Response;
+
+use super::peers::*;
+use super::*;
+
+const GET: &str = "GET / HTTP/1.1\r\nHost: web\r\n\r\n";
+const PUT: &str =
+    "PUT / HTTP/1.1\r\nHost: web\r\nExpect: 100-Continue\r\nContent-Length: 2\r\n\r\n";
+const SHORT: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_secs(3600);
+
+#[test]
+fn the_instance_decides_whether_a_client_sends_its_body() {
+    let (world, listener) =
+        with_listener(with_limits(Limits { continue_timeout: LONG, ..Limits::default() }));
+    let mut client = client_with(&world, PUT);
+    let (mut instance, head) = next_request(&listener);
+    assert_eq!(
+        Vec::from_iter(head.lines().filter(|line| line.starts_with("expect"))),
+        ["expect: 100-continue"]
+    );
+    send(&mut instance, "HTTP/1.1 401 No\r\nContent-Length: 0\r\n\r\n");
+    let head = read_head(&mut client).unwrap();
+    assert!(head.starts_with("HTTP/1.1 401") && head.contains("connection: close"), "{head}");
+
+    let mut client = client_with(&world, PUT);
+    let (mut instance, _) = next_request(&listener);
+    send(&mut instance, "HTTP/1.1 100 Continue\r\n\r\n");
+    assert_eq!(status(&mut client), "100");
+
+    // This one does not wait.
+    let _client = client_with(&world, &format!("{PUT}ab"));
+    let mut body = [0; 2];
+    next_request(&listener).0.read_exact(&mut body).unwrap();
+    assert_eq!(&body, b"ab");
+}
+
+#[test]
+fn the_balancer_asks_for_the_body_if_the_instance_does_not() {
+    let world = World::start(
+        with_limits(Limits { continue_timeout: SHORT, ..Limits::default() }),
+        &[echoes],
+    );
+    let mut client = client_with(&world, PUT);
+    assert_eq!(status(&mut client), "100");
+    send(&mut client, "ab");
+    assert_eq!(status(&mut client), "200");
+}
+
+#[test]
+fn a_client_that_closes_its_side_gets_its_answer_and_the_instance_learns_of_it() {
+    let (world, listener) = with_listener(LoadBalancer::default());
+    for is_slow in [true, false] {
+        let mut client = client_with(&world, GET);
+        client.get_ref().shutdown(Shutdown::Write).unwrap();
+        let (mut instance, _) = next_request(&listener);
+        if is_slow {
+            assert_eq!(instance.read(&mut [0]).unwrap(), 0);
+        }
+        send(&mut instance, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok");
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).unwrap();
+        assert!(answer.ends_with("\r\n\r\nok"), "{answer}");
+    }
+}
+
+#[test]
+fn connections_end_at_their_timeouts() {
+    let limits =
+        Limits { half_close_timeout: SHORT, idle_timeout: SHORT * 10, ..Limits::default() };
+    let (world, listener) =
+        with_listener(LoadBalancer { response_timeout: LONG.into(), ..with_limits(limits) });
+    let (mut idle, mut half_closed) = (world.connect(), client_with(&world, GET));
+    let _instance = next_request(&listener);
+    half_closed.get_ref().shutdown(Shutdown::Write).unwrap();
+    assert_eq!([half_closed.read(&mut [0]).unwrap(), idle.read(&mut [0]).unwrap()], [0, 0]);
+}
+
+/// Writes until the connection breaks, or takes nothing for this time. Returns what it has taken.
+fn fill(stream: &mut TcpStream, time: Duration) -> std::io::Result<u64> {
+    stream.set_write_timeout(Some(time)).unwrap();
+    let mut sent = 0;
+    loop {
+        match stream.write(&[0; 64 << 10]) {
+            Ok(count) => sent += count as u64,
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Ok(sent),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+#[test]
+fn a_reader_may_pause_for_longer_than_a_dead_peer_stays() {
+    let limits = Limits { dead_peer_timeout: SHORT * 2, ..Limits::default() };
+    let (world, listener) =
+        with_listener(LoadBalancer { protocol: Protocol::Tcp, ..with_limits(limits) });
+    let (mut client, (mut instance, _)) = (world.connect(), listener.accept().unwrap());
+    let sent = fill(&mut client, SHORT * 10).unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(std::io::copy(&mut instance, &mut std::io::sink()).unwrap(), sent);
+}
+
+#[test]
+fn a_client_that_reads_nothing_is_cut_off_only_by_a_timeout() {
+    let by_send_timeout = with_limits(Limits { send_timeout: SHORT, ..Limits::default() });
+    let by_deadline =
+        LoadBalancer { request_timeout: (SHORT * 10).into(), ..LoadBalancer::default() };
+    for settings in [by_send_timeout, by_deadline] {
+        let (world, listener) = with_listener(settings);
+        let _client = client_with(&world, GET);
+        let (mut instance, _) = next_request(&listener);
+        send(&mut instance, "HTTP/1.1 200 OK\r\n\r\n");
+        fill(instance.get_mut(), WAIT_TIME_MAX).unwrap_err();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_timeout_ends_only_its_own_stream() {
+    let (address, mut calls) = http2_instance(&roomy()).await;
+    let limits = Limits { send_timeout: SHORT, ..Limits::default() };
+    let (request_timeout, drain_timeout) = ((SHORT * 10).into(), Duration::ZERO.into());
+    let world = World::of(
+        LoadBalancer { request_timeout, drain_timeout, ..with_limits(limits) },
+        vec![address],
+    );
+    let channel = Channel::open(&world).await;
+    let mut begin = async || {
+        let (response, upload) = channel.begin("/held");
+        let (request, mut respond) = in_time(calls.recv()).await.unwrap();
+        let download = respond.send_response(Response::new(()), false).unwrap();
+        (in_time(response).await.unwrap().into_body(), upload, download, request)
+    };
+    let (mut open, mut unread, mut overdue) = (begin().await, begin().await, begin().await);
+    unread.2.send_data(vec![0; 1 << 20].into(), false).unwrap();
+    in_time(std::future::poll_fn(|context| unread.2.poll_reset(context))).await.unwrap();
+    // The time of a call counts from the end of its request.
+    overdue.1.send_data(Bytes::new(), true).unwrap();
+    assert_eq!(in_time(read_all(overdue.0)).await.unwrap().1.unwrap()["grpc-status"], "4");
+    open.2.send_data("late".into(), true).unwrap();
+    assert_eq!(in_time(read_all(open.0)).await.unwrap().0, 4);
+}

@@ -1,0 +1,165 @@
+//! The retries that a route asks for, and what they teach the balancer.
+
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, StatusCode};
+
+use super::peers::*;
+use super::*;
+use crate::proxy::router::{Backend, Choice, Exchange, Router, Session};
+
+/// Sends all requests to one backend.
+#[derive(Clone)]
+struct OneRoute(Arc<Backend>, Arc<RetryPolicy>);
+
+impl Router for OneRoute {
+    fn has_tls(&self) -> bool {
+        false
+    }
+
+    fn tls(&self, _: &str) -> Option<Arc<rustls::ServerConfig>> {
+        None
+    }
+
+    fn admit(
+        self: Arc<Self>,
+        _: Addresses,
+        _: io::Result<Option<&rustls::ServerConnection>>,
+    ) -> Option<Rc<dyn Session>> {
+        Some(Rc::new(OneRoute::clone(&self)))
+    }
+}
+
+impl Session for OneRoute {
+    fn is_http(&self) -> bool {
+        true
+    }
+
+    fn names_client(&self) -> bool {
+        false
+    }
+
+    fn route(self: Rc<Self>, _: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
+        Ok(Choice {
+            backend: self.0.clone(),
+            key: 0,
+            retries: Some(self.1.clone()),
+            exchange: self,
+        })
+    }
+
+    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(std::future::pending())
+    }
+}
+
+impl Exchange for OneRoute {
+    fn answer(&self, _: StatusCode, _: &mut HeaderMap, _: &str) {}
+}
+
+/// Without a retry, all requests go to the same instance.
+fn routed(statuses: &[u64], request_timeout: Duration, behaviours: &[Behaviour]) -> World {
+    let World { addresses, _services, .. } = World::start(LoadBalancer::default(), behaviours);
+    let (service, request_timeout) = ("web".to_owned(), request_timeout.into());
+    let settings = LoadBalancer {
+        service,
+        request_timeout,
+        policy: crate::Policy::Hash,
+        ..LoadBalancer::default()
+    };
+    let backend = Arc::new(Backend::new(settings, None).unwrap());
+    backend.instances.set(instances(&addresses));
+    let policy = RetryPolicy { count: 2, statuses: statuses.to_vec(), on_reset: false };
+    let (web, router) = (backend.instances.clone(), Arc::new(OneRoute(backend, policy.into())));
+    let rules = Rules::of_router(router, Limits::default(), Vec::new());
+    let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
+    World { proxy, web, _services, addresses }
+}
+
+const POST: &str = "POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\nConnection: close\r\n\r\n";
+
+/// It refuses a request by its head.
+fn fails(_: usize, stream: TcpStream) {
+    let mut stream = BufReader::new(stream);
+    read_head(&mut stream);
+    send(&mut stream, "HTTP/1.1 500 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    let _ = io::copy(&mut stream, &mut io::sink());
+}
+
+#[test]
+fn a_retry_goes_to_another_instance_with_the_whole_request() {
+    for behaviours in [[fails, fails, echoes], [echoes, fails, fails]] {
+        let answer = routed(&[500], Duration::ZERO, &behaviours).request(&format!("{POST}body"));
+        assert!(answer.contains("host: web\r\n") && answer.ends_with("body"), "{answer}");
+    }
+}
+
+#[test]
+fn a_request_that_may_have_been_carried_out_is_repeated_only_as_envoy_would() {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let counts: Behaviour = |number, stream| {
+        COUNT.fetch_add(1, Relaxed);
+        breaks_off(number, stream);
+    };
+    for (statuses, expected) in [(&[503][..], 1), (&[502, 503, 504], 3)] {
+        let answer = routed(statuses, Duration::ZERO, &[counts]).request(&format!("{POST}body"));
+        assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+        assert_eq!(COUNT.swap(0, Relaxed), expected);
+    }
+}
+
+#[test]
+fn the_timeout_of_a_request_ends_its_retries() {
+    let (_, listener) = with_listener(LoadBalancer::default());
+    let world = routed(&[502, 503, 504], Duration::from_millis(500), &[]);
+    world.web.set(instances(&[listener.local_addr().unwrap()]));
+    let mut client = client_with(&world, &format!("{POST}body"));
+    let _instance = next_request(&listener);
+    assert_eq!(status(&mut client), "504");
+    listener.set_nonblocking(true).unwrap();
+    listener.accept().unwrap_err();
+}
+
+#[test]
+fn a_safe_request_gets_a_new_connection_however_many_idle_ones_are_closed() {
+    let (world, listener) = with_listener(LoadBalancer::default());
+    let get = || client_with(&world, "GET / HTTP/1.1\r\nHost: web\r\n\r\n");
+    let mut pairs = Vec::from_iter((0..4).map(|_| (get(), next_request(&listener).0)));
+    for (client, instance) in &mut pairs {
+        send(instance, "HTTP/1.1 204 X\r\n\r\n");
+        assert_eq!(status(client), "204");
+    }
+    for (_, mut instance) in pairs {
+        std::thread::spawn(move || read_head(&mut instance));
+    }
+    let mut client = get();
+    send(&mut next_request(&listener).0, "HTTP/1.1 204 X\r\n\r\n");
+    assert_eq!(status(&mut client), "204");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_instance_that_drops_calls_is_ejected_unless_it_works_by_http1() {
+    let drops_http2: Behaviour = |number, stream| {
+        let mut start = [0; 3];
+        if stream.peek(&mut start).is_ok() && start != *b"PRI" {
+            answers(number, stream);
+        }
+    };
+    for has_worked in [false, true] {
+        let settings =
+            LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() };
+        let world = World::start(settings, &[drops_http2]);
+        assert!(!has_worked || world.get().contains("instance0"));
+        let channel = Channel::open(&world).await;
+        for _ in 0..5 {
+            assert_eq!(channel.call("/ok").await, 502);
+        }
+        let errors = world.proxy.observer().status()[0].instances[0].errors;
+        assert_eq!(errors, if has_worked { 0 } else { 5 });
+    }
+}

@@ -1,0 +1,173 @@
+//! The changes that routers, splitters and gateways make to headers.
+
+use std::net::{IpAddr, SocketAddr};
+
+use hyper::HeaderMap;
+use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use serde_json::Value;
+use tribune_api::time::GoTime;
+use tribune_balancer::proxy::router::Addresses;
+use tribune_mesh::Fields;
+use tribune_mesh::request::template::{self, AddressPart, Endpoint, Part, Variable};
+use tribune_runtime::clock::wall_ms;
+
+/// In the order in which they apply.
+#[derive(Clone)]
+pub(crate) struct HeaderChanges(Vec<(HeaderName, Change)>);
+
+#[derive(Clone)]
+enum Change {
+    Remove,
+    Add(HeaderValue),
+    Fill(Vec<Part>),
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender {
+    pub addresses: Addresses,
+    /// The client, or the one that a trusted proxy names.
+    pub origin: IpAddr,
+}
+
+impl HeaderChanges {
+    /// The changes in a field of these objects.
+    pub fn new(owners: &[Value], field: &str) -> HeaderChanges {
+        let mut all = Vec::new();
+        for changes in owners.iter().map(|owner| owner.at(field)) {
+            let replaced = changes.pairs("Set").into_iter().map(|(name, _)| name);
+            let removed = changes.texts("Remove").into_iter().chain(replaced);
+            all.extend(removed.filter_map(|name| Some((name.parse().ok()?, Change::Remove))));
+            let added = changes.pairs("Set").into_iter().chain(changes.pairs("Add"));
+            all.extend(added.filter_map(|(name, value)| {
+                Some((name.parse().ok()?, Change::adding(value.text(""))?))
+            }));
+        }
+        HeaderChanges(all)
+    }
+
+    /// The changes with their variables filled in; none if they have no variable.
+    pub fn filled(&self, head: &Parts, sender: Sender) -> Option<HeaderChanges> {
+        self.0.iter().find(|(_, change)| matches!(change, Change::Fill(_)))?;
+        let fill = |(name, change): &(HeaderName, Change)| {
+            let Change::Fill(parts) = change else { return Some((name.clone(), change.clone())) };
+            let bytes = parts.iter().flat_map(|part| match part {
+                Part::Variable(variable, _) => value_of(variable, head, sender),
+                Part::Text(text) | Part::OfEnvoy(text) | Part::Unknown(text) => text.clone().into(),
+            });
+            Some((name.clone(), Change::Add(Vec::from_iter(bytes).try_into().ok()?)))
+        };
+        Some(HeaderChanges(self.0.iter().filter_map(fill).collect()))
+    }
+
+    pub fn apply(&self, headers: &mut HeaderMap) {
+        for (name, change) in &self.0 {
+            match change {
+                Change::Remove => drop(headers.remove(name)),
+                // This fails only beyond many thousands of headers.
+                Change::Add(value) => drop(headers.try_append(name, value.clone())),
+                Change::Fill(_) => {}
+            }
+        }
+    }
+}
+
+impl Change {
+    fn adding(value: &str) -> Option<Change> {
+        match &*template::parse(value) {
+            [Part::Text(text)] => text.parse().ok().map(Change::Add),
+            parts => Some(Change::Fill(parts.to_vec())),
+        }
+    }
+}
+
+fn value_of(variable: &Variable, head: &Parts, sender: Sender) -> Vec<u8> {
+    match variable {
+        Variable::Address(endpoint, part) => {
+            let address = sender.address(*endpoint);
+            match part {
+                AddressPart::Whole => address.to_string(),
+                AddressPart::Ip => address.ip().to_string(),
+                AddressPart::Port => address.port().to_string(),
+            }
+        }
+        Variable::Protocol => format!("{:?}", head.version).replace("/2.0", "/2"),
+        Variable::HostName => return rustix::system::uname().nodename().to_bytes().to_vec(),
+        Variable::StartTime(format) => time_text(format, wall_ms()),
+        Variable::Header(names) => {
+            return names.iter().find_map(|name| header(head, name)).unwrap_or_default();
+        }
+    }
+    .into()
+}
+
+impl Sender {
+    /// A proxy names no port.
+    fn address(self, endpoint: Endpoint) -> SocketAddr {
+        let Addresses { client, local } = self.addresses;
+        let address = match endpoint {
+            Endpoint::Origin if self.origin != client.ip().to_canonical() => {
+                (self.origin, 0).into()
+            }
+            Endpoint::Origin | Endpoint::Client => client,
+            Endpoint::Proxy => local,
+        };
+        (address.ip().to_canonical(), address.port()).into()
+    }
+}
+
+fn header(head: &Parts, name: &str) -> Option<Vec<u8>> {
+    let name = match name {
+        ":method" => return Some(head.method.as_str().into()),
+        ":path" => return Some(head.uri.path_and_query()?.as_str().into()),
+        ":authority" => HOST.as_str(),
+        name => name,
+    };
+    let values = Vec::from_iter(head.headers.get_all(name).iter().map(HeaderValue::as_bytes));
+    (!values.is_empty()).then(|| values.join(&b','))
+}
+
+fn time_text(format: &str, wall_ms: u64) -> String {
+    let (seconds, fraction) = (wall_ms / 1000, format!("{:03}", wall_ms % 1000));
+    match format {
+        "" => {
+            GoTime::from_unix_ms(seconds * 1000).to_string().replace('Z', &format!(".{fraction}Z"))
+        }
+        format => format.replace("%s", &seconds.to_string()).replace("%3f", &fraction),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn variables_are_filled_in_from_the_request_as_it_came() {
+        let addresses = Addresses {
+            client: "[::ffff:10.0.0.1]:4000".parse().unwrap(),
+            local: "10.0.0.2:80".parse().unwrap(),
+        };
+        let sender = Sender { addresses, origin: "203.0.113.9".parse().unwrap() };
+        for (value, expected) in [
+            ("%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%", "203.0.113.9"),
+            (
+                "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS% to %DOWNSTREAM_LOCAL_PORT%",
+                "10.0.0.1:4000 to 80",
+            ),
+            ("%PROTOCOL% %REQ(:PATH)% %REQ(none?X-A)%", "HTTP/1.1 /p?q sent"),
+            ("%OTHER% 5%% a%20b", "%OTHER% 5% a%20b"),
+            ("", ""),
+        ] {
+            let (mut head, ()) =
+                hyper::Request::get("/p?q").header("x-a", "sent").body(()).unwrap().into_parts();
+            let changes = HeaderChanges::new(&[json!({ "H": { "Set": { "x-a": value } } })], "H");
+            changes.filled(&head, sender).unwrap_or(changes).apply(&mut head.headers);
+            assert_eq!(head.headers["x-a"], expected);
+        }
+        assert_eq!(time_text("", 86_400_050), "1970-01-02T00:00:00.050Z");
+        assert_eq!(time_text("t=%s.%3f", 86_400_050), "t=86400.050");
+    }
+}
