@@ -37,6 +37,7 @@ pub struct Transfer {
     moved_bytes: AtomicU64,
     requests: AtomicU64,
     in_request: AtomicBool,
+    awaits_answer: AtomicBool,
     gives_way: AtomicBool,
     waker: AtomicWaker,
 }
@@ -49,6 +50,7 @@ impl Transfer {
             moved_bytes: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             in_request: AtomicBool::new(false),
+            awaits_answer: AtomicBool::new(false),
             gives_way: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         }
@@ -83,6 +85,15 @@ impl Transfer {
     /// True from the end of a head until its request is answered.
     pub fn is_in_request(&self) -> bool {
         self.in_request.load(Ordering::Relaxed)
+    }
+
+    /// Whether a client that closes its side now still gets its answer.
+    pub fn set_awaits_answer(&self, awaits_answer: bool) {
+        self.awaits_answer.store(awaits_answer, Ordering::Relaxed);
+    }
+
+    pub fn awaits_answer(&self) -> bool {
+        self.awaits_answer.load(Ordering::Relaxed)
     }
 
     /// The number of requests so far.

@@ -14,6 +14,5 @@ pub mod params;
 pub mod reply;
 pub mod server;
 pub mod stream;
-mod target;
 
 pub use self::server::{HangUp, Server, ServerLimits, Service};

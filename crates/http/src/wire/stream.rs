@@ -1,21 +1,21 @@
 //! The stream between a connection and hyper. It counts bytes, disconnects a client that does not
-//! read its answer, and escapes the first request line of a new connection (target.rs). Only hyper
-//! parses where a request begins and ends.
-//! Invariant: after that first line, hyper gets exactly the bytes that the client sent.
+//! read its answer, escapes request lines, and lets a client that has closed its side wait for its
+//! answer.
+//! Invariant: outside of request lines, hyper gets exactly the bytes that the client sent.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
+use tribune_balancer::request_lines::RequestLines;
 use tribune_balancer::short_write::poll_write_parts;
 
 use super::memory::{MemoryBudget, Reservation, Transfer};
-use super::target::Target;
 
 /// The period in which a client must read at least [`WRITE_BYTES_MIN`] of its answer.
 pub const WRITE_STALL_MAX: Duration = Duration::from_secs(30);
@@ -23,6 +23,13 @@ pub const WRITE_STALL_MAX: Duration = Duration::from_secs(30);
 /// The bytes that a client must read in each [`WRITE_STALL_MAX`], unless the answer ends. Otherwise
 /// a client could hold memory forever by reading single bytes.
 pub const WRITE_BYTES_MIN: usize = 64 << 10;
+
+/// How long a client that has closed its side waits for its answer to begin. No request without a
+/// wait takes longer.
+const HALF_CLOSE_HEAD_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// The same for each further part. The client of a quiet stream has more likely left.
+const HALF_CLOSE_PART_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The size of hyper's initial buffer, which every connection has. Longer heads share
 /// [`HEADS_BYTES_MAX`].
@@ -36,11 +43,13 @@ pub const HEADS_BYTES_MAX: usize = 64 << 20;
 pub struct ClientStream<S> {
     stream: S,
     transfer: Arc<Transfer>,
-    target: Target,
+    lines: RequestLines,
     /// Bytes that were read, but not passed to hyper yet.
     pending: Bytes,
     heads: Heads,
     stall: Option<Stall>,
+    /// Runs from the client's half close, or from the last part of its answer after that.
+    half_close: Option<Pin<Box<Sleep>>>,
 }
 
 /// The memory of the request heads of one connection.
@@ -65,32 +74,54 @@ struct Stall {
 }
 
 impl<S> ClientStream<S> {
-    /// `begun` has the bytes of the next request that were already read. It is None for a new
-    /// connection, whose first bytes are a request line.
-    pub fn new(stream: S, transfer: Arc<Transfer>, mut heads: Heads, begun: Option<Bytes>) -> Self {
-        let target = if begun.is_some() { Target::Beyond } else { Target::Leading };
-        let pending = begun.unwrap_or_default();
-        heads.bytes = pending.len();
-        ClientStream { stream, transfer, target, pending, heads, stall: None }
+    /// `begun` has the bytes of the next request that `lines` has seen already.
+    pub fn new(
+        stream: S,
+        transfer: Arc<Transfer>,
+        mut heads: Heads,
+        (lines, begun): (RequestLines, Bytes),
+    ) -> Self {
+        heads.bytes = begun.len();
+        ClientStream {
+            stream,
+            transfer,
+            lines,
+            pending: begun,
+            heads,
+            stall: None,
+            half_close: None,
+        }
     }
 
-    pub fn into_inner(self) -> S {
-        self.stream
+    pub fn into_parts(self) -> (S, RequestLines) {
+        (self.stream, self.lines)
     }
 
-    /// Counts the new bytes beyond `before`, and escapes them if they belong to the first target.
+    /// Counts the new bytes beyond `before`, and escapes those of request lines.
     fn take(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> io::Result<()> {
         let came = buffer.filled().get(before..).unwrap_or_default();
         self.transfer.moved(came.len());
         self.heads.take(came.len(), &self.transfer)?;
-        if self.target != Target::Beyond
-            && let Some(escaped) = self.target.escape(came)
-        {
+        if let Some(escaped) = self.lines.encode(came) {
             buffer.set_filled(before);
             self.pending = escaped.into();
             self.give(buffer);
         }
         Ok(())
+    }
+
+    /// Ready when hyper is to learn that the client has closed its side: it then drops the request.
+    ///
+    /// Source: RFC 9112, section 9.6.
+    fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.lines.is_inside() || !self.transfer.awaits_answer() && self.stall.is_none() {
+            return Poll::Ready(());
+        }
+        let has_begun = !self.transfer.is_in_request();
+        let time = if has_begun { HALF_CLOSE_PART_TIME_MAX } else { HALF_CLOSE_HEAD_TIME_MAX };
+        ready!(self.half_close.get_or_insert_with(|| Box::pin(sleep(time))).as_mut().poll(context));
+        // A client that is slow to read has its own limit.
+        if self.stall.is_some() { Poll::Pending } else { Poll::Ready(()) }
     }
 
     /// Moves pending bytes into the buffer, as many as fit.
@@ -109,6 +140,10 @@ impl<S> ClientStream<S> {
         }
         if let Poll::Ready(Ok(bytes)) = polled {
             self.transfer.moved(bytes);
+            if self.half_close.take().is_some() {
+                // hyper reads again only if it is woken.
+                context.waker().wake_by_ref();
+            }
             self.stall.iter_mut().for_each(|stall| stall.taken_bytes += bytes);
         }
         polled
@@ -171,6 +206,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
         }
         let before = buffer.filled().len();
         match Pin::new(&mut self.stream).poll_read(context, buffer) {
+            Poll::Ready(Ok(())) if buffer.filled().len() == before => {
+                self.poll_half_close(context).map(Ok)
+            }
             Poll::Ready(Ok(())) => Poll::Ready(self.take(buffer, before)),
             Poll::Pending if self.heads.reservation.is_some() => {
                 self.transfer.poll_gives_way(context).map(|()| Err(too_slow()))
@@ -195,7 +233,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         if polled.is_pending() {
             return self.poll_overdue(context).map(Err);
         }
-        self.stall = None;
+        if self.stall.take().is_some() && self.half_close.take().is_some() {
+            context.waker().wake_by_ref();
+        }
         polled
     }
 

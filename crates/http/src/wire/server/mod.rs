@@ -1,8 +1,8 @@
-//! Accepts connections, limits them, and passes requests to the [`Service`]. HTTP/1.1 only. Only
-//! hyper parses where a request begins and ends.
+//! Accepts connections, limits them, and passes requests to the [`Service`]. HTTP/1.1 only.
 //! Invariants: every task ends within `DRAIN_TIME_MAX` after the shutdown token is cancelled; a
 //! connection without a request needs a task and a socket, but no buffer.
 
+mod exchange;
 mod repoll;
 
 use std::future::Future;
@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -22,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
+use tribune_balancer::request_lines::{Reader, RequestLines};
 
 use super::clients::Clients;
 use super::listen::{Listener, Socket, Tls};
@@ -158,11 +158,13 @@ impl<S: Service> Server<S> {
         &self,
         mut stream: impl Stream,
         client: SocketAddr,
-        mut begun: Option<Bytes>,
+        begun: Option<Bytes>,
     ) {
+        let (mut lines, begun) = (RequestLines::new(Reader::Api), begun.unwrap_or_default());
+        let mut begun = lines.encode(&begun).map_or(begun, Bytes::from);
         loop {
             // hyper allocates its buffer at once; an idle connection should not have one.
-            if begun.as_ref().is_none_or(Bytes::is_empty) {
+            if begun.is_empty() {
                 let came = tokio::select! {
                     came = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => came,
                     () = self.shutdown.cancelled() => return,
@@ -172,8 +174,8 @@ impl<S: Service> Server<S> {
                 }
             }
             // Boxed: an idle connection should not hold this memory.
-            match Box::pin(self.serve(stream, client, begun)).await {
-                Some((rested, read)) => (stream, begun) = (rested, Some(read)),
+            match Box::pin(self.serve(stream, client, (lines, begun))).await {
+                Some(rested) => (stream, lines, begun) = rested,
                 None => return,
             }
         }
@@ -185,19 +187,14 @@ impl<S: Service> Server<S> {
         &self,
         stream: T,
         client: SocketAddr,
-        begun: Option<Bytes>,
-    ) -> Option<(T, Bytes)> {
+        begun: (RequestLines, Bytes),
+    ) -> Option<(T, RequestLines, Bytes)> {
         let header_bytes_max = self.limits.header_bytes_max.max(HEADER_BYTES_FLOOR);
         let transfer = Arc::new(Transfer::of(client));
         let heads = Heads::new(self.heads.clone(), header_bytes_max);
         let io = TokioIo::new(ClientStream::new(stream, transfer.clone(), heads, begun));
         let (service, in_request) = (self.service.clone(), transfer.clone());
-        let handler = service_fn(move |request: Request<Incoming>| {
-            in_request.request_begins();
-            let transfer = in_request.clone();
-            let answering = service.clone().serve(in_request.clone(), request);
-            answering.inspect(move |_| transfer.request_ends())
-        });
+        let handler = service_fn(move |request| exchange::answer(&service, &in_request, request));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
         builder.max_header_size(header_bytes_max);
@@ -222,11 +219,11 @@ impl<S: Service> Server<S> {
             return None;
         }
         let parts = connection.into_parts();
-        let stream = parts.io.into_inner().into_inner();
+        let (stream, lines) = parts.io.into_inner().into_parts();
         // hyper measures from the end of the last answer. A head that began later gets the full
         // time.
         if parts.read_buf.is_empty() || transfer.requests() > 0 {
-            return Some((stream, parts.read_buf));
+            return Some((stream, lines, parts.read_buf));
         }
         refuse(stream, HEAD_TOO_SLOW).await;
         None

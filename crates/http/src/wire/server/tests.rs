@@ -52,6 +52,9 @@ impl Service for Echo {
         if let Some(bytes) = path.strip_prefix("/bytes/") {
             return Ok(response(vec![b'x'; bytes.parse().unwrap()]));
         }
+        if path == "/slow" {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
         if path == "/stream" {
             return Ok(stream_of(&["one ", "two ", "three"]));
         }
@@ -124,7 +127,7 @@ async fn a_connection_serves_several_requests() {
 }
 
 #[tokio::test]
-async fn the_first_target_of_a_connection_need_not_be_escaped() {
+async fn no_target_of_a_connection_needs_to_be_escaped() {
     let (address, shutdown) = started(ServerLimits::default()).await;
     for (target, seen) in
         [("/a?f=b>\"1\"", "/a?f=b%3E%221%22"), ("/a?f=b", "/a?f=b"), ("/<", "/%3C")]
@@ -132,8 +135,8 @@ async fn the_first_target_of_a_connection_need_not_be_escaped() {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let text = answer(&mut stream, &format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n")).await;
         assert!(text.starts_with("HTTP/1.1 200") && text.ends_with(seen), "{text}");
-        let next = answer(&mut stream, "GET /< HTTP/1.1\r\nHost: x\r\n\r\n").await;
-        assert!(next.starts_with("HTTP/1.1 400"), "{next}");
+        let next = answer(&mut stream, "GET /<#{ HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        assert!(next.ends_with("/%3C%23%7B"), "{next}");
     }
     // Escaped, it is longer than what is read at once.
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -411,4 +414,41 @@ async fn an_idle_connection_needs_little_memory() {
     let connection = server.connection(Socket::Left(stream), None, client);
     let bytes = size_of_val(&connection);
     assert!(bytes <= IDLE_BYTES_MAX, "{bytes} bytes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_closes_its_side_gets_its_answer_unless_its_query_blocks() {
+    for (target, expected, seconds) in [
+        ("/slow?index=0", "/slow?index=0", 5),
+        ("/bytes/90000", "xxxx", 0),
+        ("/slow?index=7", "", 0),
+        ("/park", "", 15),
+    ] {
+        let ((mut stream, ended), began) = (piped(1024), Instant::now());
+        stream
+            .write_all(format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        stream.shutdown().await.unwrap();
+        let answer = rest_of(&mut stream).await;
+        assert!(answer.ends_with(expected) && answer.is_empty() == expected.is_empty(), "{target}");
+        assert!(answer.len() > 90_000 || expected != "xxxx");
+        ended.await.unwrap();
+        assert_eq!(began.elapsed().as_secs(), seconds, "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_could_be_misread_reaches_no_handler() {
+    for (headers, status) in [
+        ("Transfer-Encoding: gzip, chunked", "501"),
+        ("Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked", "501"),
+        ("Transfer-Encoding: chunked\r\nHost: other", "400"),
+    ] {
+        let (mut stream, _ended) = piped(1024);
+        let request =
+            format!("PUT /body HTTP/1.1\r\nHost: x\r\n{headers}\r\n\r\n1\r\na\r\n0\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        assert_eq!(rest_of(&mut stream).await.get(9..12), Some(status), "{headers}");
+    }
 }
