@@ -49,6 +49,7 @@ pages! {
     install "install"
     kv_sessions_locks "kv-sessions-locks": "needs curl"
     limits "limits"
+    proxies "proxies"
     load_balancing "load-balancing": "needs curl and python3"
     maintenance "nodes/maintenance": "needs curl"
     mesh "mesh/README": "needs curl and python3"
