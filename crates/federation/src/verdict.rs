@@ -226,7 +226,7 @@ pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflic
     Conflict { kind, other: source.cloned() }
 }
 
-/// True for a new name or description of a row whose permissions differ. It decides nothing on them.
+/// True for a new name or description of a row whose permissions differ. It leaves those open.
 fn only_relabels(named: &Conflict, theirs: &VersionedRow, copy: Option<&VersionedRow>) -> bool {
     let rows = [named.other.as_ref(), Some(theirs), copy].map(|side| match &side?.row {
         CopiedRow::Acl(row) => Some(row),

@@ -19,7 +19,8 @@ use crate::monitor::Monitor;
 use crate::tls::{Expected, Identity};
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
-/// Without a `RequestTimeout`, the application's own limit should be the one that counts.
+/// For a pause in an upload, and without a `RequestTimeout`. The application's own limit should be
+/// the one that counts.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
 #[derive(Default)]
@@ -160,7 +161,7 @@ fn settings(target: &Target) -> LoadBalancer {
             _ => Policy::RoundRobin,
         },
         connect_timeout: or(target.connect_timeout, CONNECT_TIMEOUT),
-        response_timeout: or(target.response_timeout, RESPONSE_TIMEOUT),
+        response_timeout: target.response_timeout.max(RESPONSE_TIMEOUT),
         request_timeout: or(target.response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)
             .ok()

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
-use super::connection::Client;
+use super::instance::errors::BoxError;
+use super::instance::login::Logins;
+use super::instance::upstream::{InstanceBody, Upstreams};
 use super::services::Service;
 use super::upload::RequestBody;
-use super::upstream::{BoxError, InstanceBody, Upstreams};
 use crate::target::OpenRequest;
 
 pub const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -50,13 +51,13 @@ pub struct Lease {
 pub enum Owner {
     Everybody(Rc<Upstreams>),
     /// The one that is logged in.
-    Client(Rc<Client>, Arc<Service>),
+    Client(Rc<Logins>, Arc<Service>),
     Nobody,
 }
 
 impl AnswerBody {
-    pub fn text(text: impl Into<Bytes>) -> AnswerBody {
-        AnswerBody::Text(Some(text.into()))
+    pub fn text(text: String) -> AnswerBody {
+        AnswerBody::Text((!text.is_empty()).then(|| text.into()))
     }
 
     pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> AnswerBody {
@@ -88,8 +89,8 @@ impl AnswerBody {
         match (body, lease.owner) {
             (InstanceBody::Http1(connection), _) if is_cut => connection.abort_upload(),
             (InstanceBody::Http1(connection), Owner::Everybody(pool)) => pool.keep(connection),
-            (InstanceBody::Http1(connection), Owner::Client(client, service)) => {
-                client.logins.keep(service, connection);
+            (InstanceBody::Http1(connection), Owner::Client(logins, service)) => {
+                logins.keep(service, connection);
             }
             (InstanceBody::Http2(body), _) if !is_cut => body.continue_upload(),
             _ => {}

@@ -8,10 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hyper::body::Body as _;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
-use hyper::http::request::Parts;
-use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode, Uri, Version};
+use hyper::header::{CONTENT_LENGTH, HeaderMap};
+use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -19,19 +17,16 @@ use tokio_util::task::TaskTracker;
 
 use super::Shared;
 use super::body::{AnswerBody, Lease};
-use super::connection::{Client, Clients};
-use super::forwarded::{ClientInfo, origin};
-use super::headers::{has_other_coding, prepare_answer, prepare_request};
-use super::hops::answer_as_last;
-use super::interim::{Interim, Way};
+use super::connection::{Client, Clients, Interim, Way};
+use super::head::headers::{has_other_coding, prepare_answer};
+use super::head::hops::answer_as_last;
+use super::head::prepare::{Route, prepare};
+use super::instance::retries::Delivery;
+use super::instance::upstream::{InstanceBody, Upstreams};
 use super::refusal::Refusal;
-use super::retries::{Delivery, RetryPolicy};
 use super::router::{Backend, Exchange, requests};
 use super::rules::Rules;
-use super::services::Service;
 use super::upload::{Deadline, RequestBody};
-use super::upstream::{InstanceBody, Upstreams};
-use crate::selection::Policy;
 
 /// One thread's part of a balancer.
 pub(super) struct Worker {
@@ -46,25 +41,12 @@ pub(super) struct Worker {
 }
 
 /// The rules in force, and this thread's connections for them.
-pub(super) struct Current {
-    pub rules: Arc<Rules>,
-    pub upstreams: Rc<Upstreams>,
+struct Current {
+    rules: Arc<Rules>,
+    upstreams: Rc<Upstreams>,
 }
 
 type Routed = (Weak<Backend>, Rc<Current>);
-
-/// Where a request goes.
-pub(super) struct Route {
-    pub service: Arc<Service>,
-    /// Requests with the same one go to the same instance.
-    pub key: u64,
-    /// Set if the client wants another protocol.
-    pub upgrade: Option<OnUpgrade>,
-    /// None without a router.
-    pub exchange: Option<Rc<dyn Exchange>>,
-    pub retries: Option<Arc<RetryPolicy>>,
-    pub rewrites_host: bool,
-}
 
 /// What a client gets for a request.
 pub(super) struct Answer {
@@ -79,7 +61,7 @@ pub(super) struct Answer {
 
 impl Answer {
     pub fn of(refusal: Refusal) -> Answer {
-        let response = refusal.into_response();
+        let response = refusal.into_response().map(AnswerBody::text);
         Answer { response, exchange: None, deadline: None, ends_connection: false }
     }
 }
@@ -157,7 +139,7 @@ impl Worker {
         };
         let forwarded = tokio::select! {
             biased;
-            forwarded = self.forward(request, (client, &interim), &mut exchange, &mut deadline) => forwarded,
+            it = self.forward(request, client, &interim, &mut exchange, &mut deadline) => it,
             never = asks_for_body => never,
         };
         let (mut response, problem, ends_connection) = match forwarded {
@@ -166,7 +148,11 @@ impl Worker {
             }
             Err(refusal) => {
                 let problem = refusal.text.clone();
-                (refusal.into_response(), problem, is_connect || !body.is_complete())
+                (
+                    refusal.into_response().map(AnswerBody::text),
+                    problem,
+                    is_connect || !body.is_complete(),
+                )
             }
         };
         if let Some(exchange) = &exchange {
@@ -178,7 +164,8 @@ impl Worker {
     async fn forward(
         &self,
         request: Request<RequestBody>,
-        (client, interim): (&Rc<Client>, &Interim<'_>),
+        client: &Rc<Client>,
+        interim: &Interim<'_>,
         exchange: &mut Option<Rc<dyn Exchange>>,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<Response<AnswerBody>, Refusal> {
@@ -192,7 +179,7 @@ impl Worker {
                 route
             }
             None => match answer_as_last(&mut parts) {
-                Some(answer) => return Ok(answer),
+                Some(answer) => return Ok(answer.map(AnswerBody::text)),
                 None => prepare(&current.rules, &mut parts, client)?,
             },
         };
@@ -209,9 +196,10 @@ impl Worker {
             Deadline::new(current.rules.settings.request_timeout.to_std(), &body).map(Box::new);
         let mut request = Request::from_parts(parts, body);
         let delivery = Delivery {
-            current: &current,
+            settings: &current.rules.settings,
+            upstreams: &current.upstreams,
             route: &route,
-            client,
+            logins: &client.logins,
             interim,
             deadline: limit.as_deref(),
         };
@@ -253,77 +241,6 @@ impl Worker {
     }
 }
 
-/// Finds out where a request goes, and makes it ready for an instance.
-fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, Refusal> {
-    let (settings, version) = (&rules.settings, parts.version);
-    let info = ClientInfo::of(client, settings);
-    let upgrade = prepare_head(parts, Some(&info))?;
-    let header = |name: &str| parts.headers.get(name)?.to_str().ok().map(str::to_owned);
-    let key = match settings.policy {
-        Policy::Hash => {
-            let origin = origin(&parts.headers, info.address, |proxy| settings.trusts(proxy));
-            settings.hash_on.hash(origin, header)
-        }
-        _ => 0,
-    };
-    let service = rules.service_of(parts)?;
-    if !service.via.add(&mut parts.headers, version) {
-        let text = format!(
-            "request loop detected: an instance of {} sent it back, \
-                            or is this load balancer",
-            service.name
-        );
-        return Err(Refusal::new(StatusCode::LOOP_DETECTED, text));
-    }
-    if parts.headers.get(HOST).is_some_and(HeaderValue::is_empty) {
-        // An old client. Some servers refuse an empty name.
-        if let Ok(name) = HeaderValue::try_from(&service.name) {
-            parts.headers.insert(HOST, name);
-        }
-    }
-    parts.version = Version::HTTP_11;
-    if version == Version::HTTP_2 && is_grpc(&parts.headers) {
-        prepare_http2(parts, rules.instance_tls.is_some())?;
-    }
-    Ok(Route { service, key, upgrade, exchange: None, retries: None, rewrites_host: false })
-}
-
-/// Cleans the head of a request. Returns its upgrade, if the client wants another protocol.
-pub(super) fn prepare_head(
-    parts: &mut Parts,
-    client: Option<&ClientInfo<'_>>,
-) -> Result<Option<OnUpgrade>, Refusal> {
-    let upgrades = prepare_request(parts, client)
-        .map_err(|reason| Refusal::new(StatusCode::BAD_REQUEST, reason))?;
-    Ok(upgrades.then(|| {
-        let mut request = Request::new(());
-        *request.extensions_mut() = std::mem::take(&mut parts.extensions);
-        hyper::upgrade::on(request)
-    }))
-}
-
-/// Names the scheme and the host as HTTP/2 does.
-///
-/// Source: RFC 9113, section 8.3.1.
-pub(super) fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
-    let host = parts.headers.remove(HOST);
-    let uri = Uri::builder()
-        .scheme(if has_tls { "https" } else { "http" })
-        .authority(host.as_ref().map_or(&b""[..], HeaderValue::as_bytes))
-        .path_and_query(parts.uri.path_and_query().map_or("/", |path| path.as_str()));
-    let invalid = |_| Refusal::new(StatusCode::BAD_REQUEST, "the host of the request is invalid");
-    parts.uri = uri.build().map_err(invalid)?;
-    parts.version = Version::HTTP_2;
-    Ok(())
-}
-
-/// True for gRPC, which needs HTTP/2. gRPC-Web is made for HTTP/1.1.
-pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
-    let (kind, rest) = kind.split_at_checked(GRPC.len()).unwrap_or_default();
-    kind.eq_ignore_ascii_case(GRPC) && matches!(rest.first(), None | Some(b'+' | b';' | b' '))
-}
-
 /// The answer of an instance, for the client.
 fn pass_on(
     mut answer: Response<InstanceBody>,
@@ -341,6 +258,5 @@ fn pass_on(
     Ok(Response::from_parts(parts, body))
 }
 
-const GRPC: &[u8] = b"application/grpc";
 /// How long an idle connection to an instance that is gone may stay open.
 const CLOSE_UNUSED_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,19 +3,14 @@
 //! Each thread has its own connections to the instances, and shares with the others only the
 //! selection. Memory is limited by the number of connections and by what each of them buffers.
 
-mod attempt;
 mod body;
 mod connection;
-mod forwarded;
-mod headers;
-mod hops;
+mod head;
 mod http;
 mod http1;
 mod http2;
-mod interim;
-mod login;
+mod instance;
 mod refusal;
-mod retries;
 mod room;
 pub mod router;
 mod rules;
@@ -26,7 +21,6 @@ mod tcp;
 mod tests;
 mod tls;
 mod upload;
-mod upstream;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -43,21 +37,19 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tribune_api::balancing::BalancedService;
 
-pub use self::forwarded::is_spelling_of;
-pub use self::headers::set_path;
+pub use self::head::forwarded::is_spelling_of;
+pub use self::head::headers::set_path;
 use self::http::Worker;
 #[cfg(feature = "fuzzing")]
 pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
 pub use self::refusal::Refusal;
-pub use self::retries::RetryPolicy;
-use self::room::{Patience, Permit, Room};
+use self::room::{Permit, Room};
 use self::router::Addresses;
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
 pub use self::tls::TlsConfigs;
-use crate::limits::Limits;
 use crate::settings::Protocol;
 
 /// A running load balancer. It ends when this is dropped, after its requests or `drain_timeout`.
@@ -129,10 +121,6 @@ impl Shared {
     fn rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
-
-    fn patience(&self, limits: &Limits) -> Patience {
-        Patience { room: self.room.clone(), send_timeout: limits.send_timeout }
-    }
 }
 
 impl Observer {
@@ -200,8 +188,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let (worker, rules) = (worker.clone(), worker.shared.rules());
     let (limits, local) = (&rules.settings.limits, stream.local_addr().unwrap_or(client));
-    let stream =
-        Socket::new(stream, limits.dead_peer_timeout, Some(worker.shared.patience(limits)));
+    let stream = Socket::new(stream, limits.dead_peer_timeout, Some(permit.patience(limits)));
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {

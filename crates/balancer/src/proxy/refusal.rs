@@ -3,7 +3,6 @@
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
-use super::body::AnswerBody;
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
@@ -11,7 +10,7 @@ use crate::settings::LoadBalancer;
 #[derive(Debug)]
 pub struct Refusal {
     pub status: StatusCode,
-    pub(super) text: String,
+    pub(in crate::proxy) text: String,
 }
 
 impl Refusal {
@@ -50,8 +49,8 @@ impl Refusal {
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 
-    pub(super) fn into_response(self) -> Response<AnswerBody> {
-        let mut response = Response::new(AnswerBody::text(self.text + "\n"));
+    pub(in crate::proxy) fn into_response(self) -> Response<String> {
+        let mut response = Response::new(self.text + "\n");
         *response.status_mut() = self.status;
         let kind = HeaderValue::from_static("text/plain; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, kind);

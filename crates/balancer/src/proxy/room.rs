@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use crate::limits::Limits;
+
 /// The room of a balancer, for all its threads.
 #[derive(Debug, Default)]
 pub struct Room {
@@ -62,6 +64,12 @@ impl Room {
 
     fn is_full(&self) -> bool {
         self.used.load(Relaxed) >= self.size.load(Relaxed)
+    }
+}
+
+impl Permit {
+    pub fn patience(&self, limits: &Limits) -> Patience {
+        Patience { room: self.0.clone(), send_timeout: limits.send_timeout }
     }
 }
 

@@ -10,12 +10,12 @@ use ipnet::IpNet;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
-use super::headers::set_path;
+use super::head::headers::set_path;
+use super::instance::dialer::Dialer;
 use super::refusal::Refusal;
 use super::router::Router;
 use super::services::{Instances, Service, Services};
 use super::tls::{self, InstanceTls, TlsConfigs};
-use super::upstream::Dialer;
 use crate::limits::Limits;
 use crate::matcher::path;
 use crate::route::{BY_HOST, Destination, RouteError, destination};

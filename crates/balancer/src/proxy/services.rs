@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tribune_api::balancing::BalancedService;
 use tribune_api::health::CheckServiceNode;
 
-use super::hops::OwnVia;
+use super::head::hops::OwnVia;
 use crate::retry_budget::RetryBudget;
 use crate::selection::{Selection, SelectionSettings, hash_of};
 use crate::target::Instance;

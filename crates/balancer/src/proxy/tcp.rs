@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tokio::io::copy_bidirectional;
 
+use super::instance::errors::ConnectError;
 use super::refusal::Refusal;
 use super::rules::Rules;
 use super::services;
 use super::tls::{ClientStream, InstanceStream};
-use super::upstream::ConnectError;
 use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 

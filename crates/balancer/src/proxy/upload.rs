@@ -16,11 +16,11 @@ use hyper::Request;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::HeaderMap;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::headers::clean_trailers;
+use super::head::headers::clean_trailers;
 use super::http2::Inflow;
-use super::upstream::BoxError;
+use super::instance::errors::BoxError;
 use crate::limits::Limits;
 
 /// The body of a request to an instance. A copy of it belongs to the same request.
@@ -158,12 +158,16 @@ impl Deadline {
     }
 
     pub async fn reached(&self) {
-        let start =
-            || self.body.upload.as_ref().map_or(Some(self.began), |it| it.completed_at.get());
+        // Before there is a connection, nobody reads the body, which may well be complete.
+        let start_of = |upload: &Rc<Upload>| {
+            let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
+            upload.completed_at.get().or(is_unread.then_some(self.began))
+        };
         loop {
-            match start() {
-                Some(start) => return sleep_until((start + self.time).into()).await,
-                None => sleep(self.time).await,
+            let start = self.body.upload.as_ref().map_or(Some(self.began), start_of);
+            match start.map_or(self.time, |start| self.time.saturating_sub(start.elapsed())) {
+                Duration::ZERO => return,
+                left => sleep(left).await,
             }
         }
     }

@@ -145,7 +145,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn envoy_reads_a_value_as_it_was_meant(value in r"(%|REQ|HOSTNAME|ENVIRONMENT|\(|\)|:|1|é){0,12}") {
+        fn envoy_reads_a_value_as_it_was_meant(
+            value in r"(%|REQ|HOSTNAME|ENVIRONMENT|\(|\)|:|1|é){0,12}",
+        ) {
             let once = for_envoy(&value);
             prop_assert_eq!(for_envoy(&once), &*once);
             prop_assert!(!parse(&once).iter().any(|part| matches!(part, Part::Unknown(_))));

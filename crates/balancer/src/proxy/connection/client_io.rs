@@ -4,18 +4,16 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use hyper::StatusCode;
-use hyper::header::HeaderMap;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::link::Http1Link;
 use crate::limits::Limits;
 use crate::proxy::tls::{ClientStream, socket_of};
 use crate::proxy::upload::DISCARD_SILENCE_MAX;
@@ -37,74 +35,6 @@ pub struct ClientIo {
     half_close: Option<Pin<Box<Sleep>>>,
     half_close_timeout: Duration,
     discard_timeout: Duration,
-}
-
-/// What a connection and its requests tell each other, past hyper.
-#[derive(Debug, Default)]
-pub struct Http1Link {
-    interim: Mutex<Vec<u8>>,
-    has_interim: AtomicBool,
-    /// True while hyper has more to write.
-    is_writing: AtomicBool,
-    /// True from the head of a request until hyper has all of its answer.
-    is_answering: AtomicBool,
-    has_half_closed: AtomicBool,
-    needs_reset: AtomicBool,
-}
-
-impl Http1Link {
-    /// Source: RFC 9110, section 15.2.
-    pub fn add_interim(&self, status: StatusCode, headers: &HeaderMap) {
-        let reason = status.canonical_reason().unwrap_or_default();
-        let mut answer = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
-        for (name, value) in headers {
-            answer.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
-        }
-        answer.extend(b"\r\n");
-        let mut waiting = self.interim.lock().unwrap_or_else(PoisonError::into_inner);
-        // They are only hints. An instance could send them without an end.
-        if waiting.len() + answer.len() <= INTERIM_BYTES_MAX {
-            waiting.extend(answer);
-            self.has_interim.store(true, Relaxed);
-        }
-    }
-
-    /// The last answer comes next. hyper appends it to an earlier one that is still under way, so
-    /// that there is no place for others between them.
-    pub fn end_interim(&self) {
-        if self.is_writing.load(Relaxed) {
-            drop(self.take_interim());
-        }
-    }
-
-    pub fn set_answering(&self, is_answering: bool) {
-        self.is_answering.store(is_answering, Relaxed);
-    }
-
-    /// True if the client has closed its side, and its answer has stalled since. It may be gone, or
-    /// may still wait.
-    pub fn has_half_closed(&self) -> bool {
-        self.has_half_closed.load(Relaxed)
-    }
-
-    /// For an answer that ends with its connection, so that a part would look like the whole.
-    ///
-    /// Source: RFC 9112, section 8.
-    pub fn reset_unless_complete(&self) {
-        self.needs_reset.store(true, Relaxed);
-    }
-
-    fn take_interim(&self) -> Bytes {
-        if !self.has_interim.load(Relaxed) {
-            return Bytes::new();
-        }
-        self.has_interim.store(false, Relaxed);
-        std::mem::take(&mut *self.interim.lock().unwrap_or_else(PoisonError::into_inner)).into()
-    }
-
-    fn is_busy(&self) -> bool {
-        self.is_answering.load(Relaxed) || self.is_writing.load(Relaxed)
-    }
 }
 
 impl ClientIo {
@@ -292,13 +222,13 @@ impl AsyncWrite for ClientIo {
     }
 }
 
-const INTERIM_BYTES_MAX: usize = 64 << 10;
 /// Many servers drop a request when its client closes its side. Most answers come sooner.
 const HALF_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use hyper::{HeaderMap, StatusCode};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
     use tokio_util::either::Either;

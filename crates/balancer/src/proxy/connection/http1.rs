@@ -16,16 +16,17 @@ use hyper_util::rt::TokioIo;
 use tokio::task::spawn_local;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::client_io::{ClientIo, Http1Link};
-use super::{Client, ClientRequest, until_end};
+use super::client::ClientRequest;
+use super::client_io::ClientIo;
+use super::{Client, Http1Link, until_end};
 use crate::limits::Limits;
 use crate::proxy::body::AnswerBody;
+use crate::proxy::connection::Way;
 use crate::proxy::http::{Answer, Worker};
-use crate::proxy::interim::Way;
+use crate::proxy::instance::errors::BoxError;
 use crate::proxy::router::Exchange;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
-use crate::proxy::upstream::BoxError;
 
 /// The body of an answer, with what lasts until its end.
 struct ClientBody {

@@ -17,16 +17,17 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Client, ClientRequest, ending, until_end};
+use super::client::ClientRequest;
+use super::{Client, ending, until_end};
 use crate::proxy::body::AnswerBody;
-use crate::proxy::headers::remove_http1_headers;
+use crate::proxy::connection::Way;
+use crate::proxy::head::headers::remove_http1_headers;
 use crate::proxy::http::{Answer, Worker};
 use crate::proxy::http2::{Inflow, PacedFrames, is_too_large, send_body, streams_max, with_limits};
-use crate::proxy::interim::Way;
+use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
-use crate::proxy::upstream::BoxError;
 
 /// Accepts streams until the connection ends.
 struct Streams<'a> {

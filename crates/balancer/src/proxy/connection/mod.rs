@@ -3,89 +3,34 @@
 //! A connection ends if the client sends no request for `idle_timeout`. If others wait, idle
 //! connections end earlier.
 
+mod client;
 mod client_io;
 mod http1;
 mod http2;
+mod interim;
+mod link;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::client_io::Http1Link;
-use super::forwarded::LastForwarded;
+pub use self::client::{Client, Clients};
+pub use self::interim::{Interim, Way};
+pub use self::link::Http1Link;
 use super::http::Worker;
 use super::http2::PREFACE;
-use super::login::Logins;
-use super::room::{Patience, Permit};
+use super::instance::errors::BoxError;
+use super::room::Permit;
 use super::router::Session;
-use super::services::random;
 use super::tls::{self, ClientStream};
-use super::upstream::BoxError;
-use crate::limits::Limits;
-
-/// The connection of a client.
-pub struct Client {
-    pub address: SocketAddr,
-    pub has_tls: bool,
-    /// None without a router.
-    pub session: Option<Rc<dyn Session>>,
-    pub forwarded: LastForwarded,
-    pub logins: Logins,
-    /// As they were when it was accepted.
-    pub limits: Limits,
-    patience: Patience,
-    /// Counts the connection until its end.
-    _permit: Permit,
-    open: Cell<u64>,
-    /// When the last request ended.
-    last_at: Cell<Instant>,
-    /// Tells it to end, since others wait.
-    gives_way: Notify,
-    /// Tells it to end at once.
-    cut: Notify,
-}
-
-/// The connections of one thread.
-#[derive(Default)]
-pub struct Clients {
-    all: RefCell<BTreeMap<u64, Rc<Client>>>,
-    last_number: Cell<u64>,
-}
-
-/// A request that is not over until this is dropped.
-struct ClientRequest(Rc<Client>);
-
-impl Clients {
-    fn add(&self, client: Rc<Client>) -> u64 {
-        let number = self.last_number.get() + 1;
-        self.last_number.set(number);
-        self.all.borrow_mut().insert(number, client);
-        number
-    }
-
-    fn remove(&self, number: u64) {
-        self.all.borrow_mut().remove(&number);
-    }
-
-    /// Ends those that have been idle for longest.
-    pub fn give_way(&self) {
-        let all = self.all.borrow();
-        let mut idle: Vec<_> = all.values().filter(|client| client.can_give_way()).collect();
-        idle.sort_unstable_by_key(|client| client.last_at.get());
-        idle.iter().take(GIVE_WAY_MAX).for_each(|client| client.gives_way.notify_one());
-    }
-}
 
 /// Serves a connection until its end.
 pub async fn serve(
@@ -96,20 +41,8 @@ pub async fn serve(
     session: Option<Rc<dyn Session>>,
 ) {
     let limits = worker.shared.rules().settings.limits;
-    let client = Rc::new(Client {
-        address,
-        has_tls: matches!(stream, Either::Right(_)),
-        session,
-        forwarded: LastForwarded::default(),
-        logins: Logins::default(),
-        limits,
-        patience: worker.shared.patience(&limits),
-        _permit: permit,
-        open: Cell::new(0),
-        last_at: Cell::new(Instant::now()),
-        gives_way: Notify::new(),
-        cut: Notify::new(),
-    });
+    let has_tls = matches!(stream, Either::Right(_));
+    let client = Rc::new(Client::new((address, has_tls), session, limits, permit));
     let number = worker.clients.add(client.clone());
     let ended = serve_requests(&worker, &client, stream).await;
     worker.clients.remove(number);
@@ -125,9 +58,10 @@ async fn serve_requests(
     mut stream: ClientStream,
 ) -> Result<(), BoxError> {
     let has_http2 = tls::has_http2(&stream);
+    let start = async { if has_http2 { Ok(Vec::new()) } else { read_start(&mut stream).await } };
     let begun = tokio::select! {
         biased;
-        begun = async { if has_http2 { Ok(Vec::new()) } else { read_start(&mut stream).await } } => begun?,
+        begun = start => begun?,
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
     // Boxed, so that a connection holds only the memory of its own protocol.
@@ -188,65 +122,6 @@ async fn ending(worker: Rc<Worker>, client: Rc<Client>) -> Ending {
     }
 }
 
-impl Client {
-    /// Completes when the router denies this connection.
-    pub async fn revoked(&self) {
-        match &self.session {
-            Some(session) => session.revoked().await,
-            None => std::future::pending().await,
-        }
-    }
-
-    async fn until_cut(&self) {
-        tokio::select! {
-            () = self.revoked() => {}
-            () = self.cut.notified() => {}
-        }
-    }
-
-    /// True if it is idle. A client that has just had an answer may be about to ask again.
-    fn can_give_way(&self) -> bool {
-        self.open.get() == 0 && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
-    }
-
-    /// Waits until the client has sent no request for too long.
-    async fn until_silent(&self) {
-        // Clients that came at the same time do not all come back at the same time.
-        let more = self.limits.idle_timeout / 1000 * u32::try_from(random() % 120).unwrap_or(0);
-        let idle_time = self.limits.idle_timeout + more;
-        loop {
-            let idle_left = match self.open.get() {
-                0 => idle_time.saturating_sub(self.last_at.get().elapsed()),
-                _ => idle_time,
-            };
-            if idle_left.is_zero() {
-                return;
-            }
-            tokio::select! {
-                () = sleep(idle_left) => {}
-                () = self.gives_way.notified() => if self.can_give_way() { return },
-            }
-        }
-    }
-}
-
-impl ClientRequest {
-    fn begin(client: &Rc<Client>) -> ClientRequest {
-        client.open.set(client.open.get() + 1);
-        ClientRequest(client.clone())
-    }
-}
-
-impl Drop for ClientRequest {
-    fn drop(&mut self) {
-        self.0.open.set(self.0.open.get() - 1);
-        self.0.last_at.set(Instant::now());
-    }
-}
-
-/// So many connections of each thread end at once while others wait.
-const GIVE_WAY_MAX: usize = 16;
-const GIVE_WAY_AFTER: Duration = Duration::from_secs(1);
 /// At the end, a connection without a request stays open for this time. A client may be about to
 /// send one, and then learns from the answer that the connection ends.
 const END_TIME_MAX: Duration = Duration::from_secs(2);

@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response, StatusCode};
 
 use super::Http1Error;
 use super::framing::Framing;
-use crate::proxy::headers::list_items;
+use crate::proxy::head::headers::list_items;
 
 /// In trailers. A head with up to as many needs no allocation.
 pub const FIELDS_MAX: usize = 100;

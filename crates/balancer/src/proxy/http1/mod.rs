@@ -28,8 +28,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use self::reader::Reader;
 use self::writer::Writer;
-use super::connection::Http1Link;
-use super::interim::Interim;
+use super::connection::{Http1Link, Interim};
 use super::tls::InstanceStream;
 use super::upload::RequestBody;
 use crate::limits::Limits;

@@ -14,7 +14,7 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, WriteHalf};
 
 use super::Http1Error;
-use crate::proxy::headers::list_items;
+use crate::proxy::head::headers::list_items;
 use crate::proxy::tls::InstanceStream;
 use crate::proxy::upload::RequestBody;
 

@@ -137,16 +137,19 @@ mod tests {
         ) {
             let (mut sent, mut expected) = (PREFACE.to_vec(), PREFACE.to_vec());
             for &(kind, flags, length) in &frames {
-                let frame = |kind| [vec![0, 0, length, kind, flags], vec![0; 4 + usize::from(length)]];
-                sent.extend(frame(kind).concat());
-                expected.extend(frame(if kind + flags + length == 0 { IGNORED } else { kind }).concat());
+                let rest = vec![0; 4 + usize::from(length)];
+                let frame = |kind| [&[0, 0, length, kind, flags][..], &rest].concat();
+                sent.extend(frame(kind));
+                expected.extend(frame(if kind + flags + length == 0 { IGNORED } else { kind }));
             }
             let (begun, rest) = sent.split_at(begun_bytes);
             let (first, second) = rest.split_at(part_bytes.min(rest.len()));
-            let mut paced = PacedFrames::of_client(tokio::io::AsyncReadExt::chain(first, second), begun);
+            let stream = tokio::io::AsyncReadExt::chain(first, second);
+            let mut paced = PacedFrames::of_client(stream, begun);
             let (mut read, mut turns) = (Vec::<u8>::new(), 1);
             loop {
-                let (mut part, mut context) = (vec![0; part_bytes], Context::from_waker(Waker::noop()));
+                let mut part = vec![0; part_bytes];
+                let mut context = Context::from_waker(Waker::noop());
                 match pin!(paced.read(&mut part)).poll(&mut context).map(Result::unwrap) {
                     Poll::Ready(0) => break,
                     Poll::Ready(length) => read.extend(&part[..length]),

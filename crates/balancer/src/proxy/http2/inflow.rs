@@ -17,7 +17,7 @@ use tokio::task::spawn_local;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::is_too_large;
-use crate::proxy::upstream::BoxError;
+use crate::proxy::instance::errors::BoxError;
 
 pub struct Inflow {
     arrived: Rc<RefCell<Arrived>>,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use h2::{Reason, SendStream};
 use hyper::body::Body;
 
-use crate::proxy::upstream::BoxError;
+use crate::proxy::instance::errors::BoxError;
 
 /// `on_pause` runs whenever the reader has no room. If it completes, the stream is given up.
 pub async fn send_body<B, F>(stream: &mut SendStream<Bytes>, body: &mut B, on_pause: impl Fn() -> F)

@@ -20,10 +20,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{Inflow, PacedFrames, is_too_large, send_body, streams_max, with_limits};
 use crate::limits::Limits;
-use crate::proxy::headers::remove_http1_headers;
-use crate::proxy::interim::Interim;
+use crate::proxy::connection::Interim;
+use crate::proxy::head::headers::remove_http1_headers;
+use crate::proxy::instance::dialer::Dialer;
+use crate::proxy::instance::errors::{ConnectError, SendError};
 use crate::proxy::upload::{RequestBody, head_of};
-use crate::proxy::upstream::{ConnectError, Dialer, SendError};
 
 #[derive(Default)]
 pub struct Pool {

@@ -20,7 +20,6 @@ use tokio_util::either::Either;
 use tribune_api::balancing::BalancedInstance;
 
 use super::refusal::Refusal;
-use super::retries::RetryPolicy;
 use super::services::{Service, now};
 use super::socket::Socket;
 use super::tls::ClientStream;
@@ -83,6 +82,16 @@ pub struct Choice {
     pub key: u64,
     pub exchange: Rc<dyn Exchange>,
     pub retries: Option<Arc<RetryPolicy>>,
+}
+
+/// The retries that a route asks for, beyond those that are safe.
+#[derive(Debug)]
+pub struct RetryPolicy {
+    pub count: u32,
+    /// Of HTTP or of gRPC, whose codes are below 100.
+    pub statuses: Vec<u64>,
+    /// True to repeat any request that an instance has ended without a response.
+    pub on_reset: bool,
 }
 
 /// One set of instances. Its connections are its own, so each has the certificate that it expects.

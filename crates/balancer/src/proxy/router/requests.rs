@@ -11,8 +11,8 @@ use hyper::{Request, Uri, Version};
 use super::{Backend, Choice, Session};
 use crate::LoadBalancer;
 use crate::proxy::connection::Client;
-use crate::proxy::forwarded::{ClientInfo, origin};
-use crate::proxy::http::{Route, is_grpc, prepare_head, prepare_http2};
+use crate::proxy::head::forwarded::origin;
+use crate::proxy::head::prepare::{Route, is_grpc, prepare_head, prepare_http2};
 use crate::proxy::refusal::Refusal;
 use crate::proxy::upload::RequestBody;
 
@@ -24,7 +24,7 @@ pub(in crate::proxy) fn prepare(
     client: &Client,
 ) -> Result<(Arc<Backend>, Route), Refusal> {
     let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
-    let info = session.names_client().then(|| ClientInfo::of(client, settings));
+    let info = session.names_client().then(|| client.info(settings));
     let upgrade = prepare_head(parts, info.as_ref())?;
     let origin = match info {
         Some(info) => origin(&parts.headers, info.address, |proxy| settings.trusts(proxy)),

@@ -14,6 +14,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::limits::Limits;
 use crate::settings::{HashKey, LoadBalancer};
 use crate::target::Instance;
 
@@ -284,6 +285,7 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
     assert!(web.set(instances(&[instance.local_addr().unwrap()])));
     let mut client = tokio::net::TcpStream::connect(clients.local_addr().unwrap()).await.unwrap();
     let (stream, address) = clients.accept().await.unwrap();
+    let stream = Socket::new(stream, Limits::default().dead_peer_timeout, None);
     let uses = async {
         client.write_all(b"x").await.unwrap();
         let (mut stream, _) = instance.accept().await.unwrap();
@@ -291,7 +293,7 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
         assert!(!web.set(Vec::new()), "the service is still in use");
     };
     tokio::select! {
-        () = tcp::serve(Arc::new(rules), Either::Left(Socket::new(stream, Duration::from_secs(60), None)), address) => panic!("it ended"),
+        () = tcp::serve(Arc::new(rules), Either::Left(stream), address) => panic!("it ended"),
         () = uses => {}
     }
 }

@@ -11,7 +11,7 @@ use hyper::{HeaderMap, StatusCode};
 
 use super::peers::*;
 use super::*;
-use crate::proxy::router::{Backend, Choice, Exchange, Router, Session};
+use crate::proxy::router::{Backend, Choice, Exchange, RetryPolicy, Router, Session};
 
 /// Sends all requests to one backend.
 #[derive(Clone)]

@@ -53,7 +53,8 @@ impl Service for Echo {
             return Ok(response(vec![b'x'; bytes.parse().unwrap()]));
         }
         if path == "/slow" {
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            let _ =
+                tokio::time::timeout(Duration::from_secs(5), std::future::pending::<()>()).await;
         }
         if path == "/stream" {
             return Ok(stream_of(&["one ", "two ", "three"]));

@@ -43,7 +43,7 @@ fn common_config(folder: &Path) -> String {
     format!("{}{STRICT}\n{CLOSED}\nencrypt = {OLD_KEY:?}", trust(folder))
 }
 
-/// A server that joins another datacenter, and shows the certificate of the one that is `certified`.
+/// A server that joins another datacenter. It shows the certificate of `certified`.
 fn far_server(folder: &Path, data: &str, certified: &str, home: &AgentCommand) -> AgentCommand {
     AgentCommand::server(program_path(), &folder.join(data))
         .config(&common_config(folder))

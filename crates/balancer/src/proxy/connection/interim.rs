@@ -13,8 +13,8 @@ use hyper::header::{EXPECT, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Response, StatusCode, Version};
 
-use super::connection::Http1Link;
-use super::headers::remove_connection_headers;
+use super::Http1Link;
+use crate::proxy::head::headers::remove_connection_headers;
 
 /// The way back to the client of one request.
 pub struct Interim<'a> {

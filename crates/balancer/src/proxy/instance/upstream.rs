@@ -3,23 +3,17 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use hyper::{Request, Response};
-use rustix::io::Errno;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tokio_util::either::Either;
 
-use super::http1::{Http1, Http1Error};
-use super::http2::{Http2, Http2Body, Pool};
-use super::interim::Interim;
-use super::socket::Socket;
-use super::tls::{InstanceStream, InstanceTls};
-use super::upload::RequestBody;
-use crate::limits::Limits;
+use super::dialer::Dialer;
+use super::errors::{ConnectError, SendError};
+use crate::proxy::connection::Interim;
+use crate::proxy::http1::{Http1, Http1Error};
+use crate::proxy::http2::{Http2, Http2Body, Pool};
+use crate::proxy::upload::RequestBody;
 
 /// The connections to all instances.
 pub struct Upstreams {
@@ -27,14 +21,6 @@ pub struct Upstreams {
     /// Those without a request, by the address of the instance.
     idle: RefCell<BTreeMap<String, Vec<Idle>>>,
     http2: RefCell<BTreeMap<String, Rc<Pool>>>,
-}
-
-/// Opens connections to instances.
-#[derive(Clone)]
-pub struct Dialer {
-    pub tls: Option<InstanceTls>,
-    pub connect_timeout: Duration,
-    pub limits: Limits,
 }
 
 struct Idle {
@@ -52,39 +38,6 @@ pub enum Connection {
 pub enum InstanceBody {
     Http1(Box<Http1>),
     Http2(Box<Http2Body>),
-}
-
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
-/// Why a request has no answer. From `Broken` on, it may have been carried out.
-#[derive(Debug)]
-pub enum SendError {
-    /// The connection had ended before.
-    NotSent,
-    /// The instance closes the connection, and did not get to the request.
-    GoneAway(BoxError),
-    /// The instance says that it has not begun with it.
-    Refused(BoxError),
-    /// The connection has ended.
-    Broken(BoxError),
-    /// Only this request has ended, which may be its own fault.
-    Reset(BoxError),
-    /// The response is not valid.
-    Invalid(BoxError),
-    /// The client did not send all of it, or not correctly.
-    Client(BoxError),
-}
-
-/// Why there is no connection to an instance.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum ConnectError {
-    #[error("{0}")]
-    Unreachable(String),
-    /// This process has no file or port left, so the instance is not to blame.
-    #[error("{0}")]
-    Exhausted(String),
-    #[error("it does not begin with HTTP/2: {0}")]
-    NoHttp2(String),
 }
 
 impl Upstreams {
@@ -151,37 +104,6 @@ impl Upstreams {
             pool.close_unused();
             addresses.contains(address)
         });
-    }
-}
-
-impl Dialer {
-    /// Connects to an instance by TCP, and by TLS if it needs that.
-    ///
-    /// # Errors
-    /// The reason.
-    pub async fn connect(
-        &self,
-        address: &str,
-        wants_http2: bool,
-    ) -> Result<InstanceStream, ConnectError> {
-        let connects = async {
-            // No pings of HTTP/2 watch it: servers of gRPC close a connection with many.
-            let stream = TcpStream::connect(address).await?;
-            let socket = Socket::new(stream, self.limits.dead_peer_timeout, None);
-            match &self.tls {
-                None => Ok(Either::Left(socket)),
-                Some(tls) => tls.connect(address, socket, wants_http2).await,
-            }
-        };
-        let time = self.connect_timeout;
-        let late = |_| ConnectError::Unreachable(format!("no connection within {time:?}"));
-        let failed = |error: io::Error| match Errno::from_io_error(&error) {
-            Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
-                ConnectError::Exhausted(error.to_string())
-            }
-            _ => ConnectError::Unreachable(error.to_string()),
-        };
-        timeout(time, connects).await.map_err(late)?.map_err(failed)
     }
 }
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 use hyper::{Request, Response, StatusCode, Version};
 use tokio::task::yield_now;
 
-use super::interim::Interim;
-use super::upload::RequestBody;
-use super::upstream::{ConnectError, Connection, InstanceBody, SendError, Upstreams};
+use super::errors::{ConnectError, SendError};
+use super::upstream::{Connection, InstanceBody, Upstreams};
+use crate::proxy::connection::Interim;
+use crate::proxy::upload::RequestBody;
 use crate::settings::LoadBalancer;
 use crate::target::RequestResult;
 
@@ -68,7 +69,7 @@ impl Attempt<'_> {
                 // Boxed, so that requests do not carry the memory of a TLS handshake.
                 None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
-            // The instance may have closed it just now. Nobody could say whether it got the request.
+            // The instance may have closed it just now, and the request could not be repeated.
             if was_open && !is_safe && !wants_http2 {
                 yield_now().await;
             }

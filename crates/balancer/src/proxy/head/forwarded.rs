@@ -9,9 +9,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::header::{FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue};
 
-use super::connection::Client;
-use crate::LoadBalancer;
-
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -38,21 +35,13 @@ struct Node {
     host: Option<String>,
 }
 
-impl<'a> ClientInfo<'a> {
-    pub fn of(client: &'a Client, settings: &LoadBalancer) -> ClientInfo<'a> {
-        let address = client.address.ip().to_canonical();
-        let (is_trusted, has_tls) = (settings.trusts(address), client.has_tls);
-        ClientInfo { address, is_trusted, has_tls, last: &client.forwarded }
-    }
-}
-
 /// Says who the client is. What it says itself is kept only if it is trusted.
 pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     let describes_client = |name: &&HeaderName| describes_client(name.as_str());
     let scheme = if client.has_tls { "https" } else { "http" };
     let host = headers.get(HOST).filter(|host| !host.is_empty()).cloned();
     if headers.keys().any(|name| describes_client(&name)) {
-        // A trusted proxy sets the usual spellings, and passes on the others as its client sent them.
+        // A trusted proxy sets the usual spellings. Any others come from its client.
         let is_claim = |name: &&HeaderName| {
             !client.is_trusted
                 || name.as_str().contains(|sign: char| sign != '-' && !sign.is_ascii_alphanumeric())

@@ -7,7 +7,6 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderMap, HeaderName, 
 use hyper::http::request::Parts;
 use hyper::{Method, Response, Version};
 
-use super::body::AnswerBody;
 use crate::selection::hash_of;
 
 const MAX_FORWARDS: HeaderName = HeaderName::from_static("max-forwards");
@@ -56,7 +55,7 @@ impl OwnVia {
 }
 
 /// Counts this balancer in `Max-Forwards`. The answer, if the request must not go further.
-pub fn answer_as_last(parts: &mut Parts) -> Option<Response<AnswerBody>> {
+pub fn answer_as_last(parts: &mut Parts) -> Option<Response<String>> {
     if !matches!(parts.method, Method::OPTIONS | Method::TRACE) {
         return None;
     }
@@ -66,7 +65,7 @@ pub fn answer_as_last(parts: &mut Parts) -> Option<Response<AnswerBody>> {
         return None;
     }
     if parts.method == Method::OPTIONS {
-        return Some(Response::new(AnswerBody::default()));
+        return Some(Response::new(String::new()));
     }
     let mut message = format!("{} {} {:?}\r\n", parts.method, parts.uri, parts.version);
     // What is secret stays with the client.
@@ -74,7 +73,7 @@ pub fn answer_as_last(parts: &mut Parts) -> Option<Response<AnswerBody>> {
     for (name, value) in shown {
         message += &format!("{name}: {}\r\n", String::from_utf8_lossy(value.as_bytes()));
     }
-    let mut answer = Response::new(AnswerBody::text(message + "\r\n"));
+    let mut answer = Response::new(message + "\r\n");
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("message/http"));
     Some(answer)
 }
@@ -121,7 +120,6 @@ mod tests {
             assert_eq!((answer.is_some(), &*left), (is_last, expected), "{method}");
         }
         let answer = ask("TRACE", "0").0.unwrap();
-        let AnswerBody::Text(Some(text)) = answer.into_body() else { panic!() };
-        assert_eq!(text, "TRACE /a HTTP/1.1\r\nmax-forwards: 0\r\n\r\n");
+        assert_eq!(answer.into_body(), "TRACE /a HTTP/1.1\r\nmax-forwards: 0\r\n\r\n");
     }
 }

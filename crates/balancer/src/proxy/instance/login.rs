@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use hyper::header::{AUTHORIZATION, HeaderMap, PROXY_AUTHORIZATION};
 
-use super::http1::Http1;
-use super::services::Service;
+use crate::proxy::http1::Http1;
+use crate::proxy::services::Service;
 use crate::selection::Selection;
 use crate::target::Target;
 
@@ -47,7 +47,8 @@ pub fn has_credentials(headers: &HeaderMap) -> bool {
     let is_scheme = |word: &[u8]| SCHEMES.iter().any(|scheme| word.eq_ignore_ascii_case(scheme));
     let values = headers.iter().filter(|(name, _)| is_credential(*name));
     // An earlier proxy may have joined several values with commas.
-    let mut items = values.flat_map(|(_, value)| super::headers::list_items(value.as_bytes()));
+    let mut items =
+        values.flat_map(|(_, value)| crate::proxy::head::headers::list_items(value.as_bytes()));
     items.any(|item| item.split(u8::is_ascii_whitespace).next().is_some_and(is_scheme))
 }
 

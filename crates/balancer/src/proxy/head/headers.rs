@@ -10,8 +10,8 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Uri, Version};
 
 use super::forwarded::{ClientInfo, add_client, describes_client, is_spelling_of};
-use super::refusal::Refusal;
 use crate::matcher::host;
+use crate::proxy::refusal::Refusal;
 use crate::request_lines::names_http2;
 
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");

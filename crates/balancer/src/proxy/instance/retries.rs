@@ -10,34 +10,26 @@ use hyper::{Request, Response, Version};
 use tokio::time::sleep;
 
 use super::attempt::{Attempt, Cause, Failed};
-use super::body::{GRPC_STATUS, GRPC_UNAVAILABLE, Lease, Owner};
-use super::connection::Client;
-use super::http::{Current, Route, is_grpc};
-use super::interim::Interim;
-use super::login;
-use super::refusal::Refusal;
-use super::router::requests::rewrite_host;
-use super::services::{self, random};
-use super::upload::{Deadline, RequestBody};
-use super::upstream::{Connection, InstanceBody};
+use super::login::{self, Logins};
+use super::upstream::{Connection, InstanceBody, Upstreams};
+use crate::LoadBalancer;
+use crate::proxy::body::{GRPC_STATUS, GRPC_UNAVAILABLE, Lease, Owner};
+use crate::proxy::connection::Interim;
+use crate::proxy::head::prepare::{Route, is_grpc};
+use crate::proxy::refusal::Refusal;
+use crate::proxy::router::RetryPolicy;
+use crate::proxy::router::requests::rewrite_host;
+use crate::proxy::services::{self, random};
+use crate::proxy::upload::{Deadline, RequestBody};
 use crate::selection::{self, Selection};
 use crate::target::{RequestResult, Target};
 
-/// The retries that a route asks for, beyond those that are safe.
-#[derive(Debug)]
-pub struct RetryPolicy {
-    pub count: u32,
-    /// Of HTTP or of gRPC, whose codes are below 100.
-    pub statuses: Vec<u64>,
-    /// True to repeat any request that an instance has ended without a response.
-    pub on_reset: bool,
-}
-
 /// One request with all its attempts.
-pub(super) struct Delivery<'a> {
-    pub current: &'a Current,
+pub struct Delivery<'a> {
+    pub settings: &'a LoadBalancer,
+    pub upstreams: &'a Rc<Upstreams>,
     pub route: &'a Route,
-    pub client: &'a Rc<Client>,
+    pub logins: &'a Rc<Logins>,
     pub interim: &'a Interim<'a>,
     pub deadline: Option<&'a Deadline>,
 }
@@ -63,13 +55,13 @@ impl Delivery<'_> {
         let (mut attempts, mut last) = (Attempts::default(), None::<Box<AttemptResult>>);
         let result = loop {
             let selection = service.selection().await;
-            let login = self.client.logins.take(service, &selection);
+            let login = self.logins.take(service, &selection);
             let (target, own) = match login.filter(|_| last.is_none()) {
                 Some((target, own)) => (Some(target), Some(Connection::Http1(own))),
                 None => (self.select(&selection, &attempts.tried, last.as_deref()), None),
             };
             let Some(target) = target else {
-                let settings = &self.current.rules.settings;
+                let settings = self.settings;
                 break *last
                     .ok_or_else(|| Refusal::no_instance(settings, &service.name, &selection))?;
             };
@@ -119,21 +111,20 @@ impl Delivery<'_> {
         target: &Target,
         own: Option<Connection>,
     ) -> AttemptResult {
-        let Current { rules, upstreams } = self.current;
+        let Delivery { settings, upstreams, interim, .. } = *self;
         let (address, is_http2) = (&*target.instance.address, request.version() == Version::HTTP_2);
         let (open, body, sent_at) = (target.begin(), request.body().clone(), services::now());
         let owner = match own.is_some() || login::has_credentials(request.headers()) {
             false => Owner::Everybody(upstreams.clone()),
             // The streams of one connection may belong to different users.
             true if self.interim.link().is_none() => Owner::Nobody,
-            true => Owner::Client(self.client.clone(), self.route.service.clone()),
+            true => Owner::Client(self.logins.clone(), self.route.service.clone()),
         };
         let is_grpc = is_http2 && is_grpc(request.headers());
         if self.route.rewrites_host {
             rewrite_host(request, address);
         }
-        let attempt =
-            Attempt { upstreams, settings: &rules.settings, address, interim: self.interim };
+        let attempt = Attempt { upstreams, settings, address, interim };
         let overdue = async {
             let Some(deadline) = self.deadline else { return pending().await };
             Box::pin(deadline.reached()).await;
@@ -162,9 +153,9 @@ impl Delivery<'_> {
         let by_policy = policy.map_or(0, |policy| policy.count);
         let (count, count_max) = match result {
             Err(failed) if failed.cause.is_safe_to_repeat(request) => {
-                (&mut attempts.safe_retries, by_policy.max(self.current.rules.settings.retries))
+                (&mut attempts.safe_retries, by_policy.max(self.settings.retries))
             }
-            _ if policy.is_some_and(|policy| policy.asks_for_retry(result)) => {
+            _ if policy.is_some_and(|policy| asks_for_retry(policy, result)) => {
                 (&mut attempts.retries_by_policy, by_policy)
             }
             _ => return false,
@@ -178,19 +169,17 @@ impl Delivery<'_> {
     }
 }
 
-impl RetryPolicy {
-    /// Source: Envoy 1.39 documentation, "Router", the header `x-envoy-retry-on`.
-    fn asks_for_retry(&self, result: &AttemptResult) -> bool {
-        match result {
-            Ok((answer, _)) => {
-                let of_grpc = answer.headers().get(GRPC_STATUS);
-                let of_grpc = of_grpc.and_then(|code| code.to_str().ok()?.parse().ok());
-                self.statuses.contains(&of_grpc.unwrap_or(answer.status().as_u16().into()))
-            }
-            Err(Failed { cause: Cause::Final(_), .. }) => false,
-            // As `5xx` and `gateway-error` do. A single status stands only for responses.
-            Err(_) => self.on_reset || (502..=504).all(|status| self.statuses.contains(&status)),
+/// Source: Envoy 1.39 documentation, "Router", the header `x-envoy-retry-on`.
+fn asks_for_retry(policy: &RetryPolicy, result: &AttemptResult) -> bool {
+    match result {
+        Ok((answer, _)) => {
+            let of_grpc = answer.headers().get(GRPC_STATUS);
+            let of_grpc = of_grpc.and_then(|code| code.to_str().ok()?.parse().ok());
+            policy.statuses.contains(&of_grpc.unwrap_or(answer.status().as_u16().into()))
         }
+        Err(Failed { cause: Cause::Final(_), .. }) => false,
+        // As `5xx` and `gateway-error` do. A single status stands only for responses.
+        Err(_) => policy.on_reset || (502..=504).all(|status| policy.statuses.contains(&status)),
     }
 }
 

@@ -1,0 +1,160 @@
+//! What is known of a client's connection, and when it has been idle for too long.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::LoadBalancer;
+use crate::limits::Limits;
+use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
+use crate::proxy::instance::login::Logins;
+use crate::proxy::room::{Patience, Permit};
+use crate::proxy::router::Session;
+use crate::proxy::services::random;
+
+/// The connection of a client.
+pub struct Client {
+    pub address: SocketAddr,
+    pub has_tls: bool,
+    /// None without a router.
+    pub session: Option<Rc<dyn Session>>,
+    pub forwarded: LastForwarded,
+    pub logins: Rc<Logins>,
+    /// As they were when it was accepted.
+    pub limits: Limits,
+    pub(super) patience: Patience,
+    /// Counts the connection until its end.
+    _permit: Permit,
+    open: Cell<u64>,
+    /// When the last request ended.
+    last_at: Cell<Instant>,
+    /// Tells it to end, since others wait.
+    gives_way: Notify,
+    /// Tells it to end at once.
+    pub(super) cut: Notify,
+}
+
+/// The connections of one thread.
+#[derive(Default)]
+pub struct Clients {
+    all: RefCell<BTreeMap<u64, Rc<Client>>>,
+    last_number: Cell<u64>,
+}
+
+/// A request that is not over until this is dropped.
+pub(super) struct ClientRequest(pub Rc<Client>);
+
+impl Clients {
+    pub(super) fn add(&self, client: Rc<Client>) -> u64 {
+        let number = self.last_number.get() + 1;
+        self.last_number.set(number);
+        self.all.borrow_mut().insert(number, client);
+        number
+    }
+
+    pub(super) fn remove(&self, number: u64) {
+        self.all.borrow_mut().remove(&number);
+    }
+
+    /// Ends those that have been idle for longest.
+    pub fn give_way(&self) {
+        let all = self.all.borrow();
+        let mut idle: Vec<_> = all.values().filter(|client| client.can_give_way()).collect();
+        idle.sort_unstable_by_key(|client| client.last_at.get());
+        idle.iter().take(GIVE_WAY_MAX).for_each(|client| client.gives_way.notify_one());
+    }
+}
+
+impl Client {
+    pub(super) fn new(
+        (address, has_tls): (SocketAddr, bool),
+        session: Option<Rc<dyn Session>>,
+        limits: Limits,
+        permit: Permit,
+    ) -> Client {
+        Client {
+            address,
+            has_tls,
+            session,
+            forwarded: LastForwarded::default(),
+            logins: Rc::default(),
+            limits,
+            patience: permit.patience(&limits),
+            _permit: permit,
+            open: Cell::new(0),
+            last_at: Cell::new(Instant::now()),
+            gives_way: Notify::new(),
+            cut: Notify::new(),
+        }
+    }
+
+    /// What its requests tell an instance of it.
+    pub fn info(&self, settings: &LoadBalancer) -> ClientInfo<'_> {
+        let address = self.address.ip().to_canonical();
+        let (is_trusted, has_tls) = (settings.trusts(address), self.has_tls);
+        ClientInfo { address, is_trusted, has_tls, last: &self.forwarded }
+    }
+
+    /// Completes when the router denies this connection.
+    pub async fn revoked(&self) {
+        match &self.session {
+            Some(session) => session.revoked().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(super) async fn until_cut(&self) {
+        tokio::select! {
+            () = self.revoked() => {}
+            () = self.cut.notified() => {}
+        }
+    }
+
+    /// True if it is idle. A client that has just had an answer may be about to ask again.
+    fn can_give_way(&self) -> bool {
+        self.open.get() == 0 && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
+    }
+
+    /// Waits until the client has sent no request for too long.
+    pub(super) async fn until_silent(&self) {
+        // Clients that came at the same time do not all come back at the same time.
+        let more = self.limits.idle_timeout / 1000 * u32::try_from(random() % 120).unwrap_or(0);
+        let idle_time = self.limits.idle_timeout + more;
+        loop {
+            let idle_left = match self.open.get() {
+                0 => idle_time.saturating_sub(self.last_at.get().elapsed()),
+                _ => idle_time,
+            };
+            if idle_left.is_zero() {
+                return;
+            }
+            tokio::select! {
+                () = sleep(idle_left) => {}
+                () = self.gives_way.notified() => if self.can_give_way() { return },
+            }
+        }
+    }
+}
+
+impl ClientRequest {
+    pub(super) fn begin(client: &Rc<Client>) -> ClientRequest {
+        client.open.set(client.open.get() + 1);
+        ClientRequest(client.clone())
+    }
+}
+
+impl Drop for ClientRequest {
+    fn drop(&mut self) {
+        self.0.open.set(self.0.open.get() - 1);
+        self.0.last_at.set(Instant::now());
+    }
+}
+
+/// So many connections of each thread end at once while others wait.
+const GIVE_WAY_MAX: usize = 16;
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(1);

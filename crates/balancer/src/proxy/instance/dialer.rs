@@ -1,0 +1,52 @@
+//! Opens a connection to an instance.
+
+use std::io;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_util::either::Either;
+
+use super::errors::ConnectError;
+use crate::limits::Limits;
+use crate::proxy::socket::Socket;
+use crate::proxy::tls::{InstanceStream, InstanceTls};
+
+#[derive(Clone)]
+pub struct Dialer {
+    pub tls: Option<InstanceTls>,
+    pub connect_timeout: Duration,
+    pub limits: Limits,
+}
+
+impl Dialer {
+    /// Connects to an instance by TCP, and by TLS if it needs that.
+    ///
+    /// # Errors
+    /// The reason.
+    pub async fn connect(
+        &self,
+        address: &str,
+        wants_http2: bool,
+    ) -> Result<InstanceStream, ConnectError> {
+        let connects = async {
+            // No pings of HTTP/2 watch it: servers of gRPC close a connection with many.
+            let stream = TcpStream::connect(address).await?;
+            let socket = Socket::new(stream, self.limits.dead_peer_timeout, None);
+            match &self.tls {
+                None => Ok(Either::Left(socket)),
+                Some(tls) => tls.connect(address, socket, wants_http2).await,
+            }
+        };
+        let time = self.connect_timeout;
+        let late = |_| ConnectError::Unreachable(format!("no connection within {time:?}"));
+        let failed = |error: io::Error| match Errno::from_io_error(&error) {
+            Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
+                ConnectError::Exhausted(error.to_string())
+            }
+            _ => ConnectError::Unreachable(error.to_string()),
+        };
+        timeout(time, connects).await.map_err(late)?.map_err(failed)
+    }
+}

@@ -1,0 +1,34 @@
+//! Why a request gets no response from an instance.
+
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a request has no answer. From `Broken` on, it may have been carried out.
+#[derive(Debug)]
+pub enum SendError {
+    /// The connection had ended before.
+    NotSent,
+    /// The instance closes the connection, and did not get to the request.
+    GoneAway(BoxError),
+    /// The instance says that it has not begun with it.
+    Refused(BoxError),
+    /// The connection has ended.
+    Broken(BoxError),
+    /// Only this request has ended, which may be its own fault.
+    Reset(BoxError),
+    /// The response is not valid.
+    Invalid(BoxError),
+    /// The client did not send all of it, or not correctly.
+    Client(BoxError),
+}
+
+/// Why there is no connection to an instance.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("{0}")]
+    Unreachable(String),
+    /// This process has no file or port left, so the instance is not to blame.
+    #[error("{0}")]
+    Exhausted(String),
+    #[error("it does not begin with HTTP/2: {0}")]
+    NoHttp2(String),
+}
