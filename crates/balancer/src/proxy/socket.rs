@@ -26,6 +26,8 @@ pub struct Socket {
     next_check: Option<Pin<Box<Sleep>>>,
     /// True if the system has no room for what is to be written.
     is_blocked: bool,
+    /// Runs after the shutdown, until all has been sent.
+    closing: Option<Pin<Box<Sleep>>>,
 }
 
 /// What the system knows of a connection.
@@ -34,7 +36,7 @@ struct PeerState {
     since_heard: Duration,
     since_sent: Duration,
     has_unacknowledged: bool,
-    is_window_closed: bool,
+    has_unsent: bool,
     unanswered_probes: u8,
 }
 
@@ -47,7 +49,7 @@ impl Socket {
         let _ = sockopt::set_tcp_keepidle(&stream, part(2));
         let _ = sockopt::set_tcp_keepintvl(&stream, part(2 * KEEPALIVE_PROBES));
         let _ = sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES);
-        Socket { stream, dead_after, patience, next_check: None, is_blocked: false }
+        Socket { stream, dead_after, patience, next_check: None, is_blocked: false, closing: None }
     }
 
     /// Makes the peer see an error instead of the usual end.
@@ -106,7 +108,7 @@ impl PeerState {
     }
 
     fn has_all(&self, quiet_time: Duration) -> bool {
-        !self.has_unacknowledged && !self.is_window_closed && self.since_sent >= quiet_time
+        !self.has_unacknowledged && !self.has_unsent && self.since_sent >= quiet_time
     }
 }
 
@@ -126,7 +128,7 @@ fn peer_state(stream: &TcpStream) -> PeerState {
         since_heard: time(info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv)),
         since_sent: time(info.tcpi_last_data_sent),
         has_unacknowledged: info.tcpi_unacked > 0,
-        is_window_closed: info.tcpi_backoff > 0,
+        has_unsent: info.tcpi_notsent_bytes > 0 && info.tcpi_state != TCP_CLOSE,
         unanswered_probes: info.tcpi_probes,
     }
 }
@@ -171,11 +173,32 @@ impl AsyncWrite for Socket {
         Poll::Ready(Ok(()))
     }
 
+    /// The system gives up a closed socket whose peer pauses, so this waits until all is sent.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        if self.closing.is_none() {
+            ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
+        }
+        loop {
+            if let Some(closing) = &mut self.closing
+                && closing.as_mut().poll(context).is_pending()
+            {
+                return self.after_write(Poll::Pending, context).map_ok(drop);
+            }
+            let peer = peer_state(&self.stream);
+            if !peer.has_unsent {
+                self.is_blocked = false;
+                return Poll::Ready(Ok(()));
+            }
+            self.closing = Some(Box::pin(sleep(peer.since_sent.clamp(CLOSING_MIN, CLOSING_MAX))));
+        }
     }
 }
 
+/// The state of a connection that was reset.
+const TCP_CLOSE: u8 = 7;
+/// How often a closing socket is looked at: the longer the pause, the more rarely.
+const CLOSING_MIN: Duration = Duration::from_millis(10);
+const CLOSING_MAX: Duration = Duration::from_secs(1);
 const KEEPALIVE_PROBES: u32 = 3;
 /// What Linux accepts.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(1);

@@ -51,7 +51,8 @@ pub(super) fn for_envoy(name: &str, target: &Target, endpoints: &Endpoints) -> C
 pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cluster {
     let mut cluster = discovered(name, target);
     // By default, gRPC fails all calls beyond 1,024. With a plain address it has no limit.
-    let unlimited = message!(Thresholds { max_requests: u32::MAX });
+    // grpc-java before 1.70 reads a larger number as negative.
+    let unlimited = message!(Thresholds { max_requests: i32::MAX.unsigned_abs() });
     cluster.circuit_breakers = Some(CircuitBreakers { thresholds: vec![unlimited] });
     if !endpoints.is_empty() && !endpoints.hosts().any(is_ip) {
         list_instances(&mut cluster, DiscoveryType::LogicalDns, &endpoints.only_first());

@@ -115,9 +115,13 @@ impl Client {
         }
     }
 
+    pub(super) fn has_requests(&self) -> bool {
+        self.open.get() > 0
+    }
+
     /// True if it is idle. A client that has just had an answer may be about to ask again.
     fn can_give_way(&self) -> bool {
-        self.open.get() == 0 && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
+        !self.has_requests() && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
     }
 
     /// Waits until the client has sent no request for too long.

@@ -33,6 +33,7 @@ pub struct ClientIo {
     rest: Option<(Instant, Pin<Box<Sleep>>)>,
     /// Runs from the client's half close, or from the last part of its answer after that.
     half_close: Option<Pin<Box<Sleep>>>,
+    has_shut_down: bool,
     half_close_timeout: Duration,
     discard_timeout: Duration,
 }
@@ -54,6 +55,7 @@ impl ClientIo {
             sending: Bytes::new(),
             rest: None,
             half_close: None,
+            has_shut_down: false,
             half_close_timeout: limits.half_close_timeout,
             discard_timeout: limits.discard_timeout,
         }
@@ -210,15 +212,20 @@ impl AsyncWrite for ClientIo {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.rest.is_none() {
-            ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;
+        if !this.has_shut_down {
+            this.link.is_writing.store(true, Relaxed);
+            this.has_shut_down = Pin::new(&mut this.stream).poll_shutdown(context)?.is_ready();
+        }
+        if this.has_shut_down {
+            this.link.is_writing.store(false, Relaxed);
             // hyper shuts down only without an error, but also at the end of the client's side.
             this.link.needs_reset.fetch_and(this.link.is_busy(), Relaxed);
         }
+        // Meanwhile, since many clients read only after they have sent everything.
         if this.requests.is_inside() {
             ready!(this.poll_rest(context));
         }
-        Poll::Ready(Ok(()))
+        if this.has_shut_down { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 }
 

@@ -63,7 +63,8 @@ pub async fn serve(
         server.max_headers(limits.max_headers as usize);
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
-    Ok(until_end(connection, UpgradeableConnection::graceful_shutdown, worker, client).await?)
+    let end = UpgradeableConnection::graceful_shutdown;
+    Ok(until_end(connection, end, |_| link.is_busy(), worker, client).await?)
 }
 
 async fn answer(

@@ -1,9 +1,10 @@
 //! Serves a client with HTTP/2. Each stream has a task.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
@@ -21,9 +22,11 @@ use super::client::ClientRequest;
 use super::{Client, ending, until_end};
 use crate::proxy::body::AnswerBody;
 use crate::proxy::connection::Way;
-use crate::proxy::head::headers::remove_http1_headers;
+use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::http::{Answer, Worker};
-use crate::proxy::http2::{Inflow, PacedFrames, is_too_large, send_body, streams_max, with_limits};
+use crate::proxy::http2::{
+    Inflow, PacedFrames, Peer, RESETS_MAX, is_too_large, send_body, streams_max, with_limits,
+};
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::tls::ClientStream;
@@ -32,6 +35,8 @@ use crate::proxy::upload::{RequestBody, Source};
 /// Accepts streams until the connection ends.
 struct Streams<'a> {
     connection: Connection<PacedFrames<ClientStream>, Bytes>,
+    peer: Arc<Peer>,
+    has_asked: &'a Cell<bool>,
     worker: &'a Rc<Worker>,
     client: &'a Rc<Client>,
 }
@@ -43,16 +48,25 @@ pub async fn serve(
     stream: ClientStream,
     begun: &[u8],
 ) -> Result<(), BoxError> {
-    let mut builder = Builder::new();
-    with_limits!(builder, &client.limits).max_concurrent_streams(streams_max(&client.limits));
+    let (mut builder, frames) = (Builder::new(), PacedFrames::of_client(stream, begun));
+    let peer = frames.peer();
+    // The limit counts for a connection's whole life, and one of the mesh carries many clients.
+    let is_of_mesh = client.session.as_ref().is_some_and(|session| !session.names_client());
+    with_limits!(builder, &client.limits)
+        .max_concurrent_streams(streams_max(&client.limits))
+        .max_local_error_reset_streams((!is_of_mesh).then_some(RESETS_MAX));
     let mut connection = tokio::select! {
-        connection = builder.handshake(PacedFrames::of_client(stream, begun)) => connection?,
+        connection = builder.handshake(frames) => connection?,
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
     let _pings =
         connection.ping_pong().map(|pings| AbortOnDropHandle::new(spawn_local(ping(pings))));
     let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
-    Ok(until_end(Streams { connection, worker, client }, end, worker, client).await?)
+    // A client answers the last ping only when it has read everything before that.
+    let has_asked = &Cell::new(false);
+    let is_delivering = |time| has_asked.get() && !client.patience.is_over(time);
+    let streams = Streams { connection, peer, has_asked, worker, client };
+    Ok(until_end(streams, end, is_delivering, worker, client).await?)
 }
 
 /// Keeps a quiet connection open in proxies on its way. A late answer means nothing: it waits
@@ -76,8 +90,10 @@ impl Future for Streams<'_> {
                 continue;
             };
             let (worker, open) = (self.worker.clone(), ClientRequest::begin(self.client));
+            let peer = self.peer.clone();
+            self.has_asked.set(true);
             spawn_local(async move {
-                serve_stream(&worker, &open.0, request, stream).await;
+                serve_stream(&worker, &open.0, &peer, request, stream).await;
                 drop((open, permit));
             });
         }
@@ -88,6 +104,7 @@ impl Future for Streams<'_> {
 async fn serve_stream(
     worker: &Worker,
     client: &Rc<Client>,
+    peer: &Peer,
     request: Request<RecvStream>,
     stream: SendResponse<Bytes>,
 ) {
@@ -121,7 +138,7 @@ async fn serve_stream(
         deadline.reached().await;
     };
     tokio::select! {
-        () = send_body(&mut stream, &mut body, || client.patience.end()) => return,
+        () = send_body(&mut stream, peer, &mut body, || client.patience.end()) => return,
         () = overdue => {}
     }
     if body.status_of_timeout().is_none_or(|status| stream.send_trailers(status).is_err()) {
@@ -132,7 +149,7 @@ async fn serve_stream(
 /// The head as HTTP/2 needs it, and the body.
 fn split(response: Response<AnswerBody>) -> (Response<()>, AnswerBody) {
     let (mut head, body) = response.into_parts();
-    remove_http1_headers(&mut head.headers);
+    prepare_for_http2(&mut head.headers);
     if !head.headers.contains_key(DATE) {
         let now = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()));
         head.headers.extend(now.ok().map(|now| (DATE, now)));

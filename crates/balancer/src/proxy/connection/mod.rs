@@ -14,11 +14,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::io::AsyncReadExt as _;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::either::Either;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -81,9 +81,11 @@ async fn read_start(stream: &mut ClientStream) -> io::Result<Vec<u8>> {
 }
 
 /// Runs a connection until its end, or until it has to end. `end` lets it complete its requests.
+/// `is_delivering` is true if the client may not have all of its responses, so long after that.
 async fn until_end<C: Future<Output = Result<(), E>>, E>(
     connection: C,
     end: impl FnOnce(Pin<&mut C>),
+    is_delivering: impl Fn(Duration) -> bool,
     worker: &Rc<Worker>,
     client: &Rc<Client>,
 ) -> Result<(), E> {
@@ -96,13 +98,23 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
         ended = &mut connection => return ended,
     };
     end(connection.as_mut());
-    match ending {
-        Ok(Ending::Cut) | Err(_) => Ok(()),
-        Ok(Ending::Silent) => timeout(END_TIME_MAX, connection).await.unwrap_or(Ok(())),
-        Ok(Ending::Stopped) => tokio::select! {
-            ended = connection => ended,
-            () = client.until_cut() => Ok(()),
-        },
+    let is_stopped = match ending {
+        Ok(Ending::Cut) | Err(_) => return Ok(()),
+        Ok(Ending::Silent) => false,
+        Ok(Ending::Stopped) => true,
+    };
+    let began = Instant::now();
+    // A request may have crossed the end on its way.
+    let is_done = async {
+        sleep(END_TIME_MAX).await;
+        while is_stopped || client.has_requests() || is_delivering(began.elapsed()) {
+            sleep(END_TIME_MAX).await;
+        }
+    };
+    tokio::select! {
+        ended = connection => ended,
+        () = client.until_cut() => Ok(()),
+        () = is_done => Ok(()),
     }
 }
 

@@ -125,7 +125,12 @@ pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
 }
 
 /// Removes what HTTP/2 forbids, which a route may have added. Source: RFC 9113, section 8.2.2.
-pub fn remove_http1_headers(headers: &mut HeaderMap) {
+pub fn prepare_for_http2(headers: &mut HeaderMap) {
+    // h2 refuses a length with many leading zeros.
+    let padded = headers.get(CONTENT_LENGTH).filter(|length| length.as_bytes().starts_with(b"0"));
+    if let Some(length) = padded.and_then(|length| length.to_str().ok()?.parse::<u64>().ok()) {
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
     let is_forbidden = |(name, value): &(&HeaderName, &HeaderValue)| {
         HOP_BY_HOP.contains(name) && (*name != TE || *value != "trailers")
     };

@@ -1,4 +1,5 @@
-//! Stands between a socket and h2, so that ordinary traffic does not look like a flood to that.
+//! Stands between a socket and h2, so that ordinary traffic does not look like a flood to that, and
+//! to learn what h2 does not tell.
 //!
 //! h2 reads all that has arrived before any stream gets a turn, and keeps 250 bytes for each frame.
 //! It also ends a connection at the 101st empty DATA frame.
@@ -6,10 +7,14 @@
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::sync::Notify;
 
 /// What a client sends first.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -23,6 +28,46 @@ pub struct PacedFrames<S> {
     /// The bytes between those and the next frame.
     payload_bytes: usize,
     frames_in_turn: usize,
+    peer: Arc<Peer>,
+}
+
+/// What the streams of a connection must know of its other end.
+#[derive(Default)]
+pub struct Peer {
+    /// 0 if it has announced no limit.
+    header_list_bytes_max: AtomicU32,
+    is_blocked: AtomicBool,
+    unblocked: Notify,
+}
+
+impl Peer {
+    /// False for a head beyond its limit, at which many servers end the whole connection.
+    pub(super) fn accepts(&self, header_list_bytes: usize) -> bool {
+        let most = self.header_list_bytes_max.load(Relaxed) as usize;
+        most == 0 || header_list_bytes <= most
+    }
+
+    /// Waits while the socket takes nothing. h2 limits the bytes that wait, but not the frames.
+    pub(super) async fn writable(&self) {
+        while self.is_blocked.load(Relaxed) {
+            self.unblocked.notified().await;
+        }
+    }
+
+    fn after_write<T>(&self, written: Poll<T>) -> Poll<T> {
+        if self.is_blocked.swap(written.is_pending(), Relaxed) && written.is_ready() {
+            self.unblocked.notify_waiters();
+        }
+        written
+    }
+
+    fn take_settings(&self, payload: &[u8]) {
+        for setting in payload.as_chunks::<6>().0 {
+            if let [0, MAX_HEADER_LIST_SIZE, value @ ..] = *setting {
+                self.header_list_bytes_max.store(u32::from_be_bytes(value), Relaxed);
+            }
+        }
+    }
 }
 
 impl<S> PacedFrames<S> {
@@ -33,8 +78,12 @@ impl<S> PacedFrames<S> {
     }
 
     pub fn of_server(stream: S) -> PacedFrames<S> {
-        let unread = BytesMut::new();
-        PacedFrames { stream, unread, checked_bytes: 0, payload_bytes: 0, frames_in_turn: 0 }
+        let (unread, peer) = (BytesMut::new(), Arc::default());
+        PacedFrames { stream, unread, checked_bytes: 0, payload_bytes: 0, frames_in_turn: 0, peer }
+    }
+
+    pub(in crate::proxy) fn peer(&self) -> Arc<Peer> {
+        self.peer.clone()
     }
 
     fn check(&mut self) {
@@ -43,11 +92,17 @@ impl<S> PacedFrames<S> {
             self.checked_bytes += payload_bytes;
             self.payload_bytes -= payload_bytes;
             let rest = self.unread.get_mut(self.checked_bytes..).unwrap_or_default();
-            let Some(head) = rest.first_chunk_mut::<HEAD_BYTES>() else { return };
-            if let [0, 0, 0, kind @ DATA, 0, ..] = head {
-                *kind = IGNORED;
+            let Some((head, rest)) = rest.split_first_chunk_mut::<HEAD_BYTES>() else { return };
+            let length = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
+            match head {
+                [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
+                [0, 0, _, SETTINGS, ..] => match rest.get(..length) {
+                    Some(payload) => self.peer.take_settings(payload),
+                    None => return,
+                },
+                _ => {}
             }
-            self.payload_bytes = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
+            self.payload_bytes = length;
             self.checked_bytes += HEAD_BYTES;
             self.frames_in_turn += 1;
         }
@@ -88,7 +143,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.peer.after_write(written)
     }
 
     fn poll_write_vectored(
@@ -96,7 +152,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.peer.after_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -114,6 +171,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
 
 const HEAD_BYTES: usize = 9;
 const DATA: u8 = 0;
+const SETTINGS: u8 = 4;
+const MAX_HEADER_LIST_SIZE: u8 = 6;
 /// A type of frame that is not assigned, so h2 skips it.
 const IGNORED: u8 = 0xee;
 const FRAMES_PER_TURN: usize = 256;

@@ -10,7 +10,7 @@ mod pool;
 
 use hyper::HeaderMap;
 
-pub use self::frames::{PREFACE, PacedFrames};
+pub use self::frames::{PREFACE, PacedFrames, Peer};
 pub(super) use self::inflow::Inflow;
 pub(super) use self::outflow::send_body;
 pub(super) use self::pool::{Http2, Http2Body, Pool};
@@ -31,7 +31,6 @@ macro_rules! with_limits {
             // Clients cancel many calls together, and data for those may be under way.
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_concurrent_reset_streams(RESETS_MAX)
-            .max_local_error_reset_streams(Some(RESETS_MAX))
     }};
 }
 pub(super) use with_limits;
@@ -42,13 +41,17 @@ pub(super) fn streams_max(limits: &Limits) -> u32 {
 }
 
 /// True for a head or trailers beyond the limit. HTTP/2 counts more for each field than HTTP/1.1.
-///
-/// Source: RFC 9113, section 6.5.2.
 pub(super) fn is_too_large(fields: &HeaderMap, header_bytes_max: u32) -> bool {
-    let sizes = fields.iter().map(|(name, value)| name.as_str().len() + value.len() + 32);
-    sizes.sum::<usize>() > header_bytes_max as usize / 4 * 5
+    fields.len() > FIELDS_MAX || list_bytes(fields) > header_bytes_max as usize / 4 * 5
 }
 
+/// Source: RFC 9113, section 6.5.2.
+pub(super) fn list_bytes(fields: &HeaderMap) -> usize {
+    fields.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum()
+}
+
+/// A map of headers panics at about 24,000.
+const FIELDS_MAX: usize = 10_000;
 /// Source: RFC 9113, section 6.9.1.
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
 /// What a stream may have waiting for the socket.

@@ -9,16 +9,22 @@ use std::task::Poll;
 use bytes::Bytes;
 use h2::{Reason, SendStream};
 use hyper::body::Body;
+use tokio::task::yield_now;
 
+use super::Peer;
 use crate::proxy::instance::errors::BoxError;
 
 /// `on_pause` runs whenever the reader has no room. If it completes, the stream is given up.
-pub async fn send_body<B, F>(stream: &mut SendStream<Bytes>, body: &mut B, on_pause: impl Fn() -> F)
-where
+pub async fn send_body<B, F>(
+    stream: &mut SendStream<Bytes>,
+    peer: &Peer,
+    body: &mut B,
+    on_pause: impl Fn() -> F,
+) where
     B: Body<Data = Bytes, Error = BoxError> + Unpin,
     F: Future<Output = ()>,
 {
-    if let Err(error) = send_frames(stream, body, on_pause).await {
+    if let Err(error) = send_frames(stream, peer, body, on_pause).await {
         let cause = error.downcast_ref::<h2::Error>().filter(|cause| cause.is_reset());
         // With these two, the reader would take the body for complete, or the request for unseen.
         let is_clear =
@@ -31,6 +37,7 @@ where
 /// It is no error if the reader ends the stream.
 async fn send_frames<B, F>(
     stream: &mut SendStream<Bytes>,
+    peer: &Peer,
     body: &mut B,
     on_pause: impl Fn() -> F,
 ) -> Result<(), BoxError>
@@ -38,7 +45,12 @@ where
     B: Body<Data = Bytes, Error = BoxError> + Unpin,
     F: Future<Output = ()>,
 {
+    let mut frames = 0_u32;
     loop {
+        frames = frames.wrapping_add(1);
+        if frames.is_multiple_of(FRAMES_PER_TURN) {
+            yield_now().await;
+        }
         let next = poll_fn(|context| match stream.poll_reset(context) {
             Poll::Ready(_) => Poll::Ready(None),
             Poll::Pending => Pin::new(&mut *body).poll_frame(context).map(Some),
@@ -54,16 +66,10 @@ where
             },
         };
         while !data.is_empty() {
-            stream.reserve_capacity(data.len());
-            if stream.capacity() == 0 {
-                tokio::select! {
-                    biased;
-                    room = poll_fn(|context| stream.poll_capacity(context)) => match room {
-                        Some(Ok(_)) => {}
-                        _ => return Ok(()),
-                    },
-                    () = on_pause() => return Err("the reader has paused for too long".into()),
-                }
+            tokio::select! {
+                biased;
+                has_room = room(stream, peer, data.len()) => if !has_room { return Ok(()) },
+                () = on_pause() => return Err("the reader has paused for too long".into()),
             }
             let part = data.split_to(data.len().min(stream.capacity()));
             let is_last = data.is_empty() && body.is_end_stream();
@@ -74,3 +80,17 @@ where
         }
     }
 }
+
+/// Waits until some of these bytes can be sent. False if the reader ends the stream.
+async fn room(stream: &mut SendStream<Bytes>, peer: &Peer, bytes: usize) -> bool {
+    tokio::select! {
+        biased;
+        () = peer.writable() => {}
+        _ = poll_fn(|context| stream.poll_reset(context)) => return false,
+    }
+    stream.reserve_capacity(bytes);
+    stream.capacity() > 0 || matches!(poll_fn(|it| stream.poll_capacity(it)).await, Some(Ok(_)))
+}
+
+/// After so many, the connection gets a turn, and finds out whether its socket takes them.
+const FRAMES_PER_TURN: u32 = 64;

@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -13,15 +14,18 @@ use bytes::Bytes;
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{Reason, RecvStream, SendStream};
 use hyper::body::Body as _;
+use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Request, Response};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use super::{Inflow, PacedFrames, is_too_large, send_body, streams_max, with_limits};
+use super::{
+    Inflow, PacedFrames, Peer, is_too_large, list_bytes, send_body, streams_max, with_limits,
+};
 use crate::limits::Limits;
 use crate::proxy::connection::Interim;
-use crate::proxy::head::headers::remove_http1_headers;
+use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::instance::dialer::Dialer;
 use crate::proxy::instance::errors::{ConnectError, SendError};
 use crate::proxy::upload::{RequestBody, head_of};
@@ -38,6 +42,7 @@ type Opened = Result<Weak<Connection>, ConnectError>;
 struct Connection {
     sender: RefCell<SendRequest<Bytes>>,
     limits: Limits,
+    peer: Arc<Peer>,
     has_ended: Rc<Cell<bool>>,
     /// Each upload that its instance does not read has a copy.
     paused: Rc<()>,
@@ -120,11 +125,14 @@ impl Connection {
     /// Waits for the instance's settings, which have its limit of streams.
     async fn open(dialer: &Dialer, address: &str) -> Result<Connection, ConnectError> {
         let (stream, limits) = (dialer.connect(address, true).await?, dialer.limits);
+        let frames = PacedFrames::of_server(stream);
+        let peer = frames.peer();
         let handshake = async {
             let mut builder = Builder::new();
             with_limits!(builder, &limits).enable_push(false).initial_max_send_streams(0);
-            let (sender, mut connection) =
-                builder.handshake(PacedFrames::of_server(stream)).await?;
+            // The limit counts for a connection's whole life, whichever client has caused an error.
+            builder.max_local_error_reset_streams(None);
+            let (sender, mut connection) = builder.handshake(frames).await?;
             let settings = poll_fn(|context| match Pin::new(&mut connection).poll(context) {
                 Poll::Ready(ended) => Poll::Ready(ended.and(Err(Reason::PROTOCOL_ERROR.into()))),
                 Poll::Pending if connection.max_concurrent_send_streams() > 0 => {
@@ -147,7 +155,7 @@ impl Connection {
             let _ = connection.await;
             ends.set(true);
         });
-        Ok(Connection { sender: sender.into(), limits, has_ended, paused: Rc::default() })
+        Ok(Connection { sender: sender.into(), limits, peer, has_ended, paused: Rc::default() })
     }
 
     /// In many servers, one unread upload fills the window of the whole connection.
@@ -180,7 +188,10 @@ impl Http2 {
             return Err(SendError::NotSent);
         }
         let mut head = head_of(request);
-        remove_http1_headers(head.headers_mut());
+        prepare_for_http2(head.headers_mut());
+        if !connection.peer.accepts(list_bytes(head.headers()) + target_bytes(&head)) {
+            return Err(SendError::TooLarge);
+        }
         // A sender of its own, since each can have only one request that is not yet under way.
         let sent = connection.sender.borrow().clone().send_request(head, body.is_end_stream());
         let (response, stream) = sent.map_err(|error| SendError::Client(error.into()))?;
@@ -201,7 +212,7 @@ impl Http2 {
             let _paused = self.0.0.paused.clone();
             pending::<()>().await;
         };
-        send_body(&mut stream, &mut body, on_pause).await;
+        send_body(&mut stream, &self.0.0.peer, &mut body, on_pause).await;
     }
 }
 
@@ -216,6 +227,18 @@ impl Drop for Upload {
     fn drop(&mut self) {
         self.0.iter().for_each(JoinHandle::abort);
     }
+}
+
+/// What the method and the parts of the URI count in a head.
+fn target_bytes(head: &Request<()>) -> usize {
+    let uri = head.uri();
+    let fields = [
+        (":method", Some(head.method().as_str())),
+        (":scheme", uri.scheme_str()),
+        (":authority", uri.authority().map(Authority::as_str)),
+        (":path", uri.path_and_query().map(PathAndQuery::as_str)),
+    ];
+    fields.iter().map(|(name, value)| name.len() + value.map_or(0, str::len) + 32).sum()
 }
 
 async fn final_head(

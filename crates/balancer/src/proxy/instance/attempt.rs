@@ -132,6 +132,10 @@ impl From<SendError> for Failed {
         let (cause, result, reason) = match error {
             SendError::NotSent => (Cause::Unusable, blamed, "it closed the connection".into()),
             SendError::GoneAway(why) | SendError::Refused(why) => (Cause::Refused, None, why),
+            SendError::TooLarge => {
+                let cause = Cause::Final(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+                (cause, None, "it does not accept such a long head".into())
+            }
             SendError::Broken(why) => (Cause::Broken, blamed, why),
             SendError::Reset(why) => (Cause::Broken, None, why),
             SendError::Invalid(why) => (Cause::Invalid, blamed, why),

@@ -7,6 +7,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub enum SendError {
     /// The connection had ended before.
     NotSent,
+    /// Its head is longer than the instance accepts.
+    TooLarge,
     /// The instance closes the connection, and did not get to the request.
     GoneAway(BoxError),
     /// The instance says that it has not begun with it.

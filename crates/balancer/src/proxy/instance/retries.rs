@@ -172,10 +172,15 @@ impl Delivery<'_> {
 /// Source: Envoy 1.39 documentation, "Router", the header `x-envoy-retry-on`.
 fn asks_for_retry(policy: &RetryPolicy, result: &AttemptResult) -> bool {
     match result {
-        Ok((answer, _)) => {
-            let of_grpc = answer.headers().get(GRPC_STATUS);
-            let of_grpc = of_grpc.and_then(|code| code.to_str().ok()?.parse().ok());
-            policy.statuses.contains(&of_grpc.unwrap_or(answer.status().as_u16().into()))
+        Ok((answer, lease)) => {
+            let status = answer.status().as_u16();
+            // A client of gRPC takes these statuses of a proxy for UNAVAILABLE.
+            let implied =
+                (lease.is_grpc && (502..=504).contains(&status)).then_some(GRPC_UNAVAILABLE);
+            let sent = answer.headers().get(GRPC_STATUS).and_then(|code| code.to_str().ok());
+            let of_grpc = sent.or(implied).and_then(|code| code.parse().ok());
+            let of_http = sent.is_none().then_some(status.into());
+            [of_grpc, of_http].iter().flatten().any(|status| policy.statuses.contains(status))
         }
         Err(Failed { cause: Cause::Final(_), .. }) => false,
         // As `5xx` and `gateway-error` do. A single status stands only for responses.

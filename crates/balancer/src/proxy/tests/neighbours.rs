@@ -164,3 +164,25 @@ async fn new_calls_avoid_a_connection_whose_window_is_used_up() {
     };
     assert_eq!(status, 200);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_instance_gets_no_head_that_it_would_end_the_connection_for() {
+    let mut chain = Chain::start(roomy().max_header_list_size(4096)).await;
+    let channel = Channel::open(&chain.outer).await;
+    let (_response, mut bystander) = channel.begin("/held");
+    let (watched, _respond) = chain.next_call().await;
+    let (response, _body) = channel.begin_with("/ok", ("x-long", &"x".repeat(20_000)));
+    assert_eq!(in_time(response).await.unwrap().status(), 431);
+    bystander.send_data("end".into(), true).unwrap();
+    assert_eq!(in_time(read_all(watched.into_body())).await.unwrap().0, 3);
+}
+
+#[test]
+fn no_head_is_passed_on_that_h2_or_a_map_cannot_take() {
+    let mut head = hyper::HeaderMap::new();
+    head.insert("content-length", "000000000000000000005".parse().unwrap());
+    crate::proxy::head::headers::prepare_for_http2(&mut head);
+    assert_eq!(head["content-length"], "5");
+    (0..10_000).for_each(|_| _ = head.append("a", "".parse().unwrap()));
+    assert!(crate::proxy::http2::is_too_large(&head, 8 << 20));
+}

@@ -144,3 +144,35 @@ async fn a_timeout_ends_only_its_own_stream() {
     open.2.send_data("late".into(), true).unwrap();
     assert_eq!(in_time(read_all(open.0)).await.unwrap().0, 4);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_connection_is_not_idle_while_its_client_has_more_to_read() {
+    let (world, listener) =
+        with_listener(with_limits(Limits { idle_timeout: SHORT * 5, ..Limits::default() }));
+    let mut old = client_with(&world, GET);
+    let (mut instance, _) = next_request(&listener);
+    send(&mut instance, "HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\nConnection: close\r\n\r\n");
+    instance.get_mut().write_all(&vec![0; 1_000_000]).unwrap();
+
+    let stream = tokio::net::TcpStream::connect(world.proxy.address()).await.unwrap();
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(1 << 20).initial_connection_window_size(1 << 20);
+    let (mut sender, mut connection) = builder.handshake::<_, Bytes>(stream).await.unwrap();
+    let request = hyper::Request::get("http://web/").body(()).unwrap();
+    let (response, _) = sender.send_request(request, true).unwrap();
+    let served = tokio::task::spawn_blocking(move || next_request(&listener).0);
+    let mut instance = tokio::select! {
+        instance = served => instance.unwrap(),
+        _ = &mut connection => panic!("it has ended"),
+    };
+    send(&mut instance, "HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n");
+    instance.get_mut().write_all(&vec![0; 1_000_000]).unwrap();
+
+    // This one has nothing to read, and ends when the others would.
+    let mut silent = client_with(&world, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    silent.read_to_end(&mut Vec::new()).unwrap();
+    tokio::spawn(connection);
+    assert_eq!(read_all(in_time(response).await.unwrap().into_body()).await.unwrap().0, 1_000_000);
+    read_head(&mut old).unwrap();
+    assert_eq!(std::io::copy(&mut old, &mut std::io::sink()).unwrap(), 1_000_000);
+}

@@ -163,3 +163,17 @@ async fn an_instance_that_drops_calls_is_ejected_unless_it_works_by_http1() {
         assert_eq!(errors, if has_worked { 0 } else { 5 });
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_call_is_retried_as_unavailable_if_a_sidecar_answers_503() {
+    let (address, _calls) = http2_instance(&roomy()).await;
+    let settings = LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() };
+    let empty = World::start(settings, &[]);
+    let world = routed(&[14], Duration::ZERO, &[]);
+    for addresses in [[empty.proxy.address(), address], [address, empty.proxy.address()]] {
+        let mut all = instances(&addresses);
+        (all[0].id, all[1].id) = ("a".into(), "b".into());
+        world.web.set(all);
+        assert_eq!(Channel::open(&world).await.call("/ok").await, 200);
+    }
+}
