@@ -38,8 +38,8 @@ pub enum SettleError {
     #[error("{0} needs rows that differ too, so name them as well: {1}")]
     Linked(String, String),
     #[error(
-        "{0} has seen changes that this copy has missed, so the rows here may be outdated. Settle \
-         {0} if it lists any. Then use -keep=source here, or name the rows to keep, or '*' for all"
+        "{0} has seen changes that this copy has missed, so the rows here may be outdated. Compare \
+         both with `tribune operator copies`, and name the rows to keep, or '*' for all"
     )]
     Behind(String),
     #[error(
@@ -47,9 +47,11 @@ pub enum SettleError {
          back, or name the rows to keep, or '*' for all"
     )]
     Unchecked(String),
+    #[error("{0} refuses this token: {1}. Use one that works in all datacenters")]
+    Token(String, Denial),
     #[error(
-        "{0} has seen this copy's version of {1}, and has another one by now. Use -keep=source, or \
-         name the rows to keep, or '*' for all"
+        "the version of {1} in {0} may be newer than this copy's. Compare them with `tribune \
+         operator copies`, and name the rows to keep, or '*' for all"
     )]
     Superseded(String, String),
     #[error("{0} may deny something to {1}, which this copy keeps: settle both together")]

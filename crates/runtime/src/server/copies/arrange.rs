@@ -172,6 +172,13 @@ pub(super) fn servers_with_bad_token(server: &Server) -> Vec<String> {
     members.iter().filter(has_it).map(|member| member.name.to_string()).collect()
 }
 
+/// The others, with those that have left and may come back.
+pub(super) fn known_datacenters(server: &Server) -> BTreeSet<String> {
+    let mut names = wan(server).map(|pool| pool.known_datacenters()).unwrap_or_default();
+    names.remove(&server.profile.datacenter);
+    names
+}
+
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
     let members = other_members(server);
     members.iter().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()

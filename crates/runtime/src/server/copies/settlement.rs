@@ -135,13 +135,14 @@ async fn heads_of_other_copies(
     source: &str,
     caller: &Caller,
 ) -> Result<Vec<(String, SourceHead)>, SettleError> {
-    let mut names = arrange::other_datacenters(server);
+    let mut names = arrange::known_datacenters(server);
     names.remove(source);
     let ask = |name: String| async move {
         let query = CopyQuery { scope: scope.clone(), after: None, detail: CopyDetail::Position };
         match timeout(DIAL_LONGEST, follow::changes(server, &name, query, caller, None)).await {
             Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
             Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
+            Ok(Err(ClusterError::Denied(why))) => Err(SettleError::Token(name, why)),
             _ => Err(SettleError::Unchecked(name)),
         }
     };
@@ -164,6 +165,7 @@ async fn adopt(
             Ok(Outcome::Refused(Refusal::NotOwner(owner))) => format!("its primary is {owner}"),
             Ok(Outcome::Refused(why)) => why.to_string(),
             Ok(_) => continue,
+            Err(ClusterError::Denied(why)) => format!("{why}. Use a token that works in {source}"),
             Err(why) => why.to_string(),
         };
         return Err(format!("{source} has not taken all rows: {why}").into());
