@@ -46,7 +46,7 @@ pub struct Limits {
 pub enum LimitError {
     #[error("is not a setting")]
     Unknown,
-    #[error("must be a duration of at most a year")]
+    #[error("must be a duration with a unit, such as 30s, of at most a year")]
     Time,
     #[error("must be a duration greater than 0")]
     Zero,

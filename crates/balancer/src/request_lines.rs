@@ -167,7 +167,9 @@ impl RequestLines {
                     Place::ChunkSize
                 }
                 (_, Some(_)) => Place::Unknown,
-                _ if is_proxy && value_of(b"upgrade:").is_some_and(|it| !names_http2(it)) => {
+                _ if is_proxy
+                    && value_of(b"upgrade:").is_some_and(|it| !is_ignored_upgrade(it)) =>
+                {
                     Place::Other
                 }
                 // Chunks count more than a length.
@@ -186,10 +188,13 @@ impl Reader {
     }
 }
 
-/// True if `Upgrade` asks for HTTP/2. A proxy ignores that, since it would not see later requests.
-pub(crate) fn names_http2(protocols: &[u8]) -> bool {
+/// True if `Upgrade` offers HTTP/2 or TLS. A proxy declines, since it would not see later requests.
+pub(crate) fn is_ignored_upgrade(protocols: &[u8]) -> bool {
     let mut names = protocols.split(|byte| *byte == b',');
-    names.any(|name| matches!(name.trim_ascii(), [b'h' | b'H', b'2', ..]))
+    let begins = |name: &[u8], start: &[u8]| {
+        name.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))
+    };
+    names.any(|name| begins(name.trim_ascii(), b"h2") || begins(name.trim_ascii(), b"tls/"))
 }
 
 fn after_chunk_size(line: &[u8]) -> Place {

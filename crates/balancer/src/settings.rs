@@ -176,8 +176,7 @@ impl LoadBalancer {
         let (mut block, mut limits) = (block.clone(), Limits::default());
         let mut take = |name| block.as_object_mut()?.shift_remove(name).map(|value| (name, value));
         for (name, value) in Limits::time_names().filter_map(&mut take) {
-            let time = GoDuration::deserialize(value).ok().filter(|time| *time >= GoDuration::ZERO);
-            let set = limits.set_time(name, time.map(GoDuration::to_std));
+            let set = limits.set_time(name, with_unit(&value).map(GoDuration::to_std));
             set.map_err(|why| SettingsError::Limit(name, why))?;
         }
         for (name, value) in Limits::count_names().filter_map(&mut take) {
@@ -185,8 +184,16 @@ impl LoadBalancer {
                 .set_count(name, value.as_u64())
                 .map_err(|why| SettingsError::Limit(name, why))?;
         }
-        let settings = LoadBalancer::deserialize(block);
-        let settings = settings.map_err(|error| SettingsError::Block(error.to_string()))?;
+        if block.get("request_timeout").is_some_and(|time| with_unit(time).is_none()) {
+            return Err(SettingsError::Limit("request_timeout", LimitError::Time));
+        }
+        let settings = LoadBalancer::deserialize(block).map_err(|error| {
+            let names = Limits::time_names().chain(Limits::count_names());
+            let names = String::from_iter(names.map(|name| format!("`{name}`, ")));
+            SettingsError::Block(
+                error.to_string().replace("one of `listen`", &format!("one of {names}`listen`")),
+            )
+        })?;
         settings.check().map(|_| LoadBalancer { limits, ..settings })
     }
 
@@ -266,6 +273,12 @@ impl LoadBalancer {
     }
 }
 
+/// A bare number would count as nanoseconds.
+fn with_unit(time: &Value) -> Option<GoDuration> {
+    let time = if *time == 0 { GoDuration::ZERO } else { time.as_str()?.parse().ok()? };
+    (time >= GoDuration::ZERO).then_some(time)
+}
+
 fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
     let read = |text: String| trusted_network(&text).map_err(D::Error::custom);
     Vec::<String>::deserialize(input)?.into_iter().map(read).collect()
@@ -331,7 +344,9 @@ mod tests {
             (r#"{"service": "web", "max_streams": 0}"#, "max_streams must be a number from 1 to"),
             (r#"{"service": "web", "idle_timeout": "0s"}"#, "idle_timeout must be a duration"),
             (r#"{"service": "web", "send_timeout": "x"}"#, "send_timeout must be a duration"),
-            (r#"{"sevice": "web"}"#, "unknown field"),
+            (r#"{"service": "web", "idle_timeout": 600}"#, "with a unit"),
+            (r#"{"service": "web", "request_timeout": 30}"#, "with a unit"),
+            (r#"{"sevice": "web"}"#, "unknown field `sevice`, expected one of `idle_timeout`"),
         ] {
             let error = check(json).unwrap_err();
             assert!(error.contains(expected), "{json}: {error}");

@@ -125,7 +125,7 @@ struct Outcomes {
     /// When it was first ejected since it last worked, became critical, or was drained.
     out_since_ms: AtomicU64,
     latencies: Latencies,
-    /// Whether it has ever answered by each protocol.
+    /// Whether it has ever worked by each protocol.
     has_http1: AtomicBool,
     has_http2: AtomicBool,
     /// Why it was ejected last.
@@ -229,7 +229,7 @@ impl Target {
         self.outcomes.latencies.add(time, now);
     }
 
-    /// Remembers by which protocol it has answered.
+    /// Remembers by which protocol it has worked.
     pub fn add_protocol(&self, is_http2: bool) {
         let known = if is_http2 { &self.outcomes.has_http2 } else { &self.outcomes.has_http1 };
         if !known.load(Relaxed) {
@@ -237,9 +237,11 @@ impl Target {
         }
     }
 
-    /// True if it has answered by HTTP/1.1, and never by HTTP/2.
-    pub fn has_only_http1(&self) -> bool {
-        self.outcomes.has_http1.load(Relaxed) && !self.outcomes.has_http2.load(Relaxed)
+    /// True if it has never worked by this protocol, but by the other one.
+    pub fn lacks_protocol(&self, is_http2: bool) -> bool {
+        let known =
+            [&self.outcomes.has_http1, &self.outcomes.has_http2].map(|has| has.load(Relaxed));
+        known == [is_http2, !is_http2]
     }
 
     /// Remembers why it is ejected.

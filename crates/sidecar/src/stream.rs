@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tribune_client::{Client, raw};
-use tribune_mesh::plan::{HEARTBEAT_INTERVAL, Report, Update};
+use tribune_mesh::plan::{FORMAT, HEARTBEAT_INTERVAL, Report, Update};
 use tribune_runtime::task::{Task, boxed};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -23,8 +23,9 @@ pub fn follow(
 ) -> Task<String> {
     boxed(async move {
         let (mut has_started, mut last_error) = (false, String::new());
+        let format = FORMAT.to_string();
         loop {
-            let parameters = [(parameter.0, &*parameter.1)];
+            let parameters = [(parameter.0, &*parameter.1), ("format", &*format)];
             let why = match raw::stream(&client, "/v1/agent/connect/updates", &parameters).await {
                 Ok(download) => {
                     if !std::mem::take(&mut last_error).is_empty() {

@@ -57,12 +57,24 @@ pub(super) struct Answer {
     pub deadline: Option<Box<Deadline>>,
     /// True if the client may never send the rest of its request, so that no other can follow.
     pub ends_connection: bool,
+    /// True if the instance has cancelled the request. A client with HTTP/2 gets the same.
+    pub is_cancelled: bool,
 }
 
 impl Answer {
+    fn new(response: Response<AnswerBody>) -> Answer {
+        Answer {
+            response,
+            exchange: None,
+            deadline: None,
+            ends_connection: false,
+            is_cancelled: false,
+        }
+    }
+
     pub fn of(refusal: Refusal) -> Answer {
-        let response = refusal.into_response().map(AnswerBody::text);
-        Answer { response, exchange: None, deadline: None, ends_connection: false }
+        let is_cancelled = refusal.is_cancelled;
+        Answer { is_cancelled, ..Answer::new(refusal.into_response().map(AnswerBody::text)) }
     }
 }
 
@@ -142,23 +154,21 @@ impl Worker {
             it = self.forward(request, client, &interim, &mut exchange, &mut deadline) => it,
             never = asks_for_body => never,
         };
-        let (mut response, problem, ends_connection) = match forwarded {
+        let (mut answer, problem) = match forwarded {
             Ok(response) => {
-                (response, String::new(), interim.awaits_continue() && !body.has_begun())
+                let ends_connection = interim.awaits_continue() && !body.has_begun();
+                (Answer { deadline, ends_connection, ..Answer::new(response) }, String::new())
             }
             Err(refusal) => {
-                let problem = refusal.text.clone();
-                (
-                    refusal.into_response().map(AnswerBody::text),
-                    problem,
-                    is_connect || !body.is_complete(),
-                )
+                let problem = refusal.problem().to_owned();
+                let ends_connection = is_connect || !body.is_complete();
+                (Answer { ends_connection, ..Answer::of(refusal) }, problem)
             }
         };
         if let Some(exchange) = &exchange {
-            exchange.answer(response.status(), response.headers_mut(), &problem);
+            exchange.answer(answer.response.status(), answer.response.headers_mut(), &problem);
         }
-        Answer { response, exchange, deadline, ends_connection }
+        Answer { exchange, ..answer }
     }
 
     async fn forward(
@@ -227,11 +237,10 @@ impl Worker {
         };
         let open = (lease.open, exchange);
         self.connections.spawn_local(async move {
-            let revoked = client.revoked();
+            let (revoked, probe) = (client.revoked(), client.probe);
             if let Ok(client) = of_client.await {
-                // Either side may end the connection at any time.
                 tokio::select! {
-                    _ = instance.tunnel(TokioIo::new(client)) => {}
+                    () = instance.tunnel((TokioIo::new(client), probe)) => {}
                     () = revoked => {}
                 }
             }
@@ -251,6 +260,10 @@ fn pass_on(
         return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
     }
     prepare_answer(answer.headers_mut());
+    // Clients with HTTP/2 would miss the body. Source: RFC 9110, section 8.6.
+    if answer.status() == StatusCode::NO_CONTENT {
+        answer.headers_mut().remove(CONTENT_LENGTH);
+    }
     let (mut parts, body) = answer.into_parts();
     // An old instance makes no old client. hyper knows which clients need HTTP/1.0.
     parts.version = Version::HTTP_11;

@@ -20,6 +20,7 @@ mod tcp;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tunnel;
 mod upload;
 
 use std::io;
@@ -88,7 +89,11 @@ impl Proxy {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (listener, shared) = (listener.try_clone()?, shared.clone());
             let thread = std::thread::Builder::new().name(format!("balancer{number}"));
-            thread.spawn(move || LocalSet::new().block_on(&runtime, serve(listener, shared)))
+            thread.spawn(move || {
+                // The tasks that are left at the end need it too, while they are dropped.
+                let _runtime = runtime.enter();
+                LocalSet::new().block_on(&runtime, serve(listener, shared));
+            })
         };
         let threads = (0..threads.max(1)).map(start).collect::<io::Result<_>>()?;
         Ok(Proxy { address: listener.local_addr()?, shared, threads })

@@ -11,11 +11,17 @@ use crate::settings::LoadBalancer;
 pub struct Refusal {
     pub status: StatusCode,
     pub(in crate::proxy) text: String,
+    pub(in crate::proxy) is_cancelled: bool,
 }
 
 impl Refusal {
     pub fn new(status: StatusCode, text: impl Into<String>) -> Refusal {
-        Refusal { status, text: text.into() }
+        Refusal { status, text: text.into(), is_cancelled: false }
+    }
+
+    /// What an operator should know of it; empty if it is the client's doing.
+    pub(in crate::proxy) fn problem(&self) -> &str {
+        if self.status.is_client_error() || self.is_cancelled { "" } else { &self.text }
     }
 
     pub fn ambiguous_path() -> Refusal {

@@ -1,9 +1,9 @@
 //! The limit on connections and requests. If clients wait for room, those that are idle or have
 //! stopped reading give way.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
@@ -19,6 +19,7 @@ pub struct Room {
     freed: Notify,
     /// Tells the threads that somebody waits.
     wanted: Notify,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 /// Room for a connection of a client, or for a request of HTTP/2, until this is dropped.
@@ -54,12 +55,25 @@ impl Room {
     pub fn try_enter(self: &Arc<Room>) -> Option<Permit> {
         let one_more = |used| (used < self.size.load(Relaxed)).then_some(used + 1);
         let entered = self.used.fetch_update(Relaxed, Relaxed, one_more);
-        entered.inspect_err(|_| self.wanted.notify_waiters()).ok().map(|_| Permit(self.clone()))
+        entered.inspect_err(|_| self.ask_for_room()).ok().map(|_| Permit(self.clone()))
     }
 
     /// Waits until somebody needs room.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
+    }
+
+    fn ask_for_room(&self) {
+        self.wanted.notify_waiters();
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            let max_connections = self.size.load(Relaxed);
+            tracing::warn!(
+                max_connections,
+                "a proxy is full, so clients wait or are refused: raise the limit"
+            );
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -103,6 +117,7 @@ impl Patience {
 
 /// How often idle connections are looked for.
 const INTERVAL: Duration = Duration::from_millis(100);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Otherwise clients could keep all others out, at no cost.
 const PAUSE_WHEN_FULL_MAX: Duration = Duration::from_secs(60);
 

@@ -5,7 +5,7 @@
 //! Source: RFC 9293, section 3.8.6.1.
 
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -30,6 +30,13 @@ pub struct Socket {
     closing: Option<Pin<Box<Sleep>>>,
 }
 
+/// Looks at a socket that somebody else owns. It is of use only while that is open.
+#[derive(Clone, Copy)]
+pub struct Probe {
+    fd: RawFd,
+    interval: Duration,
+}
+
 /// What the system knows of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 struct PeerState {
@@ -37,6 +44,7 @@ struct PeerState {
     since_sent: Duration,
     has_unacknowledged: bool,
     has_unsent: bool,
+    is_closed: bool,
     unanswered_probes: u8,
 }
 
@@ -57,6 +65,10 @@ impl Socket {
         let _ = sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO));
     }
 
+    pub fn probe(&self) -> Probe {
+        Probe { fd: self.stream.as_raw_fd(), interval: self.check_interval() }
+    }
+
     fn check_interval(&self) -> Duration {
         let of_patience = self.patience.as_ref().map_or(Duration::MAX, Patience::interval);
         of_patience.min(self.dead_after / 4)
@@ -66,7 +78,7 @@ impl Socket {
     fn poll_failure(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while let Some(next_check) = &mut self.next_check {
             ready!(next_check.as_mut().poll(context));
-            let (peer, interval) = (peer_state(&self.stream), self.check_interval());
+            let (peer, interval) = (peer_state(self.stream.as_raw_fd()), self.check_interval());
             let is_stalled = |patience: &Patience| patience.is_over(peer.since_sent);
             if peer.is_dead(self.dead_after)
                 || self.is_blocked && self.patience.as_ref().is_some_and(is_stalled)
@@ -99,6 +111,18 @@ impl Socket {
     }
 }
 
+impl Probe {
+    /// Waits until the connection has ended in both directions.
+    pub async fn closed(self) {
+        loop {
+            sleep(self.interval).await;
+            if peer_state(self.fd).is_closed {
+                return;
+            }
+        }
+    }
+}
+
 impl PeerState {
     /// Probes and repeated data become rare, so the silence counts only if they are unanswered.
     fn is_dead(&self, time: Duration) -> bool {
@@ -114,12 +138,12 @@ impl PeerState {
 
 /// All is zero if the system does not tell.
 #[expect(unsafe_code, reason = "neither the standard library nor rustix reads TCP_INFO")]
-fn peer_state(stream: &TcpStream) -> PeerState {
+fn peer_state(fd: RawFd) -> PeerState {
     let mut length = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).unwrap_or_default();
     // SAFETY: the struct has only numbers, and the system writes at most `length` bytes of it.
     let info = unsafe {
         let mut info: libc::tcp_info = std::mem::zeroed();
-        let (fd, place) = (stream.as_raw_fd(), (&raw mut info).cast());
+        let place = (&raw mut info).cast();
         libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut length);
         info
     };
@@ -129,6 +153,7 @@ fn peer_state(stream: &TcpStream) -> PeerState {
         since_sent: time(info.tcpi_last_data_sent),
         has_unacknowledged: info.tcpi_unacked > 0,
         has_unsent: info.tcpi_notsent_bytes > 0 && info.tcpi_state != TCP_CLOSE,
+        is_closed: info.tcpi_state == TCP_CLOSE,
         unanswered_probes: info.tcpi_probes,
     }
 }
@@ -184,7 +209,7 @@ impl AsyncWrite for Socket {
             {
                 return self.after_write(Poll::Pending, context).map_ok(drop);
             }
-            let peer = peer_state(&self.stream);
+            let peer = peer_state(self.stream.as_raw_fd());
             if !peer.has_unsent {
                 self.is_blocked = false;
                 return Poll::Ready(Ok(()));
@@ -194,7 +219,7 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// The state of a connection that was reset.
+/// The state of a connection that is over, as after a reset.
 const TCP_CLOSE: u8 = 7;
 /// How often a closing socket is looked at: the longer the pause, the more rarely.
 const CLOSING_MIN: Duration = Duration::from_millis(10);

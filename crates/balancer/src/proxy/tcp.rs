@@ -3,25 +3,27 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use tokio::io::copy_bidirectional;
-
 use super::instance::errors::ConnectError;
 use super::refusal::Refusal;
 use super::rules::Rules;
-use super::services;
-use super::tls::{ClientStream, InstanceStream};
+use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
+use super::{services, tunnel};
 use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 
 /// Serves a client by one instance until either side ends the connection.
-pub(super) async fn serve(rules: Arc<Rules>, mut client: ClientStream, address: SocketAddr) {
+pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: SocketAddr) {
     let connected = connect(&rules, address.ip()).await;
     // As long as somebody has them, their services are followed.
     drop(rules);
-    if let Ok((mut instance, _open)) = connected {
-        // Either side may end the connection at any time.
-        let _ = copy_bidirectional(&mut client, &mut instance).await;
+    if let Ok((instance, _open)) = connected {
+        carry(client, instance).await;
     }
+}
+
+pub(super) async fn carry(client: ClientStream, instance: InstanceStream) {
+    let (of_client, of_instance) = (socket_of(&client).probe(), instance_probe(&instance));
+    tunnel::carry((client, of_client), (instance, of_instance)).await;
 }
 
 /// Connects to an instance for a client. If one cannot be reached, others are tried.

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tokio_util::either::Either;
 
-use super::socket::Socket;
+use super::socket::{Probe, Socket};
 use crate::settings::Protocol;
 
 /// The certificates of a balancer.
@@ -66,6 +66,13 @@ pub(super) fn socket_of(stream: &ClientStream) -> &Socket {
     match stream {
         Either::Left(socket) => socket,
         Either::Right(stream) => stream.get_ref().0,
+    }
+}
+
+pub(super) fn instance_probe(stream: &InstanceStream) -> Probe {
+    match stream {
+        Either::Left(socket) => socket.probe(),
+        Either::Right(stream) => stream.get_ref().0.probe(),
     }
 }
 

@@ -63,6 +63,7 @@ struct Upload {
     completed_at: Cell<Option<Instant>>,
     /// When its last part came.
     last_at: Cell<Instant>,
+    active_at: Rc<Cell<Instant>>,
     /// True if the instance could read more than the client has sent.
     waits_for_client: Cell<bool>,
     /// The newest. Others read nothing any more.
@@ -71,7 +72,8 @@ struct Upload {
 }
 
 impl RequestBody {
-    pub fn new(source: Source, limits: &Limits) -> RequestBody {
+    /// `active_at` tells the connection when a part came. A body may go on after its response.
+    pub fn new(source: Source, limits: &Limits, active_at: &Rc<Cell<Instant>>) -> RequestBody {
         if source.is_end_stream() {
             return RequestBody::default();
         }
@@ -84,6 +86,7 @@ impl RequestBody {
             has_begun: Cell::new(false),
             completed_at: Cell::new(None),
             last_at: Cell::new(Instant::now()),
+            active_at: active_at.clone(),
             waits_for_client: Cell::new(false),
             attempt: Cell::new(0),
             discard_timeout: limits.discard_timeout,
@@ -191,6 +194,7 @@ impl Upload {
         };
         self.has_begun.set(true);
         self.last_at.set(Instant::now());
+        self.active_at.set(self.last_at.get());
         if data.is_none() || source.bytes_left() == Some(0) {
             self.completed_at.set(Some(self.last_at.get()));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::schema::Reader;
-use crate::plan::limits;
+use crate::plan::{Plan, limits};
 use crate::request::template::{self, Part};
 use crate::{EntryRow, Fields, kind};
 
@@ -68,6 +68,9 @@ pub fn warnings(row: &EntryRow) -> Vec<String> {
         }
     }
     let mut warnings = without_effect(&reader.idle, reader.for_envoy);
+    let mut plan = Plan::default();
+    limits::read(fields.at("Config"), &mut plan);
+    warnings.append(&mut plan.warnings);
     warnings.extend(unknown.iter().map(|variable| {
         format!("{variable} is not a known variable, so the header gets this text as it is")
     }));

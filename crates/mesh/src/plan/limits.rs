@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tribune_balancer::limits::{Limits, trusted_network};
+use tribune_balancer::limits::{LimitError, Limits, trusted_network};
 
 use super::Plan;
 use crate::Fields;
@@ -18,7 +18,7 @@ pub(crate) fn is_setting(name: &str) -> bool {
 }
 
 /// A value that cannot be used leaves the default, and a warning.
-pub(super) fn read(config: &Value, plan: &mut Plan) {
+pub(crate) fn read(config: &Value, plan: &mut Plan) {
     let mut problems = Vec::new();
     for (name, value) in config.pairs("").into_iter().filter(|(name, _)| is_setting(name)) {
         if name == TRUSTED_PROXIES {
@@ -37,8 +37,10 @@ pub(super) fn read(config: &Value, plan: &mut Plan) {
             Some(name) => plan.limits.set_time(name, number.map(Duration::from_millis)),
             None => plan.limits.set_count(name, number),
         };
-        let unit = if name.ends_with("_ms") { ", in milliseconds" } else { "" };
-        problems.extend(set.err().map(|why| format!("{name} = {value} {why}{unit}")));
+        problems.extend(set.err().map(|why| match why {
+            LimitError::Time => format!("{name} = {value} must be a number of milliseconds"),
+            why => format!("{name} = {value} {why}"),
+        }));
     }
     plan.warnings.extend(problems.iter().map(|why| format!("a setting is ignored: {why}")));
 }
@@ -72,11 +74,14 @@ mod tests {
         assert_eq!(plan.warnings.len(), 3);
     }
 
-    /// A proxy of an earlier version refuses a field that it does not know.
+    /// It refuses a field that it does not know, and would then miss new intentions too.
     #[test]
-    fn a_plan_without_these_settings_does_not_name_them() {
-        let line = Update::Plan(Box::default()).to_line();
-        assert!(!line.contains("limits") && !line.contains(TRUSTED_PROXIES), "{line}");
-        assert!(Update::from_line(line.as_bytes()).is_ok());
+    fn a_proxy_of_an_earlier_version_gets_none_of_these_settings() {
+        let mut plan = Plan::default();
+        read(&json!({ "handshake_timeout_ms": 5000, "trusted_proxies": "::1" }), &mut plan);
+        plan.adapt_to(1);
+        let line = Update::Plan(plan.into()).to_line();
+        assert!(!line.contains(r#""limits""#) && !line.contains(r#""trusted_proxies""#), "{line}");
+        assert!(line.contains("upgrade") && Update::from_line(line.as_bytes()).is_ok());
     }
 }

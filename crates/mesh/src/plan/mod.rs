@@ -2,7 +2,7 @@
 //! and streams it to the proxy with certificates and instances.
 //!
 //! Invariant: a proxy refuses a plan with a field that it does not know, which may restrict access.
-//! The fields that only xDS needs are not in that stream.
+//! So it says which format it knows. The fields that only xDS needs are not in that stream.
 
 mod build;
 mod defaults;
@@ -24,6 +24,9 @@ use crate::intention::Rule;
 
 /// An agent with nothing to say sends an empty line this often.
 pub const HEARTBEAT_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// The newest format of a plan. 2 has added `limits` and `trusted_proxies`.
+pub const FORMAT: u32 = 2;
 
 /// More retries would multiply the load on a service that is failing already.
 pub const RETRIES_MAX: u64 = 10;
@@ -243,6 +246,16 @@ pub enum SourceKind {
 }
 
 impl Plan {
+    /// Leaves out what a proxy that knows only this format would refuse.
+    pub fn adapt_to(&mut self, format: u32) {
+        if format < 2 && !(self.limits.is_default() && self.trusted_proxies.is_empty()) {
+            (self.limits, self.trusted_proxies) = (Limits::default(), Vec::new());
+            let why =
+                "its timeouts, limits and trusted_proxies need version 0.5: upgrade the proxy";
+            self.warnings.push(why.to_owned());
+        }
+    }
+
     /// Drops the listeners that would give others a way to these ports of the agent.
     pub fn close_routes_to(&mut self, ports: &[u16]) {
         let is_own = |at: &usize| {

@@ -1,5 +1,7 @@
 //! What the parts of an agent that do not own a pool can do with it.
 
+use std::collections::BTreeSet;
+
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tribune_gossip::{Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent};
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
@@ -43,6 +45,12 @@ impl PoolHandle {
     pub(crate) fn members_in(&self, datacenter: &str) -> Vec<Member> {
         let is_in = |it: &&Member| it.tags.get("dc") == Some(datacenter);
         self.members.borrow().values().filter(is_in).cloned().collect()
+    }
+
+    /// For the same pool: the names of its datacenters, also of those whose servers have all left.
+    pub(crate) fn known_datacenters(&self) -> BTreeSet<String> {
+        let members = self.members.borrow();
+        members.values().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
     }
 
     /// For the same pool: the datacenter names that several clusters use.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 use tokio::time::sleep;
+use tokio_util::either::Either;
 
 use crate::LoadBalancer;
 use crate::limits::Limits;
@@ -16,11 +17,14 @@ use crate::proxy::instance::login::Logins;
 use crate::proxy::room::{Patience, Permit};
 use crate::proxy::router::Session;
 use crate::proxy::services::random;
+use crate::proxy::socket::Probe;
+use crate::proxy::tls::{ClientStream, socket_of};
 
 /// The connection of a client.
 pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
+    pub probe: Probe,
     /// None without a router.
     pub session: Option<Rc<dyn Session>>,
     pub forwarded: LastForwarded,
@@ -31,8 +35,8 @@ pub struct Client {
     /// Counts the connection until its end.
     _permit: Permit,
     open: Cell<u64>,
-    /// When the last request ended.
-    last_at: Cell<Instant>,
+    /// When the last request ended, or the last part of a body came.
+    pub(super) last_at: Rc<Cell<Instant>>,
     /// Tells it to end, since others wait.
     gives_way: Notify,
     /// Tells it to end at once.
@@ -72,14 +76,15 @@ impl Clients {
 
 impl Client {
     pub(super) fn new(
-        (address, has_tls): (SocketAddr, bool),
+        (address, stream): (SocketAddr, &ClientStream),
         session: Option<Rc<dyn Session>>,
         limits: Limits,
         permit: Permit,
     ) -> Client {
         Client {
             address,
-            has_tls,
+            has_tls: matches!(stream, Either::Right(_)),
+            probe: socket_of(stream).probe(),
             session,
             forwarded: LastForwarded::default(),
             logins: Rc::default(),
@@ -87,7 +92,7 @@ impl Client {
             patience: permit.patience(&limits),
             _permit: permit,
             open: Cell::new(0),
-            last_at: Cell::new(Instant::now()),
+            last_at: Cell::new(Instant::now()).into(),
             gives_way: Notify::new(),
             cut: Notify::new(),
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::link::Http1Link;
 use crate::limits::Limits;
@@ -29,6 +29,8 @@ pub struct ClientIo {
     link: Arc<Http1Link>,
     /// The rest of the interim answers that are under way.
     sending: Bytes,
+    /// When the last part of an answer left before the end of its request.
+    answered_at: Option<Instant>,
     /// How long the rest of a refused request may still take: in all, and without a byte.
     rest: Option<(Instant, Pin<Box<Sleep>>)>,
     /// Runs from the client's half close, or from the last part of its answer after that.
@@ -53,6 +55,7 @@ impl ClientIo {
             requests,
             link,
             sending: Bytes::new(),
+            answered_at: None,
             rest: None,
             half_close: None,
             has_shut_down: false,
@@ -82,6 +85,7 @@ impl ClientIo {
     fn after_write(&mut self, written: &Poll<io::Result<usize>>, length: usize) {
         let is_writing = !matches!(written, Poll::Ready(Ok(count)) if *count == length);
         self.link.is_writing.store(is_writing, Relaxed);
+        self.answered_at = self.requests.is_inside().then(Instant::now);
         let time = self.half_close_wait();
         if let Some(timer) = &mut self.half_close {
             timer.as_mut().reset(Instant::now() + time);
@@ -119,8 +123,8 @@ impl ClientIo {
     /// throws away the answer.
     fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (until, silence) = self.rest.get_or_insert_with(|| {
-            let time = self.discard_timeout;
-            (Instant::now() + time, Box::pin(sleep(time.min(DISCARD_SILENCE_MAX))))
+            let until = self.answered_at.unwrap_or_else(Instant::now) + self.discard_timeout;
+            (until, Box::pin(sleep_until(until.min(Instant::now() + DISCARD_SILENCE_MAX))))
         });
         let mut buffer = [0; 8 << 10];
         while self.requests.is_inside() && silence.as_mut().poll(context).is_pending() {

@@ -74,10 +74,11 @@ async fn answer(
 ) -> Result<Response<ClientBody>, Infallible> {
     let (client, link) = (&open.counted.0, &open.link);
     let is_old = request.version() == Version::HTTP_10;
-    let request = request.map(|body| RequestBody::new(Source::Http1(body), &client.limits));
+    let request =
+        request.map(|body| RequestBody::new(Source::Http1(body), &client.limits, &client.last_at));
     // In a box, so that an idle connection does not hold this memory.
     let answering = Box::pin(worker.answer(request, client, Way::Http1(link)));
-    let Answer { mut response, exchange, deadline, ends_connection } = answering.await;
+    let Answer { mut response, exchange, deadline, ends_connection, .. } = answering.await;
     link.end_interim();
     if ends_connection || worker.shared.stop.is_cancelled() && response.status() != 101 {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

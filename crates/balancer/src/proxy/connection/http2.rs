@@ -112,7 +112,8 @@ async fn serve_stream(
     let (head, body) = request.into_parts();
     let inflow = Inflow::new(body, &head.headers, limits.max_header_bytes);
     let has_body = head.method != Method::HEAD;
-    let request = Request::from_parts(head, RequestBody::new(Source::Http2(inflow), limits));
+    let request =
+        Request::from_parts(head, RequestBody::new(Source::Http2(inflow), limits, &client.last_at));
     let answering = async {
         if is_too_large(request.headers(), limits.max_header_bytes) {
             let text = "the head of the request is longer than max_header_bytes";
@@ -120,11 +121,15 @@ async fn serve_stream(
         }
         worker.answer(request, client, Way::Http2(&stream)).await
     };
-    let Answer { response, deadline, exchange: _exchange, .. } = tokio::select! {
+    let Answer { response, deadline, exchange: _exchange, is_cancelled, .. } = tokio::select! {
         biased;
         _ = poll_fn(|context| stream.borrow_mut().poll_reset(context)) => return,
         answer = answering => answer,
     };
+    // Servers of gRPC do so when a call's deadline expires. A status would blame the instance.
+    if is_cancelled {
+        return stream.borrow_mut().send_reset(Reason::CANCEL);
+    }
     let (head, mut body) = split(response);
     let (is_complete, mut stream) = (!has_body || body.is_end_stream(), stream.into_inner());
     let Ok(mut stream) = stream.send_response(head, is_complete) else {

@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
-use tokio_util::either::Either;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use self::client::{Client, Clients};
@@ -41,8 +40,7 @@ pub async fn serve(
     session: Option<Rc<dyn Session>>,
 ) {
     let limits = worker.shared.rules().settings.limits;
-    let has_tls = matches!(stream, Either::Right(_));
-    let client = Rc::new(Client::new((address, has_tls), session, limits, permit));
+    let client = Rc::new(Client::new((address, &stream), session, limits, permit));
     let number = worker.clients.add(client.clone());
     let ended = serve_requests(&worker, &client, stream).await;
     worker.clients.remove(number);

@@ -12,7 +12,7 @@ use hyper::{Method, StatusCode, Uri, Version};
 use super::forwarded::{ClientInfo, add_client, describes_client, is_spelling_of};
 use crate::matcher::host;
 use crate::proxy::refusal::Refusal;
-use crate::request_lines::names_http2;
+use crate::request_lines::is_ignored_upgrade;
 
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
@@ -152,7 +152,8 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     headers.remove(HTTP2_SETTINGS);
-    let upgrades = protocol.filter(|protocol| wants_upgrade && !names_http2(protocol.as_bytes()));
+    let upgrades =
+        protocol.filter(|protocol| wants_upgrade && !is_ignored_upgrade(protocol.as_bytes()));
     let is_upgrade = upgrades.is_some();
     if let Some(protocol) = upgrades {
         headers.insert(UPGRADE, protocol);
@@ -271,10 +272,12 @@ mod tests {
     }
 
     #[test]
-    fn http2_does_not_begin_behind_the_balancer() {
-        let sent = [("host", "web"), ("connection", "Upgrade"), ("upgrade", "websocket, H2C")];
-        let (upgrades, headers) = prepare(&sent, false).unwrap();
-        assert!(!upgrades && !headers.contains_key("upgrade"));
+    fn http2_and_tls_do_not_begin_behind_the_balancer() {
+        for offer in ["websocket, H2C", "TLS/1.2"] {
+            let sent = [("host", "web"), ("connection", "Upgrade"), ("upgrade", offer)];
+            let (upgrades, headers) = prepare(&sent, false).unwrap();
+            assert!(!upgrades && !headers.contains_key("upgrade"));
+        }
     }
 
     #[test]

@@ -29,12 +29,15 @@ use tokio::task::{JoinHandle, spawn_local};
 use self::reader::Reader;
 use self::writer::Writer;
 use super::connection::{Http1Link, Interim};
-use super::tls::InstanceStream;
+use super::socket::Probe;
+use super::tls::{InstanceStream, instance_probe};
+use super::tunnel;
 use super::upload::RequestBody;
 use crate::limits::Limits;
 
 pub struct Http1 {
     pub address: String,
+    probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
     /// Empty while a request is being written, and after that has failed.
     writer: Rc<RefCell<Option<Writer>>>,
@@ -61,10 +64,11 @@ pub enum Http1Error {
 
 impl Http1 {
     pub fn new(address: &str, stream: InstanceStream, limits: &Limits) -> Box<Http1> {
+        let probe = instance_probe(&stream);
         let (reading, writing) = tokio::io::split(stream);
         let writer = Rc::new(RefCell::new(Some(Writer::new(writing))));
         let (address, reader) = (address.to_owned(), Reader::new(reading, limits));
-        Box::new(Http1 { address, reader, writer, upload: None, client: None })
+        Box::new(Http1 { address, probe, reader, writer, upload: None, client: None })
     }
 
     /// True once the whole request is written.
@@ -151,21 +155,15 @@ impl Http1 {
     }
 
     /// After `101 Switching Protocols`, copies bytes both ways until both sides have closed.
-    ///
-    /// # Errors
-    /// If either connection breaks.
-    pub async fn tunnel(
-        &mut self,
-        mut client: impl AsyncRead + AsyncWrite + Unpin,
-    ) -> io::Result<()> {
+    pub async fn tunnel(&mut self, client: (impl AsyncRead + AsyncWrite, Probe)) {
         if let Some(upload) = self.upload.take() {
             // After a failure there is no writer.
             let _ = upload.await;
         }
-        let mut writer = self.writer.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let Some(mut writer) = self.writer.take() else { return };
         let (unread, reading) = self.reader.rest();
-        let mut instance = tokio::io::join(unread.chain(reading), &mut writer.stream);
-        tokio::io::copy_bidirectional(&mut client, &mut instance).await.map(drop)
+        let instance = tokio::io::join(unread.chain(reading), &mut writer.stream);
+        tunnel::carry(client, (instance, self.probe)).await;
     }
 }
 

@@ -8,9 +8,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use hyper::Request;
 use hyper::body::Body as _;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, Request};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, WriteHalf};
 
 use super::Http1Error;
@@ -45,7 +45,9 @@ impl Writer {
             self.put([b"?", query.as_bytes()]);
         }
         self.put([b" HTTP/1.1\r\n"]);
-        let mut announces_body = false;
+        // Some servers need a length for these, even without a body.
+        let mut announces_body =
+            matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
         for (name, value) in request.headers() {
             if name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING {
                 announces_body = true;

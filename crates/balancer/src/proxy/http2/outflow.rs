@@ -9,9 +9,11 @@ use std::task::Poll;
 use bytes::Bytes;
 use h2::{Reason, SendStream};
 use hyper::body::Body;
+use hyper::header::CONTENT_LENGTH;
 use tokio::task::yield_now;
 
 use super::Peer;
+use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::instance::errors::BoxError;
 
 /// `on_pause` runs whenever the reader has no room. If it completes, the stream is given up.
@@ -61,7 +63,10 @@ where
             Some(Some(frame)) => match frame?.into_data() {
                 Ok(data) => data,
                 Err(last) => {
-                    return Ok(stream.send_trailers(last.into_trailers().unwrap_or_default())?);
+                    let mut trailers = last.into_trailers().unwrap_or_default();
+                    trailers.remove(CONTENT_LENGTH);
+                    prepare_for_http2(&mut trailers);
+                    return Ok(stream.send_trailers(trailers)?);
                 }
             },
         };

@@ -43,6 +43,8 @@ pub enum Cause {
     Refused,
     /// The instance has ended the request, and may have carried it out.
     Broken,
+    /// The same, on purpose.
+    Cancelled,
     /// Its response is not valid.
     Invalid,
     /// A timeout, or the client's fault.
@@ -87,8 +89,9 @@ impl Attempt<'_> {
                 _ if self.interim.link().is_some_and(|link| link.has_half_closed()) => {
                     return Err(SendError::Client("the client has closed its side".into()).into());
                 }
+                SendError::GoneAway(_) if body.can_restart() => reuse(),
                 error if !was_open || !body.can_restart() => return Err(error.into()),
-                SendError::NotSent | SendError::GoneAway(_) => reuse(),
+                SendError::NotSent => reuse(),
                 // Other idle connections are probably closed too.
                 SendError::Broken(_) if is_safe && self.settings.retries > 0 => None,
                 error => return Err(error.into()),
@@ -137,6 +140,7 @@ impl From<SendError> for Failed {
                 (cause, None, "it does not accept such a long head".into())
             }
             SendError::Broken(why) => (Cause::Broken, blamed, why),
+            SendError::Cancelled(why) => (Cause::Cancelled, None, why),
             SendError::Reset(why) => (Cause::Broken, None, why),
             SendError::Invalid(why) => (Cause::Invalid, blamed, why),
             SendError::Client(why) => (Cause::Final(StatusCode::BAD_REQUEST), None, why),
@@ -150,8 +154,12 @@ impl Cause {
     pub fn status(self, is_mesh: bool) -> StatusCode {
         match self {
             Cause::Unreachable | Cause::Refused => StatusCode::SERVICE_UNAVAILABLE,
-            Cause::Unusable | Cause::Broken if is_mesh => StatusCode::SERVICE_UNAVAILABLE,
-            Cause::Unusable | Cause::Broken | Cause::Invalid => StatusCode::BAD_GATEWAY,
+            Cause::Unusable | Cause::Broken | Cause::Cancelled if is_mesh => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Cause::Unusable | Cause::Broken | Cause::Cancelled | Cause::Invalid => {
+                StatusCode::BAD_GATEWAY
+            }
             Cause::Final(status) => status,
         }
     }
@@ -160,7 +168,7 @@ impl Cause {
     pub fn is_safe_to_repeat(self, request: &Request<RequestBody>) -> bool {
         match self {
             Cause::Unreachable | Cause::Unusable | Cause::Refused => true,
-            Cause::Broken | Cause::Invalid => is_safe(request),
+            Cause::Broken | Cause::Cancelled | Cause::Invalid => is_safe(request),
             Cause::Final(_) => false,
         }
     }

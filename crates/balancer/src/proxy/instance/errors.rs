@@ -9,12 +9,14 @@ pub enum SendError {
     NotSent,
     /// Its head is longer than the instance accepts.
     TooLarge,
-    /// The instance closes the connection, and did not get to the request.
+    /// The instance closes the connection after earlier requests, and did not get to this one.
     GoneAway(BoxError),
     /// The instance says that it has not begun with it.
     Refused(BoxError),
     /// The connection has ended.
     Broken(BoxError),
+    /// The instance has given the request up, as at its deadline.
+    Cancelled(BoxError),
     /// Only this request has ended, which may be its own fault.
     Reset(BoxError),
     /// The response is not valid.

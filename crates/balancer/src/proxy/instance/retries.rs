@@ -86,7 +86,9 @@ impl Delivery<'_> {
         request.body().stop_keeping();
         result.map_err(|Failed { cause, reason, .. }| {
             let status = cause.status(self.route.exchange.is_some());
-            Refusal::new(status, format!("an instance of {}: {reason}", service.name))
+            let refusal =
+                Refusal::new(status, format!("an instance of {}: {reason}", service.name));
+            Refusal { is_cancelled: cause == Cause::Cancelled, ..refusal }
         })
     }
 
@@ -204,7 +206,6 @@ fn learn(
     let status;
     let (result, reason) = match sent {
         Ok(answer) => {
-            target.add_protocol(is_http2);
             status = answer.status();
             let of_grpc = is_http2.then(|| answer.headers().get(GRPC_STATUS)).flatten();
             match status.as_u16() {
@@ -215,15 +216,15 @@ fn learn(
                 _ => (RequestResult::Good, ""),
             }
         }
-        // Otherwise a client could eject it for all others, by asking for gRPC.
-        Err(Failed { result: Some(RequestResult::Failed), .. })
-            if is_http2 && target.has_only_http1() =>
-        {
-            return;
-        }
         Err(Failed { result: Some(result), reason, .. }) => (*result, &**reason),
         Err(_) => return,
     };
+    match result {
+        RequestResult::Good => target.add_protocol(is_http2),
+        // Otherwise a client could eject it for all others, by asking for gRPC or for an upgrade.
+        RequestResult::Failed if target.lacks_protocol(is_http2) => return,
+        _ => {}
+    }
     let now = services::now();
     target.add_latency(now.saturating_sub(sent_at), now);
     if let Some(time) = target.learn(result, now) {

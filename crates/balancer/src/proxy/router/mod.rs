@@ -13,7 +13,6 @@ use std::time::Duration;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use rustls::{ClientConfig, ServerConfig, ServerConnection};
-use tokio::io::copy_bidirectional;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::either::Either;
@@ -168,11 +167,7 @@ pub(super) async fn admit(
 }
 
 /// Passes a whole connection on.
-pub(super) async fn serve_tcp(
-    session: Rc<dyn Session>,
-    mut client: ClientStream,
-    address: SocketAddr,
-) {
+pub(super) async fn serve_tcp(session: Rc<dyn Session>, client: ClientStream, address: SocketAddr) {
     let Ok(Choice { backend, exchange, .. }) =
         session.clone().route(None, address.ip().to_canonical())
     else {
@@ -180,11 +175,10 @@ pub(super) async fn serve_tcp(
     };
     let carry = async {
         match Box::pin(tcp::connect(&backend.rules, address.ip())).await {
-            Ok((mut instance, _open)) => {
+            Ok((instance, _open)) => {
                 drop(backend);
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
-                // Either side may end the connection at any time.
-                let _ = copy_bidirectional(&mut client, &mut instance).await;
+                tcp::carry(client, instance).await;
             }
             Err(why) => {
                 exchange.answer(StatusCode::SERVICE_UNAVAILABLE, &mut HeaderMap::new(), &why)

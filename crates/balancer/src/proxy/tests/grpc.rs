@@ -361,3 +361,15 @@ async fn no_request_fails_while_the_rules_change_and_the_balancer_ends() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_if_an_instance_takes_only_one_on_each_connection() {
+    let closes: Behaviour = |_, stream| {
+        let last = [good(1), frame(7, 0, 0, &[0, 0, 0, 1, 0, 0, 0, 0])].concat();
+        serve(stream, |id| if id == 1 { last.clone() } else { Vec::new() });
+    };
+    let world = World::start(peers::quick(), &[closes]);
+    let channel = peers::Channel::open(&world).await;
+    let statuses = futures_util::future::join_all((0..10).map(|_| channel.call("/ok"))).await;
+    assert_eq!(statuses, [200; 10]);
+}

@@ -44,7 +44,7 @@ fn a_connection_that_is_logged_in_stays_with_its_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_login_by_http2_counts_for_one_request() {
-    let settings = LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() };
+    let settings = quick();
     let world = World::start(settings, &[logs_connections_in]);
     let Channel(sender) = Channel::open(&world).await;
     for (header, expected) in [("authorization", 200), ("x-other", 401)] {
@@ -95,7 +95,7 @@ fn an_instance_gets_the_path_that_the_routes_have_seen() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn no_trailer_describes_the_client() {
     let (address, mut calls) = http2_instance(&roomy()).await;
-    let settings = LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() };
+    let settings = quick();
     let world = World::of(settings, vec![address]);
     let (_response, mut body) = Channel::open(&world).await.begin("/held");
     let names =
@@ -128,5 +128,24 @@ fn an_old_client_can_tell_a_cut_response_from_a_whole_one() {
         send(&mut instance, end);
         drop(instance);
         assert_eq!(client.read_to_end(&mut Vec::new()).is_ok(), is_whole);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn each_version_of_http_gets_only_the_lengths_that_it_allows() {
+    let (world, listener) = with_listener(quick());
+    let Channel(sender) = Channel::open(&world).await;
+    for answer in [
+        "204 X\r\nContent-Length: 5\r\nConnection: close\r\n\r\n",
+        "200 X\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nContent-Length: 0\r\nConnection: a\r\n\r\n",
+    ] {
+        let request = hyper::Request::post("http://web/").body(()).unwrap();
+        let (response, _) = sender.clone().send_request(request, true).unwrap();
+        let (mut instance, head) = next_request(&listener);
+        assert!(head.contains("content-length: 0\r\n"), "{head}");
+        send(&mut instance, &format!("HTTP/1.1 {answer}"));
+        let (head, body) = in_time(response).await.unwrap().into_parts();
+        let trailers = in_time(read_all(body)).await.unwrap().1.unwrap_or_default();
+        assert!(!head.headers.contains_key("content-length") && trailers.is_empty());
     }
 }

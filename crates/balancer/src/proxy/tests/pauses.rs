@@ -176,3 +176,40 @@ async fn a_connection_is_not_idle_while_its_client_has_more_to_read() {
     read_head(&mut old).unwrap();
     assert_eq!(std::io::copy(&mut old, &mut std::io::sink()).unwrap(), 1_000_000);
 }
+
+#[test]
+fn a_tunnel_ends_if_a_client_dies_after_it_has_closed_its_side() {
+    let limits = Limits { dead_peer_timeout: SHORT, max_connections: 1, ..Limits::default() };
+    let (world, listener) =
+        with_listener(LoadBalancer { protocol: Protocol::Tcp, ..with_limits(limits) });
+    let (client, (mut instance, _)) = (world.connect(), listener.accept().unwrap());
+    client.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(instance.read(&mut [0]).unwrap(), 0);
+    rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap();
+    drop(client);
+    // This one gets room only then.
+    std::thread::spawn(move || listener.accept().unwrap().0.write_all(b"x"));
+    assert_eq!(world.connect().read(&mut [0]).unwrap(), 1);
+}
+
+#[test]
+fn an_upload_after_its_response_is_not_idle_and_does_not_trouble_the_end() {
+    let settings =
+        LoadBalancer { limits: Limits { idle_timeout: SHORT * 5, ..Limits::default() }, ..quick() };
+    let (mut world, listener) = with_listener(settings);
+    let mut client =
+        client_with(&world, "PUT / HTTP/1.1\r\nHost: web\r\nContent-Length: 999999999\r\n\r\n");
+    let (mut instance, _) = next_request(&listener);
+    send(&mut instance, "HTTP/1.1 202 X\r\nContent-Length: 0\r\n\r\n");
+    assert_eq!(status(&mut client), "202");
+    let silent = world.connect();
+    silent.set_read_timeout(Some(SHORT / 5)).unwrap();
+    while (&silent).read(&mut [0]).is_err() {
+        send(&mut client, "a");
+    }
+    client.get_ref().set_read_timeout(Some(SHORT / 5)).unwrap();
+    fill(client.get_mut(), SHORT).unwrap();
+    client.read(&mut [0]).unwrap_err();
+    world.proxy.stop_accepting();
+    world.proxy.threads.pop().unwrap().join().unwrap();
+}

@@ -10,6 +10,11 @@ use super::*;
 
 pub const WAIT_TIME_MAX: Duration = Duration::from_secs(20);
 
+/// Settings for a balancer that does not wait for its clients at the end.
+pub fn quick() -> LoadBalancer {
+    LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() }
+}
+
 /// A balancer whose only instance is a listener.
 pub fn with_listener(settings: LoadBalancer) -> (World, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -58,7 +63,7 @@ pub async fn http2_instance(
             stream.set_nodelay(true).unwrap();
             let (handshake, sender) = (builder.handshake(stream), sender.clone());
             tokio::spawn(async move {
-                let mut connection = handshake.await.unwrap();
+                let Ok(mut connection) = handshake.await else { return };
                 while let Some(Ok(call)) = connection.accept().await {
                     match call.0.uri().path() {
                         "/ok" => drop(tokio::spawn(answer(call))),

@@ -151,8 +151,7 @@ async fn an_instance_that_drops_calls_is_ejected_unless_it_works_by_http1() {
         }
     };
     for has_worked in [false, true] {
-        let settings =
-            LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() };
+        let settings = quick();
         let world = World::start(settings, &[drops_http2]);
         assert!(!has_worked || world.get().contains("instance0"));
         let channel = Channel::open(&world).await;
@@ -167,7 +166,7 @@ async fn an_instance_that_drops_calls_is_ejected_unless_it_works_by_http1() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_call_is_retried_as_unavailable_if_a_sidecar_answers_503() {
     let (address, _calls) = http2_instance(&roomy()).await;
-    let settings = LoadBalancer { drain_timeout: Duration::ZERO.into(), ..LoadBalancer::default() };
+    let settings = quick();
     let empty = World::start(settings, &[]);
     let world = routed(&[14], Duration::ZERO, &[]);
     for addresses in [[empty.proxy.address(), address], [address, empty.proxy.address()]] {
@@ -176,4 +175,18 @@ async fn a_call_is_retried_as_unavailable_if_a_sidecar_answers_503() {
         world.web.set(all);
         assert_eq!(Channel::open(&world).await.call("/ok").await, 200);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_call_that_its_instance_cancels_is_cancelled_and_blames_nobody() {
+    let (address, mut calls) = http2_instance(&roomy()).await;
+    let world = World::of(quick(), vec![address]);
+    let (response, _body) = Channel::open(&world).await.begin("/held");
+    in_time(calls.recv()).await.unwrap().1.send_reset(h2::Reason::CANCEL);
+    assert_eq!(in_time(response).await.unwrap_err().reason(), Some(h2::Reason::CANCEL));
+
+    // Neither does a protocol that it lacks.
+    assert_eq!(Channel::open(&world).await.call("/ok").await, 200);
+    assert!(world.get().starts_with("HTTP/1.1 502"));
+    assert_eq!(world.proxy.observer().status()[0].instances[0].errors, 0);
 }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use tribune_agent_core::Request;
 use tribune_api::agent::AgentService;
 use tribune_api::json::recode;
-use tribune_mesh::plan::{self, HEARTBEAT_INTERVAL, Report};
+use tribune_mesh::plan::{self, HEARTBEAT_INTERVAL, Report, Update};
 use tribune_mesh::{EntryTables, Fields};
 use tribune_runtime::cluster::Signal;
 use tribune_runtime::task::{Task, boxed};
@@ -29,6 +29,7 @@ const TYPE_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson")
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// One update in each line. The parameter `id` names the proxy, or `service` describes it.
+/// `format` is the newest one of plans that the proxy knows.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let proxy = match call.params.find("service").map(str::parse::<serde_json::Value>) {
@@ -36,9 +37,14 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some(Ok(service)) if service.text("Kind") == "connect-proxy" => Proxy::Described(service),
         Some(_) => return Err(HttpError::bad("the parameter service is not a sidecar in JSON")),
     };
+    let format = call.params.get("format").parse().unwrap_or(1);
     let lines =
-        stream::unfold(follow::start(api, call.caller, proxy).await?, async |mut updates| {
+        stream::unfold(follow::start(api, call.caller, proxy).await?, async move |mut updates| {
             let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
+                Ok(Some(Update::Plan(mut plan))) => {
+                    plan.adapt_to(format);
+                    Update::Plan(plan).to_line()
+                }
                 Ok(update) => update?.to_line(),
                 Err(_) => "\n".to_owned(),
             };
