@@ -220,7 +220,14 @@ impl Ledger {
         let is_merged = last.cause == Cause::Server
             && cell.caller.is_some()
             && !self.ended_by_client.contains(&new);
-        let is_dropped = is_named && (last.cause == Cause::Settlement || is_merged);
+        // A settlement with a source that is behind drops writes which are still on their way.
+        let is_written = |it: &Holding| it.is_present && it.cause == Cause::Client;
+        let mut others = self.held.iter().filter_map(|held| held.get(cell));
+        let is_current = others.any(|it| it.serial == new && is_written(it));
+        let is_dropped = match last.cause {
+            Cause::Settlement => is_named || is_current && !self.ended_by_client.contains(&new),
+            _ => is_named && is_merged,
+        };
         hold("what was revoked does not return", !is_old || is_chosen || is_dropped, what)
     }
 

@@ -90,8 +90,10 @@ pub fn audit(world: &mut World) -> RuleResult {
             let is_arranged = own.view.copies().streams().contains_key(&scope);
             let ready_at = disturbed_at + if is_arranged { Duration::ZERO } else { DIAL_LONGEST };
             let calm_since = connected_since(world, copy, source, &scope).max(ready_at);
-            let pair =
-                Pair { copy, source, scope: &scope, is_calm: now > calm_since + COPY_TIME_MAX };
+            // No value of `primary_datacenter` may have a majority. The status then says so.
+            let settings = BTreeSet::from_iter(own.servers.iter().map(|it| &it.settings.primary));
+            let is_calm = now > calm_since + COPY_TIME_MAX && (is_arranged || settings.len() == 1);
+            let pair = Pair { copy, source, scope: &scope, is_calm };
             check_revocations(world, pair)?;
             check_status(world, pair)?;
         }
@@ -151,8 +153,9 @@ fn check_replication_token(world: &World, copy: usize) -> RuleResult {
     }
     let calm_since = (world.network.link(copy, *source).good_since() + RECOVERY_TIME).max(*at);
     let calm_since = calm_since.max(own.disturbed_at).max(theirs.disturbed_at);
-    let is_gone = own.view.copied_row(&RowId::acl(AclKind::Token, id)).is_none();
-    hold(REVOCATION, is_gone || world.now() < calm_since + COPY_TIME_MAX, || {
+    let [is_kept, is_back] =
+        [own, theirs].map(|it| it.view.copied_row(&RowId::acl(AclKind::Token, id)).is_some());
+    hold(REVOCATION, !is_kept || is_back || world.now() < calm_since + COPY_TIME_MAX, || {
         format!("{} keeps its replication token {id}, which was deleted at {at:?}", NAMES[copy])
     })
 }

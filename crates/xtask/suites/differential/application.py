@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from bodies import read_body, send_body
-from http1 import Http1Channel
-from http2 import PREFACE, Http2Channel, Http2Connection
+from protocols.http1 import Http1Channel
+from protocols.http2 import PREFACE, Http2Channel, Http2Connection
+from protocols.tcp import GREETING, TcpChannel
+from protocols.wire import Channel, Cut, Head, Malformed, Wire
 from record import Attempt, Message, Record, Run
 from script import Body, Reply
-from tcp import GREETING, TcpChannel
-from wire import Channel, Cut, Head, Malformed, Wire
 
 from harness import free_port
 

@@ -5,9 +5,9 @@ import random
 import zlib
 from collections.abc import Callable
 
+from protocols.wire import Channel, Cut, Malformed
 from record import Message, Record
 from script import Body
-from wire import Channel, Cut, Malformed
 
 _NOISE = random.Random(0).randbytes(1 << 18)
 _SLOW_SECONDS = 0.002

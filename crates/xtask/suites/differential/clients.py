@@ -5,11 +5,11 @@ import time
 from contextlib import suppress
 
 from bodies import read_body, send_body
-from http1 import Http1Channel
-from http2 import Http2Channel, Http2Connection
+from protocols.http1 import Http1Channel
+from protocols.http2 import Http2Channel, Http2Connection
+from protocols.tcp import GREETING, TcpChannel
+from protocols.wire import Channel, Cut, Head, Malformed, Wire, connect
 from record import Message, Record
-from tcp import GREETING, TcpChannel
-from wire import Channel, Cut, Head, Malformed, Wire, connect
 
 
 class Caller:

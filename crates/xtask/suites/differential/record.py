@@ -4,8 +4,8 @@ import asyncio
 import itertools
 from dataclasses import dataclass, field
 
+from protocols.wire import Head, Signal
 from script import Client, Exchange, Fields, Script
-from wire import Head, Signal
 
 _run_numbers = itertools.count()
 

@@ -137,7 +137,8 @@ async fn each_version_of_http_gets_only_the_lengths_that_it_allows() {
     let Channel(sender) = Channel::open(&world).await;
     for answer in [
         "204 X\r\nContent-Length: 5\r\nConnection: close\r\n\r\n",
-        "200 X\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nContent-Length: 0\r\nConnection: a\r\n\r\n",
+        "200 X\r\nTransfer-Encoding: chunked\r\n\r\n\
+         0\r\nContent-Length: 0\r\nConnection: a\r\n\r\n",
     ] {
         let request = hyper::Request::post("http://web/").body(()).unwrap();
         let (response, _) = sender.clone().send_request(request, true).unwrap();

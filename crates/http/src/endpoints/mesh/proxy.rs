@@ -38,18 +38,18 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some(_) => return Err(HttpError::bad("the parameter service is not a sidecar in JSON")),
     };
     let format = call.params.get("format").parse().unwrap_or(1);
-    let lines =
-        stream::unfold(follow::start(api, call.caller, proxy).await?, async move |mut updates| {
-            let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
-                Ok(Some(Update::Plan(mut plan))) => {
-                    plan.adapt_to(format);
-                    Update::Plan(plan).to_line()
-                }
-                Ok(update) => update?.to_line(),
-                Err(_) => "\n".to_owned(),
-            };
-            Some((Bytes::from(line), updates))
-        });
+    let updates = follow::start(api, call.caller, proxy).await?;
+    let lines = stream::unfold(updates, move |mut updates| async move {
+        let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
+            Ok(Some(Update::Plan(mut plan))) => {
+                plan.adapt_to(format);
+                Update::Plan(plan).to_line()
+            }
+            Ok(update) => update?.to_line(),
+            Err(_) => "\n".to_owned(),
+        };
+        Some((Bytes::from(line), updates))
+    });
     Ok(Reply::streaming(TYPE_LINES, lines))
 }
 

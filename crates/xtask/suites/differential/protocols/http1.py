@@ -3,7 +3,8 @@
 import re
 
 from script import Body, Death, Fields
-from wire import Channel, Cut, Head, Malformed, Wire
+
+from protocols.wire import Channel, Cut, Head, Malformed, Wire
 
 
 class Http1Channel(Channel):

@@ -7,7 +7,8 @@ from contextlib import suppress
 
 import hpack
 from script import WINDOW_BYTES, Body, Death, Fields
-from wire import Channel, Cut, Head, Malformed, Signal, Wire
+
+from protocols.wire import Channel, Cut, Head, Malformed, Signal, Wire
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 

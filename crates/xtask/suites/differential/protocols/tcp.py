@@ -1,7 +1,8 @@
 """Plain TCP as an exchange: the client's first line names it, and each half close ends a body."""
 
 from script import Body, Death, Fields
-from wire import Channel, Head, Malformed, Wire
+
+from protocols.wire import Channel, Head, Malformed, Wire
 
 GREETING = b"the application speaks first\r\n"
 
