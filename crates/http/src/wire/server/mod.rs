@@ -154,29 +154,32 @@ impl<S: Service> Server<S> {
     }
 
     /// Serves a connection until it is closed. `begun` has been read from it already.
-    pub(crate) async fn keep(
+    /// An `async fn` would hold each argument twice while the connection is idle.
+    pub(crate) fn keep(
         &self,
         mut stream: impl Stream,
         client: SocketAddr,
         begun: Option<Bytes>,
-    ) {
+    ) -> impl Future<Output = ()> {
         let (mut lines, begun) = (RequestLines::new(Reader::Api), begun.unwrap_or_default());
         let mut begun = lines.encode(&begun).map_or(begun, Bytes::from);
-        loop {
-            // hyper allocates its buffer at once; an idle connection should not have one.
-            if begun.is_empty() {
-                let came = tokio::select! {
-                    came = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => came,
-                    () = self.shutdown.cancelled() => return,
-                };
-                if came != Ok(true) {
-                    return;
+        async move {
+            loop {
+                // hyper allocates its buffer at once; an idle connection should not have one.
+                if begun.is_empty() {
+                    let came = tokio::select! {
+                        came = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => came,
+                        () = self.shutdown.cancelled() => return,
+                    };
+                    if came != Ok(true) {
+                        return;
+                    }
                 }
-            }
-            // Boxed: an idle connection should not hold this memory.
-            match Box::pin(self.serve(stream, client, (lines, begun))).await {
-                Some(rested) => (stream, lines, begun) = rested,
-                None => return,
+                // Boxed: an idle connection should not hold this memory.
+                match Box::pin(self.serve(stream, client, (lines, begun))).await {
+                    Some(rested) => (stream, lines, begun) = rested,
+                    None => return,
+                }
             }
         }
     }
