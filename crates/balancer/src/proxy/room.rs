@@ -76,7 +76,7 @@ impl Room {
         }
     }
 
-    fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.used.load(Relaxed) >= self.size.load(Relaxed)
     }
 }

@@ -5,7 +5,7 @@
 //! Source: RFC 9293, section 3.8.6.1.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -34,7 +34,8 @@ pub struct Socket {
 #[derive(Clone, Copy)]
 pub struct Probe {
     fd: RawFd,
-    interval: Duration,
+    /// How often the peer is checked.
+    pub interval: Duration,
 }
 
 /// What the system knows of a connection.
@@ -62,7 +63,7 @@ impl Socket {
 
     /// Makes the peer see an error instead of the usual end.
     pub fn reset_on_close(&self) {
-        let _ = sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO));
+        self.probe().reset_on_close();
     }
 
     pub fn probe(&self) -> Probe {
@@ -112,6 +113,19 @@ impl Socket {
 }
 
 impl Probe {
+    #[expect(unsafe_code, reason = "hyper hides the socket of a connection that it has upgraded")]
+    pub fn reset_on_close(self) {
+        // SAFETY: a probe is used only while its socket is open.
+        let socket = unsafe { BorrowedFd::borrow_raw(self.fd) };
+        let _ = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+    }
+
+    /// For how long the peer has taken nothing. None if its system has all that was written.
+    pub fn pause(self) -> Option<Duration> {
+        let peer = peer_state(self.fd);
+        (peer.has_unsent || peer.has_unacknowledged).then_some(peer.since_sent)
+    }
+
     /// Waits until the connection has ended in both directions.
     pub async fn closed(self) {
         loop {

@@ -35,6 +35,8 @@ pub struct Client {
     /// Counts the connection until its end.
     _permit: Permit,
     open: Cell<u64>,
+    /// True once it has been told to end.
+    pub(super) is_ending: Cell<bool>,
     /// When the last request ended, or the last part of a body came.
     pub(super) last_at: Rc<Cell<Instant>>,
     /// Tells it to end, since others wait.
@@ -92,6 +94,7 @@ impl Client {
             patience: permit.patience(&limits),
             _permit: permit,
             open: Cell::new(0),
+            is_ending: Cell::new(false),
             last_at: Cell::new(Instant::now()).into(),
             gives_way: Notify::new(),
             cut: Notify::new(),
@@ -126,7 +129,8 @@ impl Client {
 
     /// True if it is idle. A client that has just had an answer may be about to ask again.
     fn can_give_way(&self) -> bool {
-        !self.has_requests() && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
+        let is_in_use = self.has_requests() || self.is_ending.get();
+        !is_in_use && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
     }
 
     /// Waits until the client has sent no request for too long.

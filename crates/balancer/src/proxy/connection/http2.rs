@@ -29,6 +29,7 @@ use crate::proxy::http2::{
 };
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Refusal;
+use crate::proxy::room::Patience;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
 
@@ -62,9 +63,17 @@ pub async fn serve(
     let _pings =
         connection.ping_pong().map(|pings| AbortOnDropHandle::new(spawn_local(ping(pings))));
     let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
-    // A client answers the last ping only when it has read everything before that.
-    let has_asked = &Cell::new(false);
-    let is_delivering = |time| has_asked.get() && !client.patience.is_over(time);
+    let (has_asked, delivered_at) = (&Cell::new(false), Cell::new(Duration::ZERO));
+    let is_delivering = |time| {
+        let pause = match client.probe.pause().inspect(|_| delivered_at.set(time)) {
+            Some(pause) => pause,
+            // Many clients do not read an idle connection.
+            None if client.patience.room.is_full() => return false,
+            // The others answer the last ping when they have read everything before that.
+            None => time - delivered_at.get(),
+        };
+        has_asked.get() && !client.patience.is_over(pause)
+    };
     let streams = Streams { connection, peer, has_asked, worker, client };
     Ok(until_end(streams, end, is_delivering, worker, client).await?)
 }
@@ -143,11 +152,23 @@ async fn serve_stream(
         deadline.reached().await;
     };
     tokio::select! {
-        () = send_body(&mut stream, peer, &mut body, || client.patience.end()) => return,
+        () = send_body(&mut stream, peer, &mut body, || stalled(&client.patience, peer)) => return,
         () = overdue => {}
     }
     if body.status_of_timeout().is_none_or(|status| stream.send_trailers(status).is_err()) {
         stream.send_reset(Reason::CANCEL);
+    }
+}
+
+/// Waits until a stream has had no room for too long. While the whole connection has none, the
+/// stream only waits for its turn, and the socket watches the client.
+async fn stalled(patience: &Patience, peer: &Peer) {
+    loop {
+        peer.writable().await;
+        patience.end().await;
+        if !peer.is_blocked() {
+            return;
+        }
     }
 }
 
@@ -166,3 +187,26 @@ fn split(response: Response<AnswerBody>) -> (Response<()>, AnswerBody) {
 }
 
 const PING_INTERVAL: Duration = Duration::from_secs(20);
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_is_not_stalled_while_it_waits_for_its_turn() {
+        let patience = Patience { room: Arc::default(), send_timeout: Duration::from_millis(5) };
+        let (stream, mut client) = duplex(1);
+        let mut frames = PacedFrames::of_server(stream);
+        let peer = frames.peer();
+        let mut stalled = std::pin::pin!(stalled(&patience, &peer));
+        assert!(stalled.as_mut().now_or_never().is_none());
+        assert!(frames.write_all(b"ab").now_or_never().is_none());
+        tokio::time::timeout(patience.send_timeout * 10, &mut stalled).await.unwrap_err();
+        client.read_u8().await.unwrap();
+        frames.write_all(b"b").await.unwrap();
+        stalled.await;
+    }
+}

@@ -96,6 +96,7 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
         ended = &mut connection => return ended,
     };
     end(connection.as_mut());
+    client.is_ending.set(true);
     let is_stopped = match ending {
         Ok(Ending::Cut) | Err(_) => return Ok(()),
         Ok(Ending::Silent) => false,

@@ -36,6 +36,7 @@ pub struct PacedFrames<S> {
 pub struct Peer {
     /// 0 if it has announced no limit.
     header_list_bytes_max: AtomicU32,
+    has_refused_all: AtomicBool,
     is_blocked: AtomicBool,
     unblocked: Notify,
 }
@@ -47,9 +48,18 @@ impl Peer {
         most == 0 || header_list_bytes <= most
     }
 
+    /// True if it has ended the connection without accepting any stream.
+    pub(super) fn has_refused_all(&self) -> bool {
+        self.has_refused_all.load(Relaxed)
+    }
+
+    pub(in crate::proxy) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Relaxed)
+    }
+
     /// Waits while the socket takes nothing. h2 limits the bytes that wait, but not the frames.
-    pub(super) async fn writable(&self) {
-        while self.is_blocked.load(Relaxed) {
+    pub(in crate::proxy) async fn writable(&self) {
+        while self.is_blocked() {
             self.unblocked.notified().await;
         }
     }
@@ -98,6 +108,10 @@ impl<S> PacedFrames<S> {
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
                 [0, 0, _, SETTINGS, ..] => match rest.get(..length) {
                     Some(payload) => self.peer.take_settings(payload),
+                    None => return,
+                },
+                [_, _, _, GOAWAY, ..] if length >= 4 => match rest.first_chunk() {
+                    Some(last) => self.peer.has_refused_all.store(*last == [0; 4], Relaxed),
                     None => return,
                 },
                 _ => {}
@@ -172,6 +186,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
 const HEAD_BYTES: usize = 9;
 const DATA: u8 = 0;
 const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
 const MAX_HEADER_LIST_SIZE: u8 = 6;
 /// A type of frame that is not assigned, so h2 skips it.
 const IGNORED: u8 = 0xee;

@@ -12,7 +12,7 @@ use hyper::body::Body;
 use hyper::header::CONTENT_LENGTH;
 use tokio::task::yield_now;
 
-use super::Peer;
+use super::{Peer, list_bytes};
 use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::instance::errors::BoxError;
 
@@ -66,6 +66,9 @@ where
                     let mut trailers = last.into_trailers().unwrap_or_default();
                     trailers.remove(CONTENT_LENGTH);
                     prepare_for_http2(&mut trailers);
+                    if !peer.accepts(list_bytes(&trailers)) {
+                        return Err("the trailers are longer than their reader accepts".into());
+                    }
                     return Ok(stream.send_trailers(trailers)?);
                 }
             },

@@ -195,12 +195,11 @@ impl Http2 {
         // A sender of its own, since each can have only one request that is not yet under way.
         let sent = connection.sender.borrow().clone().send_request(head, body.is_end_stream());
         let (response, stream) = sent.map_err(|error| SendError::Client(error.into()))?;
-        let is_first = response.stream_id().as_u32() == 1;
         let upload = (!body.is_end_stream()).then(|| self.clone().upload(stream, body.clone()));
         let upload = Upload(upload.map(spawn_local));
         let (head, stream) = final_head(response, interim)
             .await
-            .map_err(|error| send_error(error, is_first))?
+            .map_err(|error| send_error(error, &connection.peer))?
             .into_parts();
         let header_bytes_max = connection.limits.max_header_bytes;
         if is_too_large(&head.headers, header_bytes_max) {
@@ -257,9 +256,11 @@ async fn final_head(
 }
 
 /// Source: RFC 9113, section 8.7.
-fn send_error(error: h2::Error, is_first: bool) -> SendError {
+fn send_error(error: h2::Error, peer: &Peer) -> SendError {
     match (error.is_reset(), error.is_remote()) {
-        (false, true) if error.is_go_away() && is_first => SendError::Refused(error.into()),
+        (false, true) if error.is_go_away() && peer.has_refused_all() => {
+            SendError::Refused(error.into())
+        }
         (false, true) if error.is_go_away() => SendError::GoneAway(error.into()),
         (false, _) => SendError::Broken(error.into()),
         (true, true) if error.reason() == Some(Reason::REFUSED_STREAM) => {

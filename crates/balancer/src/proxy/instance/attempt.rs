@@ -168,8 +168,8 @@ impl Cause {
     pub fn is_safe_to_repeat(self, request: &Request<RequestBody>) -> bool {
         match self {
             Cause::Unreachable | Cause::Unusable | Cause::Refused => true,
-            Cause::Broken | Cause::Cancelled | Cause::Invalid => is_safe(request),
-            Cause::Final(_) => false,
+            Cause::Broken | Cause::Invalid => is_safe(request),
+            Cause::Cancelled | Cause::Final(_) => false,
         }
     }
 }

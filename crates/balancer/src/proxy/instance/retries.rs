@@ -220,7 +220,7 @@ fn learn(
         Err(_) => return,
     };
     match result {
-        RequestResult::Good => target.add_protocol(is_http2),
+        RequestResult::Good if sent.as_ref().is_ok_and(is_success) => target.add_protocol(is_http2),
         // Otherwise a client could eject it for all others, by asking for gRPC or for an upgrade.
         RequestResult::Failed if target.lacks_protocol(is_http2) => return,
         _ => {}
@@ -239,6 +239,11 @@ fn learn(
             "an instance is failing and will get no requests for a while"
         );
     }
+}
+
+/// A refusal may be that of a sidecar, and then says nothing about the application's protocols.
+fn is_success(answer: &Response<InstanceBody>) -> bool {
+    answer.status().as_u16() < 400 && answer.headers().get(GRPC_STATUS).is_none_or(|it| it == "0")
 }
 
 /// Envoy's defaults.

@@ -373,3 +373,21 @@ async fn no_call_fails_if_an_instance_takes_only_one_on_each_connection() {
     let statuses = futures_util::future::join_all((0..10).map(|_| channel.call("/ok"))).await;
     assert_eq!(statuses, [200; 10]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_use_up_their_retries_if_an_instance_takes_none() {
+    use std::sync::atomic::AtomicU32;
+    use std::sync::atomic::Ordering::Relaxed;
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let refuses: Behaviour = |_, stream| {
+        serve(stream, |_| {
+            CALLS.fetch_add(1, Relaxed);
+            frame(7, 0, 0, &[0; 8])
+        });
+    };
+    let world = World::start(LoadBalancer { retries: 0, ..peers::quick() }, &[refuses]);
+    let channel = peers::Channel::open(&world).await;
+    let statuses = futures_util::future::join_all((0..50).map(|_| channel.call("/ok"))).await;
+    assert!(statuses.iter().all(|status| (502..=503).contains(status)), "{statuses:?}");
+    assert!(CALLS.load(Relaxed) <= 50, "{CALLS:?}");
+}

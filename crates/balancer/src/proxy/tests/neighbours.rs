@@ -186,3 +186,17 @@ fn no_head_is_passed_on_that_h2_or_a_map_cannot_take() {
     (0..10_000).for_each(|_| _ = head.append("a", "".parse().unwrap()));
     assert!(crate::proxy::http2::is_too_large(&head, 8 << 20));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn trailers_beyond_the_limit_of_an_instance_never_reach_it() {
+    let (address, mut calls) = http2_instance(roomy().max_header_list_size(8 << 10)).await;
+    let world = World::of(quick(), vec![address]);
+    let channel = Channel::open(&world).await;
+    let (response, mut body) = channel.begin("/held");
+    let (request, _respond) = in_time(calls.recv()).await.unwrap();
+    let field = ("x-long".parse().unwrap(), "x".repeat(12 << 10).parse().unwrap());
+    body.send_trailers(hyper::HeaderMap::from_iter([field])).unwrap();
+    let error = in_time(read_all(request.into_body())).await.unwrap_err();
+    assert!(error.is_reset() && error.is_remote(), "{error}");
+    assert_eq!(in_time(response).await.unwrap().status(), 400);
+}

@@ -213,3 +213,22 @@ fn an_upload_after_its_response_is_not_idle_and_does_not_trouble_the_end() {
     world.proxy.stop_accepting();
     world.proxy.threads.pop().unwrap().join().unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_idle_client_that_ignores_goaway_gives_way() {
+    let world = World::start(
+        LoadBalancer { limits: Limits { max_connections: 2, ..Limits::default() }, ..quick() },
+        &[answers],
+    );
+    let stream = tokio::net::TcpStream::connect(world.proxy.address()).await.unwrap();
+    let (mut sender, mut connection) = h2::client::handshake(stream).await.unwrap();
+    let request = hyper::Request::get("http://web/").body(()).unwrap();
+    tokio::select! {
+        response = sender.send_request(request, true).unwrap().0 => drop(response.unwrap()),
+        _ = &mut connection => panic!("it has ended"),
+    }
+    let _busy = client_with(&world, "PUT / HTTP/1.1\r\nHost: web\r\nContent-Length: 9\r\n\r\n");
+    let mut next = client_with(&world, GET);
+    next.get_ref().set_read_timeout(Some(WAIT_TIME_MAX)).unwrap();
+    assert_eq!(status(&mut next), "200");
+}

@@ -190,3 +190,27 @@ async fn a_call_that_its_instance_cancels_is_cancelled_and_blames_nobody() {
     assert!(world.get().starts_with("HTTP/1.1 502"));
     assert_eq!(world.proxy.observer().status()[0].instances[0].errors, 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_refusal_does_not_prove_that_an_instance_knows_a_protocol() {
+    let (address, mut calls) = http2_instance(&roomy()).await;
+    let world = World::of(quick(), vec![address]);
+    let channel = Channel::open(&world).await;
+    let (response, _body) = channel.begin("/denied");
+    let denial = hyper::Response::builder().header("grpc-status", "7").body(()).unwrap();
+    in_time(calls.recv()).await.unwrap().1.send_response(denial, true).unwrap();
+    in_time(response).await.unwrap();
+    assert!(world.get().starts_with("HTTP/1.1 502"));
+    assert_ne!(world.proxy.observer().status()[0].instances[0].errors, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_request_that_its_instance_cancels_is_not_repeated() {
+    let (address, mut calls) = http2_instance(&roomy()).await;
+    let world = World::of(quick(), vec![address]);
+    let request = hyper::Request::get("http://web/held").header("content-type", "application/grpc");
+    let mut channel = Channel::open(&world).await;
+    let (response, _) = channel.0.send_request(request.body(()).unwrap(), true).unwrap();
+    in_time(calls.recv()).await.unwrap().1.send_reset(h2::Reason::CANCEL);
+    assert_eq!(in_time(response).await.unwrap_err().reason(), Some(h2::Reason::CANCEL));
+}
