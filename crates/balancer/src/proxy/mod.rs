@@ -193,7 +193,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let (worker, rules) = (worker.clone(), worker.shared.rules());
     let (limits, local) = (&rules.settings.limits, stream.local_addr().unwrap_or(client));
-    let stream = Socket::new(stream, limits.dead_peer_timeout, Some(permit.patience(limits)));
+    let stream = Socket::new(stream, limits.dead_peer_timeout, Some(permit.pause_limit(limits)));
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {

@@ -28,7 +28,7 @@ pub struct Permit(Arc<Room>);
 
 /// How long a client may read nothing.
 #[derive(Clone, Debug)]
-pub struct Patience {
+pub struct PauseLimit {
     pub room: Arc<Room>,
     /// Zero for no limit while there is room.
     pub send_timeout: Duration,
@@ -82,8 +82,8 @@ impl Room {
 }
 
 impl Permit {
-    pub fn patience(&self, limits: &Limits) -> Patience {
-        Patience { room: self.0.clone(), send_timeout: limits.send_timeout }
+    pub fn pause_limit(&self, limits: &Limits) -> PauseLimit {
+        PauseLimit { room: self.0.clone(), send_timeout: limits.send_timeout }
     }
 }
 
@@ -94,13 +94,13 @@ impl Drop for Permit {
     }
 }
 
-impl Patience {
+impl PauseLimit {
     pub fn is_over(&self, pause: Duration) -> bool {
         pause >= PAUSE_WHEN_FULL_MAX && self.room.is_full()
             || pause >= self.send_timeout && !self.send_timeout.is_zero()
     }
 
-    /// How often to ask [`Patience::is_over`].
+    /// How often to ask [`PauseLimit::is_over`].
     pub fn interval(&self) -> Duration {
         let limit = Some(self.send_timeout).filter(|time| !time.is_zero());
         limit.unwrap_or(Duration::MAX).min(PAUSE_WHEN_FULL_MAX) / 4
@@ -129,11 +129,11 @@ mod tests {
     fn a_pause_has_no_end_unless_the_room_is_full_or_a_timeout_is_set() {
         let (room, hour) = (Arc::<Room>::default(), Duration::from_secs(3600));
         room.resize(1);
-        let patience = Patience { room: room.clone(), send_timeout: Duration::ZERO };
-        assert!(!patience.is_over(hour));
-        assert!(Patience { send_timeout: hour, ..patience.clone() }.is_over(hour));
+        let pause_limit = PauseLimit { room: room.clone(), send_timeout: Duration::ZERO };
+        assert!(!pause_limit.is_over(hour));
+        assert!(PauseLimit { send_timeout: hour, ..pause_limit.clone() }.is_over(hour));
         let _permit = room.try_enter().unwrap();
         assert!(room.try_enter().is_none());
-        assert!(patience.is_over(hour) && !patience.is_over(Duration::from_secs(59)));
+        assert!(pause_limit.is_over(hour) && !pause_limit.is_over(Duration::from_secs(59)));
     }
 }

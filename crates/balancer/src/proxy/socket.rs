@@ -15,13 +15,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::room::Patience;
+use super::room::PauseLimit;
 
 pub struct Socket {
     stream: TcpStream,
     dead_after: Duration,
     /// For a client: how long it may read nothing.
-    patience: Option<Patience>,
+    pause_limit: Option<PauseLimit>,
     /// Runs while data may be under way. Otherwise the system's keepalive watches the peer.
     next_check: Option<Pin<Box<Sleep>>>,
     /// True if the system has no room for what is to be written.
@@ -34,8 +34,8 @@ pub struct Socket {
 #[derive(Clone, Copy)]
 pub struct Probe {
     fd: RawFd,
-    /// How often the peer is checked.
-    pub interval: Duration,
+    interval: Duration,
+    pub dead_after: Duration,
 }
 
 /// What the system knows of a connection.
@@ -50,7 +50,7 @@ struct PeerState {
 }
 
 impl Socket {
-    pub fn new(stream: TcpStream, dead_after: Duration, patience: Option<Patience>) -> Socket {
+    pub fn new(stream: TcpStream, dead_after: Duration, pause_limit: Option<PauseLimit>) -> Socket {
         let part = |parts: u32| (dead_after / parts).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX);
         // If one fails, the connection may only stay longer, or be slower.
         let _ = stream.set_nodelay(true);
@@ -58,7 +58,14 @@ impl Socket {
         let _ = sockopt::set_tcp_keepidle(&stream, part(2));
         let _ = sockopt::set_tcp_keepintvl(&stream, part(2 * KEEPALIVE_PROBES));
         let _ = sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES);
-        Socket { stream, dead_after, patience, next_check: None, is_blocked: false, closing: None }
+        Socket {
+            stream,
+            dead_after,
+            pause_limit,
+            next_check: None,
+            is_blocked: false,
+            closing: None,
+        }
     }
 
     /// Makes the peer see an error instead of the usual end.
@@ -67,12 +74,13 @@ impl Socket {
     }
 
     pub fn probe(&self) -> Probe {
-        Probe { fd: self.stream.as_raw_fd(), interval: self.check_interval() }
+        let Socket { stream, dead_after, .. } = self;
+        Probe { fd: stream.as_raw_fd(), interval: self.check_interval(), dead_after: *dead_after }
     }
 
     fn check_interval(&self) -> Duration {
-        let of_patience = self.patience.as_ref().map_or(Duration::MAX, Patience::interval);
-        of_patience.min(self.dead_after / 4)
+        let of_pause_limit = self.pause_limit.as_ref().map_or(Duration::MAX, PauseLimit::interval);
+        of_pause_limit.min(self.dead_after / 4)
     }
 
     /// Ready once the connection has to end.
@@ -80,9 +88,9 @@ impl Socket {
         while let Some(next_check) = &mut self.next_check {
             ready!(next_check.as_mut().poll(context));
             let (peer, interval) = (peer_state(self.stream.as_raw_fd()), self.check_interval());
-            let is_stalled = |patience: &Patience| patience.is_over(peer.since_sent);
+            let is_stalled = |pause_limit: &PauseLimit| pause_limit.is_over(peer.since_sent);
             if peer.is_dead(self.dead_after)
-                || self.is_blocked && self.patience.as_ref().is_some_and(is_stalled)
+                || self.is_blocked && self.pause_limit.as_ref().is_some_and(is_stalled)
             {
                 self.reset_on_close();
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
@@ -123,7 +131,16 @@ impl Probe {
     /// For how long the peer has taken nothing. None if its system has all that was written.
     pub fn pause(self) -> Option<Duration> {
         let peer = peer_state(self.fd);
-        (peer.has_unsent || peer.has_unacknowledged).then_some(peer.since_sent)
+        (peer.has_unsent || peer.has_unacknowledged && !peer.is_closed).then_some(peer.since_sent)
+    }
+
+    /// Waits until the peer's system has all that was written, or is dead.
+    pub async fn delivered(self) {
+        while let Some(pause) = self.pause()
+            && !peer_state(self.fd).is_dead(self.dead_after)
+        {
+            sleep(pause.clamp(CLOSING_MIN, CLOSING_MAX)).await;
+        }
     }
 
     /// Waits until the connection has ended in both directions.

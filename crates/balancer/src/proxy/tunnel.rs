@@ -1,11 +1,23 @@
 //! Copies bytes between a client and an instance, until both have closed or one has failed.
+//!
+//! Invariant: each side sees the end that a direct connection would show. After a failure that is a
+//! reset, which follows the data that came before it.
 
+use std::io::{self, ErrorKind};
 use std::pin::{Pin, pin};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::time::timeout;
 
 use super::socket::Probe;
+
+struct Side {
+    probe: Probe,
+    /// True if a write has met its failure. The system reports that once, so reads just end.
+    has_failed: AtomicBool,
+}
 
 /// How one direction has ended.
 enum End {
@@ -22,8 +34,10 @@ pub async fn carry(
     (instance, of_instance): (impl AsyncRead + AsyncWrite, Probe),
 ) {
     let ((from_client, to_client), (from_instance, to_instance)) = (split(client), split(instance));
-    let mut up = pin!(one_way(from_client, to_instance));
-    let mut down = pin!(one_way(from_instance, to_client));
+    let [client, instance] =
+        &[of_client, of_instance].map(|probe| Side { probe, has_failed: AtomicBool::new(false) });
+    let mut up = pin!(one_way((from_client, client), (to_instance, instance)));
+    let mut down = pin!(one_way((from_instance, instance), (to_client, client)));
     // Either side may end the connection at any time.
     tokio::select! {
         end = &mut up => finish(end, down, of_client).await,
@@ -31,22 +45,31 @@ pub async fn carry(
     }
 }
 
-async fn one_way(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> End {
+async fn one_way(
+    (mut from, sender): (impl AsyncRead + Unpin, &Side),
+    (mut to, reader): (impl AsyncWrite + Unpin, &Side),
+) -> End {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-    loop {
+    let is_closed = loop {
         buffer.clear();
         match from.read_buf(&mut buffer).await {
-            Ok(0) => break,
+            Ok(0) => break true,
             Ok(_) => {}
-            Err(_) => return End::SenderFailed,
+            // Many programs end TLS without `close_notify`.
+            Err(error) => break error.kind() == ErrorKind::UnexpectedEof,
         }
-        if to.write_all(&buffer).await.is_err() || to.flush().await.is_err() {
+        if !reader.takes(to.write_all(&buffer).await) || !reader.takes(to.flush().await) {
             return End::ReaderFailed;
         }
+    };
+    if is_closed && !sender.has_failed.load(Relaxed) {
+        // A peer that has sent everything and is gone misses nothing.
+        reader.takes(to.shutdown().await);
+        return End::Closed;
     }
-    // A peer that has sent everything and is gone misses nothing.
-    let _ = to.shutdown().await;
-    End::Closed
+    reader.probe.delivered().await;
+    reader.probe.reset_on_close();
+    End::SenderFailed
 }
 
 /// Runs the other direction, whose reader is the sender of the one that has ended.
@@ -59,10 +82,22 @@ async fn finish(end: End, rest: Pin<&mut impl Future>, reader: Probe) {
         },
         // The reader may be stuck in a write, and must learn that it is in vain.
         End::ReaderFailed => {
-            if timeout(reader.interval, rest).await.is_err() {
+            if timeout(reader.dead_after, rest).await.is_err() {
                 reader.reset_on_close();
             }
         }
+    }
+}
+
+impl Side {
+    /// Notes the result of a write to it, and returns whether that has succeeded.
+    fn takes(&self, written: io::Result<()>) -> bool {
+        let Err(error) = written else { return true };
+        // These mean that it had closed its side before, or that a read has met the failure.
+        if !matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::NotConnected) {
+            self.has_failed.store(true, Relaxed);
+        }
+        false
     }
 }
 
@@ -70,7 +105,6 @@ const BUFFER_BYTES: usize = 8 << 10;
 
 #[cfg(test)]
 mod tests {
-    use std::io::ErrorKind;
     use std::time::Duration;
 
     use tokio::io::{duplex, join, repeat};
@@ -113,5 +147,36 @@ mod tests {
         carry((socket, probe), (instance, probe)).await;
         let read = tokio::io::copy(&mut client, &mut tokio::io::sink()).await;
         assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+
+    #[tokio::test]
+    async fn a_reset_follows_the_data_that_came_before_it() {
+        for last_words in [&b""[..], b"x"] {
+            let (mut client, socket) = connection(Duration::from_secs(600)).await;
+            let (mut instance, other) = connection(Duration::from_secs(600)).await;
+            let probes = (socket.probe(), other.probe());
+            instance.write_all(b"data").await.unwrap();
+            rustix::net::sockopt::set_socket_linger(&instance, Some(Duration::ZERO)).unwrap();
+            drop(instance);
+            client.write_all(last_words).await.unwrap();
+            carry((socket, probes.0), (other, probes.1)).await;
+            let mut read = Vec::new();
+            let error = client.read_to_end(&mut read).await.unwrap_err();
+            assert_eq!((&*read, error.kind()), (&b"data"[..], ErrorKind::ConnectionReset));
+        }
+    }
+
+    #[tokio::test]
+    async fn an_end_without_close_notify_is_a_half_close() {
+        let (mut instance, socket) = connection(Duration::from_secs(600)).await;
+        let (probe, (to_client, mut client)) = (socket.probe(), duplex(64));
+        let end = futures_util::stream::iter([Err::<&[u8], _>(ErrorKind::UnexpectedEof)]);
+        let from_client = tokio_util::io::StreamReader::new(end);
+        let answer = async move {
+            assert_eq!(instance.read(&mut [0]).await.unwrap(), 0);
+            instance.write_all(b"x").await.unwrap();
+        };
+        tokio::join!(carry((join(from_client, to_client), probe), (socket, probe)), answer);
+        assert_eq!(client.read_u8().await.unwrap(), b'x');
     }
 }

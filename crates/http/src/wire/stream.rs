@@ -97,7 +97,7 @@ impl<S> ClientStream<S> {
         (self.stream, self.lines)
     }
 
-    /// Counts the new bytes beyond `before`, and escapes those of request lines.
+    /// Counts the new bytes beyond `before`, and escapes the request lines in them.
     fn take(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> io::Result<()> {
         let came = buffer.filled().get(before..).unwrap_or_default();
         self.transfer.moved(came.len());

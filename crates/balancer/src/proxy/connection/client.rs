@@ -14,7 +14,7 @@ use crate::LoadBalancer;
 use crate::limits::Limits;
 use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
 use crate::proxy::instance::login::Logins;
-use crate::proxy::room::{Patience, Permit};
+use crate::proxy::room::{PauseLimit, Permit};
 use crate::proxy::router::Session;
 use crate::proxy::services::random;
 use crate::proxy::socket::Probe;
@@ -31,7 +31,7 @@ pub struct Client {
     pub logins: Rc<Logins>,
     /// As they were when it was accepted.
     pub limits: Limits,
-    pub(super) patience: Patience,
+    pub(super) pause_limit: PauseLimit,
     /// Counts the connection until its end.
     _permit: Permit,
     open: Cell<u64>,
@@ -91,7 +91,7 @@ impl Client {
             forwarded: LastForwarded::default(),
             logins: Rc::default(),
             limits,
-            patience: permit.patience(&limits),
+            pause_limit: permit.pause_limit(&limits),
             _permit: permit,
             open: Cell::new(0),
             is_ending: Cell::new(false),

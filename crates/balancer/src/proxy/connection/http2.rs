@@ -29,7 +29,7 @@ use crate::proxy::http2::{
 };
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Refusal;
-use crate::proxy::room::Patience;
+use crate::proxy::room::PauseLimit;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
 
@@ -68,11 +68,11 @@ pub async fn serve(
         let pause = match client.probe.pause().inspect(|_| delivered_at.set(time)) {
             Some(pause) => pause,
             // Many clients do not read an idle connection.
-            None if client.patience.room.is_full() => return false,
+            None if client.pause_limit.room.is_full() => return false,
             // The others answer the last ping when they have read everything before that.
             None => time - delivered_at.get(),
         };
-        has_asked.get() && !client.patience.is_over(pause)
+        has_asked.get() && !client.pause_limit.is_over(pause)
     };
     let streams = Streams { connection, peer, has_asked, worker, client };
     Ok(until_end(streams, end, is_delivering, worker, client).await?)
@@ -152,7 +152,7 @@ async fn serve_stream(
         deadline.reached().await;
     };
     tokio::select! {
-        () = send_body(&mut stream, peer, &mut body, || stalled(&client.patience, peer)) => return,
+        () = send_body(&mut stream, peer, &mut body, || stalled(&client.pause_limit, peer)) => return,
         () = overdue => {}
     }
     if body.status_of_timeout().is_none_or(|status| stream.send_trailers(status).is_err()) {
@@ -162,10 +162,10 @@ async fn serve_stream(
 
 /// Waits until a stream has had no room for too long. While the whole connection has none, the
 /// stream only waits for its turn, and the socket watches the client.
-async fn stalled(patience: &Patience, peer: &Peer) {
+async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;
-        patience.end().await;
+        pause_limit.end().await;
         if !peer.is_blocked() {
             return;
         }
@@ -197,14 +197,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_is_not_stalled_while_it_waits_for_its_turn() {
-        let patience = Patience { room: Arc::default(), send_timeout: Duration::from_millis(5) };
+        let pause_limit =
+            PauseLimit { room: Arc::default(), send_timeout: Duration::from_millis(5) };
         let (stream, mut client) = duplex(1);
         let mut frames = PacedFrames::of_server(stream);
         let peer = frames.peer();
-        let mut stalled = std::pin::pin!(stalled(&patience, &peer));
+        let mut stalled = std::pin::pin!(stalled(&pause_limit, &peer));
         assert!(stalled.as_mut().now_or_never().is_none());
         assert!(frames.write_all(b"ab").now_or_never().is_none());
-        tokio::time::timeout(patience.send_timeout * 10, &mut stalled).await.unwrap_err();
+        tokio::time::timeout(pause_limit.send_timeout * 10, &mut stalled).await.unwrap_err();
         client.read_u8().await.unwrap();
         frames.write_all(b"b").await.unwrap();
         stalled.await;

@@ -16,7 +16,7 @@ use crate::proxy::head::prepare::{Route, is_grpc, prepare_head, prepare_http2};
 use crate::proxy::refusal::Refusal;
 use crate::proxy::upload::RequestBody;
 
-/// `settings` are those of the listener.
+/// `settings` belong to the listener.
 pub(in crate::proxy) fn prepare(
     session: Rc<dyn Session>,
     settings: &LoadBalancer,
