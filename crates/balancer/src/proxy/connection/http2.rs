@@ -151,8 +151,9 @@ async fn serve_stream(
         let Some(deadline) = &deadline else { return pending().await };
         deadline.reached().await;
     };
+    let on_pause = || stalled(&client.pause_limit, peer);
     tokio::select! {
-        () = send_body(&mut stream, peer, &mut body, || stalled(&client.pause_limit, peer)) => return,
+        () = send_body(&mut stream, peer, &mut body, on_pause) => return,
         () = overdue => {}
     }
     if body.status_of_timeout().is_none_or(|status| stream.send_trailers(status).is_err()) {

@@ -22,8 +22,9 @@ use crate::proxy::upload::RequestBody;
 const WRITE_BYTES_MIN: usize = 8 << 10;
 
 pub struct Writer {
-    pub stream: WriteHalf<InstanceStream>,
+    stream: WriteHalf<InstanceStream>,
     buffer: Vec<u8>,
+    is_upgraded: bool,
 }
 
 /// What the head of a request has announced.
@@ -34,7 +35,13 @@ pub enum BodyFormat {
 
 impl Writer {
     pub fn new(stream: WriteHalf<InstanceStream>) -> Writer {
-        Writer { stream, buffer: Vec::new() }
+        Writer { stream, buffer: Vec::new(), is_upgraded: false }
+    }
+
+    /// The stream for another protocol, which then decides how it ends.
+    pub fn upgrade(&mut self) -> &mut WriteHalf<InstanceStream> {
+        self.is_upgraded = true;
+        &mut self.stream
     }
 
     /// Puts the head of a request in the buffer.
@@ -145,7 +152,10 @@ impl Writer {
 impl Drop for Writer {
     /// Ends TLS cleanly, if that needs no waiting.
     fn drop(&mut self) {
-        let _ = Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+        if !self.is_upgraded {
+            let mut context = Context::from_waker(Waker::noop());
+            let _ = Pin::new(&mut self.stream).poll_shutdown(&mut context);
+        }
     }
 }
 

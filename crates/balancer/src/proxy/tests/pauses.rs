@@ -232,3 +232,17 @@ async fn an_idle_client_that_ignores_goaway_gives_way() {
     next.get_ref().set_read_timeout(Some(WAIT_TIME_MAX)).unwrap();
     assert_eq!(status(&mut next), "200");
 }
+
+#[test]
+fn an_instance_learns_that_its_client_has_reset_a_websocket() {
+    const UPGRADE: &str = "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let (world, listener) = with_listener(quick());
+    let mut client = client_with(&world, &format!("GET / HTTP/1.1\r\nHost: web\r\n{UPGRADE}"));
+    let (mut instance, _) = next_request(&listener);
+    send(&mut instance, &format!("HTTP/1.1 101 X\r\n{UPGRADE}x"));
+    assert_eq!(status(&mut client), "101");
+    client.read_exact(&mut [0]).unwrap();
+    rustix::net::sockopt::set_socket_linger(client.get_ref(), Some(Duration::ZERO)).unwrap();
+    drop(client);
+    assert_eq!(instance.read(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+}
