@@ -9,7 +9,7 @@ from exchanges import with_reply
 from observe import Observation
 from promises import REFUSED_ODDITIES, is_refused
 from proxies import Program
-from script import Client, Exchange
+from script import Client, Exchange, Reply
 
 
 @dataclass(frozen=True)
@@ -82,6 +82,29 @@ def _unfolded(exchange: Exchange) -> Exchange:
 
 def _without_stale_connection(exchange: Exchange) -> Exchange:
     return with_reply(exchange, dies=None) if exchange.reply.dies == "if reused" else exchange
+
+
+def _without_pipelining_after_chunks(client: Client) -> Client:
+    uploads = (exchange.upload for exchange in client.exchanges)
+    has_chunks = any(upload and upload.framing == "stream" for upload in uploads)
+    is_affected = client.protocol == "http/1.1" and has_chunks
+    return replace(client, is_concurrent=False) if is_affected else client
+
+
+def _with_late_trailers(client: Client) -> Client:
+    def late(reply: Reply) -> Reply:
+        ends_late = bool(reply.body.trailers and reply.body.pieces)
+        return replace(reply, body=replace(reply.body, ends_late=ends_late))
+
+    def rewrite(exchange: Exchange) -> Exchange:
+        replies = exchange.replies if exchange.is_race else map(late, exchange.replies)
+        return replace(exchange, replies=tuple(replies))
+
+    return _each(rewrite)(client) if client.protocol == "grpc" else client
+
+
+def _with_valid_host(exchange: Exchange) -> Exchange:
+    return replace(exchange, host=Exchange.host) if exchange.oddity == "invalid host" else exchange
 
 
 def _is_retried(case: Case) -> bool:
@@ -200,6 +223,26 @@ ACCEPTED: tuple[Difference | Omission, ...] = (
         "Neither sends the request again by default. RFC 9112, section 9.3.1, allows it.",
         ("haproxy", "envoy"),
         _each(_without_stale_connection),
+    ),
+    Omission(
+        "pipelining after chunks",
+        "HAProxy 2.6 sometimes gives 400 for a valid request that follows a chunked one.",
+        ("haproxy",),
+        _without_pipelining_after_chunks,
+    ),
+    Omission(
+        "trailers right after the body",
+        "HAProxy 2.6 ends all calls on a connection to an instance if the trailers of one arrive "
+        "while about a buffer of its body is waiting.",
+        ("haproxy",),
+        _with_late_trailers,
+    ),
+    Omission(
+        "invalid host on a shared connection",
+        "Envoy passes it on, and the next Envoy ends their HTTP/2 connection, with the requests of "
+        "other clients. RFC 9113, section 8.1.1, makes it an error of the stream.",
+        ("envoy",),
+        lambda client: _each(_with_valid_host)(client) if client.service == "http2" else client,
     ),
     Difference(
         "retry of an idempotent request",

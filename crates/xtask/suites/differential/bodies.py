@@ -48,6 +48,8 @@ async def send_body(
         if not record.exchange.is_race:
             await wait_for_arrival(count)
         channel.die(body.death)
+    elif body.ends_late:
+        await wait_for_arrival(count)
     return body.stops_after is None
 
 

@@ -43,6 +43,8 @@ class Body:
     # A `paused` reader waits until all clients without a pause have finished.
     reader: Literal["fast", "slow", "paused"] = "fast"
     delay_seconds: float = 0
+    # Its end is sent only when all pieces have arrived.
+    ends_late: bool = False
     # The sender stops after this many pieces. It then dies, or waits for the other end.
     stops_after: int | None = None
     death: Death | None = None
