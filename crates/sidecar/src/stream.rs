@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tribune_client::{Client, raw};
+use tribune_client::{Client, Download, Error, raw};
 use tribune_mesh::plan::{FORMAT, HEARTBEAT_INTERVAL, Report, Update};
 use tribune_runtime::task::{Task, boxed};
 
@@ -23,10 +23,8 @@ pub fn follow(
 ) -> Task<String> {
     boxed(async move {
         let (mut has_started, mut last_error) = (false, String::new());
-        let format = FORMAT.to_string();
         loop {
-            let parameters = [(parameter.0, &*parameter.1), ("format", &*format)];
-            let why = match raw::stream(&client, "/v1/agent/connect/updates", &parameters).await {
+            let why = match open(&client, (parameter.0, &parameter.1)).await {
                 Ok(download) => {
                     if !std::mem::take(&mut last_error).is_empty() {
                         tracing::info!("the proxy is connected to its agent again");
@@ -48,8 +46,17 @@ pub fn follow(
     })
 }
 
+async fn open(client: &Client, proxy: (&'static str, &str)) -> Result<Download, Error> {
+    const ROUTE: &str = "/v1/agent/connect/updates";
+    match raw::stream(client, ROUTE, &[proxy, ("format", &FORMAT.to_string())]).await {
+        // The gRPC port of an agent that knows only the first format refuses the parameter.
+        Err(error) if error.status() == Some(404) => raw::stream(client, ROUTE, &[proxy]).await,
+        opened => opened,
+    }
+}
+
 /// Returns why the stream has ended.
-async fn read(mut download: tribune_client::Download, updates: &mpsc::Sender<Update>) -> String {
+async fn read(mut download: Download, updates: &mpsc::Sender<Update>) -> String {
     let mut line = Vec::new();
     while line.len() <= LINE_BYTES_MAX {
         let Ok(Ok(Some(part))) = timeout(HEARTBEAT_INTERVAL * 3, download.next()).await else {
@@ -86,4 +93,29 @@ pub fn reporter(client: Client) -> Box<dyn Fn(Report) -> Task + Send> {
             }
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_agent_that_refuses_the_format_is_asked_without_it() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let config = tribune_client::Config::new(listener.local_addr().unwrap().to_string());
+        let agent = std::thread::spawn(move || {
+            ["404 No", "200 OK"].map(|status| {
+                let (mut stream, _) = listener.accept().unwrap();
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+                let rest = "Content-Length: 0\r\nConnection: close\r\n\r\n";
+                write!(stream, "HTTP/1.1 {status}\r\n{rest}").unwrap();
+                head[0].contains("format=")
+            })
+        });
+        assert!(open(&Client::new(config).unwrap(), ("id", "web")).await.is_ok());
+        assert_eq!(agent.join().unwrap(), [true, false]);
+    }
 }

@@ -47,7 +47,8 @@ impl Service for ProxyRoutes {
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, HangUp> {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        if PATHS.contains(&request.uri().path()) && params.names().all(|name| name == "id") {
+        let is_of_proxy = params.names().all(|name| name == "id" || name == "format");
+        if PATHS.contains(&request.uri().path()) && is_of_proxy {
             return self.0.api().serve(transfer, request).await;
         }
         let why = "this is the agent's gRPC port: the API is at ports.http or ports.https\n";
