@@ -54,6 +54,10 @@ pub enum LimitError {
     Count(RangeInclusive<u32>),
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a network, such as 10.0.0.0/8")]
+pub struct InvalidNetwork(String);
+
 type Field<T> = fn(&mut Limits) -> &mut T;
 
 /// Each with whether it may be zero.
@@ -142,11 +146,11 @@ impl Limits {
     }
 }
 
-/// An item of `trusted_proxies`: a network or an address.
+/// Reads a network, or an address as the network that contains only it.
 ///
 /// # Errors
-/// A message, if it is neither.
-pub fn trusted_network(text: &str) -> Result<IpNet, String> {
+/// If the text is neither.
+pub fn parse_network(text: &str) -> Result<IpNet, InvalidNetwork> {
     let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-    network.map_err(|_| format!("trusted_proxies: {text:?} is not a network, such as 10.0.0.0/8"))
+    network.map_err(|_| InvalidNetwork(text.to_owned()))
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 
-use crate::limits::{LimitError, Limits, trusted_network};
+use crate::limits::{LimitError, Limits, parse_network};
 use crate::route::{BY_HOST, Route};
 use crate::selection::{Policy, Prefer, SelectionSettings, hash_of};
 use crate::target::Instance;
@@ -280,7 +280,9 @@ fn with_unit(time: &Value) -> Option<GoDuration> {
 }
 
 fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
-    let read = |text: String| trusted_network(&text).map_err(D::Error::custom);
+    let read = |text: String| {
+        parse_network(&text).map_err(|why| D::Error::custom(format!("trusted_proxies: {why}")))
+    };
     Vec::<String>::deserialize(input)?.into_iter().map(read).collect()
 }
 

@@ -174,6 +174,11 @@ fn stale_max(params: &Params) -> Result<Option<Duration>, HttpError> {
     Ok(parsed.map_err(invalid)?.map(GoDuration::to_std))
 }
 
+/// True if the request names the index or the hash of an answer that the client already has.
+pub(crate) fn may_block(params: &Params) -> bool {
+    ["index", "hash"].iter().any(|name| !matches!(params.get(name), "" | "0"))
+}
+
 fn wait(params: &Params, config: &RuntimeConfig) -> Result<Option<Wait>, HttpError> {
     let max = wait_time(params, &config.limits, config.limits.query_time_default)?;
     let index = match params.get("index") {

@@ -11,7 +11,7 @@ use tribune_balancer::limits::Limits;
 use tribune_balancer::proxy::router::Backend;
 use tribune_balancer::settings::Protocol;
 use tribune_balancer::{Instance, LoadBalancer, Policy};
-use tribune_client::tls::{Credentials, TlsFiles};
+use tribune_client::tls::{Credentials, TlsError, TlsFiles};
 use tribune_mesh::Fields;
 use tribune_mesh::plan::{Instances, Plan, Source, SourceKind, Target};
 
@@ -38,6 +38,19 @@ pub(crate) struct Planned {
     expected: Arc<Expected>,
 }
 
+/// Why the proxy cannot call a target.
+#[derive(Debug, thiserror::Error)]
+enum BackendError {
+    #[error("it has no certificate yet")]
+    NoCertificate,
+    #[error(transparent)]
+    Files(#[from] TlsError),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+    #[error(transparent)]
+    Settings(#[from] std::io::Error),
+}
+
 impl Backends {
     /// Returns the backend of each target, unless it cannot be used.
     pub fn replace(
@@ -55,8 +68,12 @@ impl Backends {
             if let Some(known) = self.all.iter().find(is_same) {
                 return Some(known.clone());
             }
-            let failed = |why: &String| {
-                monitor.warn("the proxy cannot call a service", &target.source.name, why)
+            let failed = |why: &BackendError| {
+                monitor.warn(
+                    "the proxy cannot call a service",
+                    &target.source.name,
+                    &why.to_string(),
+                )
             };
             let new = Planned::new(target, *limits, own).inspect_err(failed).ok()?;
             self.instances.iter().for_each(|known| new.follow(known));
@@ -91,7 +108,7 @@ impl Planned {
         target: &Target,
         limits: Limits,
         own: Option<&Arc<Identity>>,
-    ) -> Result<Planned, String> {
+    ) -> Result<Planned, BackendError> {
         let Source { kind, name, datacenter, .. } = &target.source;
         // A prepared query may fail over to any datacenter.
         let datacenter =
@@ -102,10 +119,8 @@ impl Planned {
                 (outside(target)?, target.server_name.clone())
             }
             SourceKind::Mesh | SourceKind::PreparedQuery => {
-                let own = own.ok_or("it has no certificate yet")?;
-                let config = own
-                    .client(expected.clone(), target.needs_tls13)
-                    .map_err(|why| why.to_string())?;
+                let own = own.ok_or(BackendError::NoCertificate)?;
+                let config = own.client(expected.clone(), target.needs_tls13)?;
                 // Only a gateway needs the name, and not every service has a valid one.
                 let name = Some(format!("{}{}", target.server_name, own.trust_domain));
                 (
@@ -116,8 +131,7 @@ impl Planned {
         };
         let settings =
             LoadBalancer { instance_server_name: server_name, limits, ..settings(target) };
-        let mut backend =
-            Backend::new(settings, tls.map(Arc::new)).map_err(|why| why.to_string())?;
+        let mut backend = Backend::new(settings, tls.map(Arc::new))?;
         (backend.is_http2, backend.rewrites_host) = (target.is_http2, target.rewrites_host);
         if *kind == SourceKind::Address {
             backend.instances.set(vec![Instance {
@@ -172,7 +186,7 @@ fn settings(target: &Target) -> LoadBalancer {
 }
 
 /// TLS with an instance outside the mesh, if it has a CA.
-fn outside(target: &Target) -> Result<Option<ClientConfig>, String> {
+fn outside(target: &Target) -> Result<Option<ClientConfig>, TlsError> {
     let [ca_file, cert_file, key_file] =
         target.files.each_ref().map(|it| (!it.is_empty()).then(|| PathBuf::from(it)));
     if ca_file.is_none() {
@@ -180,5 +194,5 @@ fn outside(target: &Target) -> Result<Option<ClientConfig>, String> {
     }
     let credentials =
         Credentials::load(&TlsFiles { ca_file, cert_file, key_file, ..TlsFiles::default() });
-    Ok(Some(credentials.map_err(|why| why.to_string())?.client_config(true).0))
+    Ok(Some(credentials?.client_config(true).0))
 }

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 use regex::RegexBuilder;
+use tribune_balancer::limits::parse_network;
 
 use super::blocks;
 use crate::environment::{InterfaceAddress, InterfaceFlags};
@@ -132,8 +132,7 @@ fn size(value: &str, addresses: &[InterfaceAddress]) -> Result<Test, String> {
 }
 
 fn network(value: &str) -> Result<Test, String> {
-    let network = value.parse::<IpNet>().or(value.parse::<IpAddr>().map(IpNet::from));
-    let network = network.map_err(|_| format!("{value:?} is not a network, such as 10.0.0.0/8"))?;
+    let network = parse_network(value).map_err(|why| why.to_string())?;
     Ok(Box::new(move |entry| blocks::contains(network, entry)))
 }
 

@@ -24,65 +24,78 @@ impl Service for Api {
         usize::try_from(self.config.limits.http_conns_per_client_max).unwrap_or(usize::MAX)
     }
 
-    async fn serve(
+    fn serve(
         self: Arc<Self>,
         transfer: Arc<Transfer>,
         request: Request<Incoming>,
-    ) -> Result<Response<ReplyBody>, HangUp> {
-        let client = transfer.client;
-        let (head, body) = request.into_parts();
-        let awaits_continue = head.headers.contains_key(EXPECT);
-        let incoming = (!body.is_end_stream()).then(|| {
-            IncomingBody::new(body, awaits_continue, self.budgets.bodies.clone(), transfer.clone())
-        });
-        let body = incoming.clone();
-        let body = body.map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming);
-        let path = head.uri.path().to_owned();
-        let query = head.uri.query().unwrap_or_default();
-        let query_bytes = query.len();
-        let params = Params::parse(query);
-        let call = Call {
-            notes: Default::default(),
-            method: head.method,
-            rest: Vec::new(),
-            query: query.to_owned(),
-            caller: crate::access::caller(&params, &head.headers),
-            params,
-            headers: headers_read(&head.headers),
-            body,
-            transfer: transfer.clone(),
-        };
-        // Free the buffer of the request head: a query may wait for minutes.
-        drop((head.uri, head.headers));
-        let reply = match reserve_target(&self.budgets.targets, path.len() + query_bytes, &transfer)
-        {
-            Err(busy) => busy.into(),
-            Ok(reservation) => {
-                let mut answering = pin!(super::answer(&self, &path, call));
-                if reservation.is_none() {
-                    answering.await
-                } else {
-                    tokio::select! {
-                        reply = &mut answering => reply,
-                        () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
-                    }
+    ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
+        let params = Params::parse(request.uri().query().unwrap_or_default());
+        // Clients give up a blocking query by closing their connection, and it must then end at
+        // once. hyper looks for that before it first polls the future.
+        if crate::options::may_block(&params) {
+            transfer.set_awaits_answer(false);
+        }
+        respond(self, transfer, request, params)
+    }
+}
+
+async fn respond(
+    api: Arc<Api>,
+    transfer: Arc<Transfer>,
+    request: Request<Incoming>,
+    params: Params,
+) -> Result<Response<ReplyBody>, HangUp> {
+    let client = transfer.client;
+    let (head, body) = request.into_parts();
+    let awaits_continue = head.headers.contains_key(EXPECT);
+    let incoming = (!body.is_end_stream()).then(|| {
+        IncomingBody::new(body, awaits_continue, api.budgets.bodies.clone(), transfer.clone())
+    });
+    let body = incoming.clone();
+    let body = body.map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming);
+    let path = head.uri.path().to_owned();
+    let query = head.uri.query().unwrap_or_default();
+    let query_bytes = query.len();
+    let call = Call {
+        notes: Default::default(),
+        method: head.method,
+        rest: Vec::new(),
+        query: query.to_owned(),
+        caller: crate::access::caller(&params, &head.headers),
+        params,
+        headers: headers_read(&head.headers),
+        body,
+        transfer: transfer.clone(),
+    };
+    // Free the buffer of the request head: a query may wait for minutes.
+    drop((head.uri, head.headers));
+    let reply = match reserve_target(&api.budgets.targets, path.len() + query_bytes, &transfer) {
+        Err(busy) => busy.into(),
+        Ok(reservation) => {
+            let mut answering = pin!(super::answer(&api, &path, call));
+            if reservation.is_none() {
+                answering.await
+            } else {
+                tokio::select! {
+                    reply = &mut answering => reply,
+                    () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
                 }
             }
-        };
-        if reply.hangs_up {
-            let reason = String::from_utf8_lossy(&reply.body);
-            tracing::warn!(%client, %reason, "refused a request by closing its connection");
-            return Err(HangUp);
         }
-        let reply = reply.reserved(&self.budgets.answers, &transfer).await;
-        let mut reply = reply.unwrap_or_else(|| HttpError::busy(ANSWERS_BUSY).into());
-        if let Some(incoming) = incoming
-            && !incoming.is_at_end(&self.router.lingering).await
-        {
-            reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        Ok(reply.into_response())
+    };
+    if reply.hangs_up {
+        let reason = String::from_utf8_lossy(&reply.body);
+        tracing::warn!(%client, %reason, "refused a request by closing its connection");
+        return Err(HangUp);
     }
+    let reply = reply.reserved(&api.budgets.answers, &transfer).await;
+    let mut reply = reply.unwrap_or_else(|| HttpError::busy(ANSWERS_BUSY).into());
+    if let Some(incoming) = incoming
+        && !incoming.is_at_end(&api.router.lingering).await
+    {
+        reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(reply.into_response())
 }
 
 /// Reserves the memory of a long target. A short one needs none.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tribune_balancer::limits::{LimitError, Limits, trusted_network};
+use tribune_balancer::limits::{LimitError, Limits, parse_network};
 
 use super::Plan;
 use crate::Fields;
@@ -23,9 +23,9 @@ pub(crate) fn read(config: &Value, plan: &mut Plan) {
     for (name, value) in config.pairs("").into_iter().filter(|(name, _)| is_setting(name)) {
         if name == TRUSTED_PROXIES {
             for item in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
-                match trusted_network(&as_text(item)) {
+                match parse_network(&as_text(item)) {
                     Ok(network) => plan.trusted_proxies.push(network),
-                    Err(why) => problems.push(why),
+                    Err(why) => problems.push(format!("{name}: {why}")),
                 }
             }
             continue;

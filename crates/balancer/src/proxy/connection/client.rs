@@ -35,7 +35,7 @@ pub struct Client {
     /// Counts the connection until its end.
     _permit: Permit,
     open: Cell<u64>,
-    /// True once it has been told to end.
+    /// True once it has been asked to end.
     pub(super) is_ending: Cell<bool>,
     /// When the last request ended, or the last part of a body came.
     pub(super) last_at: Rc<Cell<Instant>>,

@@ -80,7 +80,7 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(scheme));
 }
 
-/// Adds a client to those that a trusted proxy has told of.
+/// Adds a client to the list that a trusted proxy has sent.
 fn add_to_earlier(headers: &mut HeaderMap, this_hop: Node) {
     let [mut forwarded, mut addresses, schemes, hosts] =
         [FORWARDED, X_FORWARDED_FOR, X_FORWARDED_PROTO, X_FORWARDED_HOST]

@@ -113,5 +113,5 @@ impl Arrived {
     }
 }
 
-/// What has been taken no longer counts in the window, so it is only a part of that.
+/// A part leaves the window when the reader takes it, so it must be much smaller than the window.
 const PART_BYTES_MAX: usize = 32 << 10;

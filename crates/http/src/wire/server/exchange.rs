@@ -24,7 +24,7 @@ pub(super) fn answer<S: Service>(
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + use<S> {
     transfer.request_begins();
-    transfer.set_awaits_answer(!request.uri().query().is_some_and(may_block));
+    transfer.set_awaits_answer(true);
     let answering = match refusal(&request) {
         Some(refusal) => Choice::Left(ready(Ok(refusal))),
         None => Choice::Right(service.clone().serve(transfer.clone(), request)),
@@ -34,12 +34,6 @@ pub(super) fn answer<S: Service>(
         transfer.request_ends();
         answer.map(|response| response.map(|body| until_end(body, transfer)))
     })
-}
-
-/// Clients give such a query up by closing their connection, and it must then end at once.
-fn may_block(query: &str) -> bool {
-    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    pairs.any(|(name, value)| matches!(name, "index" | "hash") && !matches!(value, "" | "0"))
 }
 
 /// Source: RFC 9112, sections 3.2 and 6.1.

@@ -19,7 +19,7 @@ pub(crate) const COPIES: Command = Command {
 After a restore or a promotion, a datacenter may have tokens, entries or keys
 that their source lacks. It keeps them until you decide. Without -keep, this
 shows them for all datacenters, and exits with 2 if there are any. With -keep,
-it settles those of one datacenter: all, or the ones that you name. '*'
+it settles the rows of one datacenter: all, or the ones that you name. '*'
 names each of them, for the cases in which the command asks for names.
 
     $ {program} operator copies
