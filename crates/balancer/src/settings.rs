@@ -187,6 +187,13 @@ impl LoadBalancer {
         if block.get("request_timeout").is_some_and(|time| with_unit(time).is_none()) {
             return Err(SettingsError::Limit("request_timeout", LimitError::Time));
         }
+        // These may be numbers of nanoseconds, but such a short one was meant as seconds.
+        for name in ["connect_timeout", "response_timeout"] {
+            let nanos = block.get(name).and_then(Value::as_u64);
+            if nanos.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {
+                return Err(SettingsError::Limit(name, LimitError::Time));
+            }
+        }
         let settings = LoadBalancer::deserialize(block).map_err(|error| {
             let names = Limits::time_names().chain(Limits::count_names());
             let names = String::from_iter(names.map(|name| format!("`{name}`, ")));
@@ -348,6 +355,7 @@ mod tests {
             (r#"{"service": "web", "send_timeout": "x"}"#, "send_timeout must be a duration"),
             (r#"{"service": "web", "idle_timeout": 600}"#, "with a unit"),
             (r#"{"service": "web", "request_timeout": 30}"#, "with a unit"),
+            (r#"{"service": "web", "connect_timeout": 5}"#, "with a unit"),
             (r#"{"sevice": "web"}"#, "unknown field `sevice`, expected one of `idle_timeout`"),
         ] {
             let error = check(json).unwrap_err();

@@ -29,8 +29,9 @@ pub fn matches(pattern: &str, host: &str) -> bool {
     [name(host), host].into_iter().any(|host| match pattern.split_once('*') {
         None => host.eq_ignore_ascii_case(pattern),
         Some((start, end)) => {
-            is_same(host.get(..start.len()), start)
-                && is_same(host.get(host.len().saturating_sub(end.len())..), end)
+            host.len() >= start.len() + end.len()
+                && is_same(host.get(..start.len()), start)
+                && is_same(host.get(host.len() - end.len()..), end)
         }
     })
 }
@@ -71,6 +72,7 @@ mod tests {
             ("*.example", "www.EXAMPLE:80", true),
             ("*.example", "example", false),
             ("web.ingress.*", "web.ingress.consul", true),
+            ("web.*.example", "web.example", false),
             ("[::1]", "[::1]:80", true),
         ] {
             assert_eq!(matches(pattern, host), expected, "{pattern} {host}");

@@ -130,14 +130,14 @@ impl Probe {
 
     /// For how long the peer has taken nothing. None if its system has all that was written.
     pub fn pause(self) -> Option<Duration> {
-        let peer = peer_state(self.fd);
-        (peer.has_unsent || peer.has_unacknowledged && !peer.is_closed).then_some(peer.since_sent)
+        peer_state(self.fd).pause()
     }
 
     /// Waits until the peer's system has all that was written, or is dead.
     pub async fn delivered(self) {
-        while let Some(pause) = self.pause()
-            && !peer_state(self.fd).is_dead(self.dead_after)
+        while let peer = peer_state(self.fd)
+            && let Some(pause) = peer.pause()
+            && !peer.is_dead(self.dead_after)
         {
             sleep(pause.clamp(CLOSING_MIN, CLOSING_MAX)).await;
         }
@@ -155,6 +155,10 @@ impl Probe {
 }
 
 impl PeerState {
+    fn pause(&self) -> Option<Duration> {
+        (self.has_unsent || self.has_unacknowledged && !self.is_closed).then_some(self.since_sent)
+    }
+
     /// Probes and repeated data become rare, so the silence counts only if they are unanswered.
     fn is_dead(&self, time: Duration) -> bool {
         let ignores_data = self.has_unacknowledged

@@ -7,7 +7,7 @@ from typing import Any, Literal
 from application import Application
 from script import DEAD_PEER_SECONDS, REQUEST_TIMEOUT_SECONDS, Service
 
-from harness import Agent, Process, Sandbox, connect_envoy, free_port, is_listening
+from harness import Agent, Process, Sandbox, connect_envoy, free_port
 
 Program = Literal["tribune", "haproxy", "envoy"]
 
@@ -61,7 +61,7 @@ def start_lb(agent: Agent, routed_port: int) -> Proxy:
     for service, port in ports.items():
         protocol = "tcp" if service == "tcp" else "http"
         arguments = (f"-service=lb-{service}", f"-protocol={protocol}", f"-listen=127.0.0.1:{port}")
-        _wait_for_ports(agent.spawn(f"lb-{service}", "lb", *arguments, *flags), port)
+        agent.spawn(f"lb-{service}", "lb", *arguments, *flags).wait_for_ports(port)
     return Proxy("tribune", application, {**ports, "grpc": ports["http"], "routed": routed_port})
 
 
@@ -129,7 +129,7 @@ def start_haproxy(sandbox: Sandbox) -> Proxy:
         **{str(service): port for service, port in ports.items()},
     )
     path = sandbox.write(f"haproxy-{ports['http']}.cfg", config)
-    _wait_for_ports(sandbox.start("haproxy", "haproxy", "-db", "-f", path), *ports.values())
+    sandbox.start("haproxy", "haproxy", "-db", "-f", path).wait_for_ports(*ports.values())
     return Proxy("haproxy", application, {**ports, "grpc": ports["http"]})
 
 
@@ -164,8 +164,8 @@ def start_mesh(agent: Agent, program: Program, prefix: str) -> Proxy:
     sidecars[caller] = _register(agent, caller, caller, free_port(), upstreams)
     processes = [_start_sidecar(agent, program, instance) for instance in sidecars]
     for process, port in zip(processes, sidecars.values(), strict=True):
-        _wait_for_ports(process, port)
-    _wait_for_ports(processes[-1], *ports.values())
+        process.wait_for_ports(port)
+    processes[-1].wait_for_ports(*ports.values())
     return Proxy(program, application, ports)
 
 
@@ -218,7 +218,3 @@ def _start_sidecar(agent: Agent, program: Program, instance: str) -> Process:
     if program == "envoy":
         return connect_envoy(agent, instance, f"-sidecar-for={instance}").process
     return agent.spawn(instance, "connect", "proxy", f"-sidecar-for={instance}")
-
-
-def _wait_for_ports(process: Process, *ports: int) -> None:
-    process.wait_until(lambda: all(map(is_listening, ports)), f"{process.name} to listen")

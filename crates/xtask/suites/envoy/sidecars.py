@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Any
 
-from harness import Agent, Envoy, connect_envoy, eventually, fetch, free_port, is_listening
+from harness import Agent, Envoy, connect_envoy, eventually, fetch, free_port
 
 PROXIES = ("envoy", "tribune")
 
@@ -62,7 +62,7 @@ class Sidecar:
         else:
             self.process = self.agent.spawn(name, "connect", "proxy", *flags)
         ports = [self.port, *self.upstreams.values()]
-        self.process.wait_until(lambda: all(map(is_listening, ports)), f"{name} to listen")
+        self.process.wait_for_ports(*ports)
         return self
 
     def set_health(self, status: str) -> None:

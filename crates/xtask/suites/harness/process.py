@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import ClassVar, Self
 
-from .network import require_private_network
+from .network import is_listening, require_private_network
 from .waiting import DEADLINE_SECONDS, eventually
 
 
@@ -57,6 +57,9 @@ class Process:
         """Waits like `eventually`, but fails as soon as the process exits."""
         eventually(lambda: not self.is_running() or condition(), what)
         assert self.is_running(), f"{self.name} has exited:\n{self.log_tail()}"
+
+    def wait_for_ports(self, *ports: int) -> None:
+        self.wait_until(lambda: all(map(is_listening, ports)), f"{self.name} to listen")
 
     def wait_for(self, expected: object, observe: Callable[[], object], what: str) -> None:
         """Waits until `observe` returns `expected`. A failure shows what it returned instead."""

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no request waits for a stream. If all connections are full, another one is opened.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -19,6 +19,7 @@ use hyper::{Request, Response};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Inflow, PacedFrames, Peer, is_too_large, list_bytes, send_body, streams_max, with_limits,
@@ -43,7 +44,7 @@ struct Connection {
     sender: RefCell<SendRequest<Bytes>>,
     limits: Limits,
     peer: Arc<Peer>,
-    has_ended: Rc<Cell<bool>>,
+    task: JoinHandle<()>,
     /// Each upload that its instance does not read has a copy.
     paused: Rc<()>,
 }
@@ -58,12 +59,10 @@ struct Slot(Rc<Connection>);
 /// The body of an instance's response.
 pub struct Http2Body {
     pub inflow: Inflow,
-    upload: Upload,
+    /// Sends the body of the request, until this is dropped.
+    upload: Option<AbortOnDropHandle<()>>,
     _stream: Http2,
 }
-
-/// Sends the body of a request, until this is dropped.
-struct Upload(Option<JoinHandle<()>>);
 
 impl Pool {
     /// Room on an open connection.
@@ -148,14 +147,9 @@ impl Connection {
             Ok(Err(error)) => return Err(ConnectError::NoHttp2(error.to_string())),
             Err(_) => return Err(ConnectError::NoHttp2(format!("no settings within {time:?}"))),
         };
-        let has_ended = Rc::new(Cell::new(false));
-        let ends = has_ended.clone();
-        spawn_local(async move {
-            // Each stream gets the error.
-            let _ = connection.await;
-            ends.set(true);
-        });
-        Ok(Connection { sender: sender.into(), limits, peer, has_ended, paused: Rc::default() })
+        // Each stream gets the error.
+        let task = spawn_local(async move { drop(connection.await) });
+        Ok(Connection { sender: sender.into(), limits, peer, task, paused: Rc::default() })
     }
 
     /// In many servers, one unread upload fills the window of the whole connection.
@@ -169,7 +163,7 @@ impl Connection {
     /// False after GOAWAY.
     fn is_open(&self) -> bool {
         let ready = self.sender.borrow_mut().poll_ready(&mut Context::from_waker(Waker::noop()));
-        !self.has_ended.get() && matches!(ready, Poll::Ready(Ok(())))
+        !self.task.is_finished() && matches!(ready, Poll::Ready(Ok(())))
     }
 }
 
@@ -196,7 +190,7 @@ impl Http2 {
         let sent = connection.sender.borrow().clone().send_request(head, body.is_end_stream());
         let (response, stream) = sent.map_err(|error| SendError::Client(error.into()))?;
         let upload = (!body.is_end_stream()).then(|| self.clone().upload(stream, body.clone()));
-        let upload = Upload(upload.map(spawn_local));
+        let upload = upload.map(spawn_local).map(AbortOnDropHandle::new);
         let (head, stream) = final_head(response, interim)
             .await
             .map_err(|error| send_error(error, &connection.peer))?
@@ -221,14 +215,10 @@ impl Http2 {
 
 impl Http2Body {
     /// The instance gets the rest of its request after the end of the response.
-    pub fn continue_upload(mut self) {
-        self.upload.0 = None;
-    }
-}
-
-impl Drop for Upload {
-    fn drop(&mut self) {
-        self.0.iter().for_each(JoinHandle::abort);
+    pub fn continue_upload(self) {
+        if let Some(upload) = self.upload {
+            upload.detach();
+        }
     }
 }
 

@@ -53,10 +53,11 @@ impl Delivery<'_> {
     ) -> Result<(Response<InstanceBody>, Lease), Refusal> {
         let Route { service, retries: policy, .. } = self.route;
         let (mut attempts, mut last) = (Attempts::default(), None::<Box<AttemptResult>>);
+        let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
             let login = self.logins.take(service, &selection);
-            let (target, own) = match login.filter(|_| last.is_none()) {
+            let (target, own) = match login.filter(|_| is_http1 && last.is_none()) {
                 Some((target, own)) => (Some(target), Some(Connection::Http1(own))),
                 None => (self.select(&selection, &attempts.tried, last.as_deref()), None),
             };
@@ -71,8 +72,9 @@ impl Delivery<'_> {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }
             }
-            // An answer takes over the memory of the headers.
-            let headers = policy.as_ref().map(|_| Box::new(request.headers().clone()));
+            // A response with HTTP/1 takes over the memory of the headers.
+            let headers =
+                (is_http1 && policy.is_some()).then(|| Box::new(request.headers().clone()));
             let result = self.attempt(request, target, own).await;
             if !self.wants_retry(&result, request, &mut attempts) {
                 break result;
