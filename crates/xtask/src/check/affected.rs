@@ -126,7 +126,7 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/user/rust.md", "tribune-client", ALL),
     ("docs/compat.md", "tribune-http", "routes::"),
     ("crates/", "tribune-config", "tests::used::"),
-    ("crates/api/src/schema/tests/", "tribune-http", "tests::fields::"),
+    ("crates/core/api/src/schema/tests/", "tribune-http", "tests::fields::"),
     ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn only_changed_packages_are_linted() {
         let packages = packages();
-        assert_eq!(linted(&packages, &["crates/state/src/lib.rs", "README.md"]), ["tribune-state"]);
+        assert_eq!(linted(&packages, &["crates/core/state/src/lib.rs", "README.md"]), ["tribune-state"]);
         assert_eq!(linted(&packages, &["clippy.toml"]).len(), packages.len());
     }
 
@@ -172,8 +172,8 @@ mod tests {
         let everything = "tribune agent-core config http state xtask";
         for (files, expected) in [
             (&["crates/http/src/kv.rs"][..], "tribune config/tests::used:: http xtask"),
-            (&["crates/state/src/lib.rs"], everything),
-            (&["crates/state/src/tests.rs"], "config/tests::used:: state xtask"),
+            (&["crates/core/state/src/lib.rs"], everything),
+            (&["crates/core/state/src/tests.rs"], "config/tests::used:: state xtask"),
             (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),
             (&["README.md", "ui/src/app.js", "docs/compat.md"], "tribune http xtask"),
             (&["CHANGELOG.md", ".ci/run"], "xtask"),

@@ -170,7 +170,7 @@ const PAGE_PROGRAMS: [&str; 4] = ["curl", "dig", "openssl", "python3"];
 const OTHER_CHECKS: &[(&str, &str)] = &[
     (".ci/", ".ci/run scripts tiers"),
     (".github/", ".ci/run scripts"),
-    ("crates/replica/", "cargo xtask sim --tests"),
+    ("crates/core/replica/", "cargo xtask sim --tests"),
     ("crates/sim/", "cargo xtask sim --tests"),
     ("crates/tribune/tests/compat/", "cargo xtask compat"),
     ("deny.toml", "cargo xtask supply"),

@@ -2,7 +2,7 @@
 //!
 //! The types that have changed since are frozen here. Each turns into today's type, so that nothing
 //! else knows this format. The byte in front of an entry does not tell it from format 2: see
-//! [ADR 16](../../../../docs/adr/0016-data-formats.md).
+//! [ADR 16](../../../../../docs/adr/0016-data-formats.md).
 
 mod catalog;
 mod command;

@@ -3,7 +3,7 @@
 //!
 //! Enum variants are numbered by position: they are appended, never reordered, and a released
 //! variant's fields never change. Any other change is a new format, with a migration from this one:
-//! see [ADR 16](../../../../docs/adr/0016-data-formats.md). `codec/shape.rs` checks that.
+//! see [ADR 16](../../../../../docs/adr/0016-data-formats.md). `codec/shape.rs` checks that.
 
 #[cfg(test)]
 mod shape;
