@@ -1,6 +1,6 @@
 //! Who may use the server port. Both ends of a connection check the certificate of the other, as
 //! far as the settings ask for it, and prove that they know the key of gossip: see
-//! [ADR 17](../../../../../docs/adr/0017-access-to-the-server-port.md).
+//! [ADR 17](../../../../../../docs/adr/0017-access-to-the-server-port.md).
 //!
 //! Invariants: nothing else is read from a peer before that, unless an agent of its kind that can
 //! prove nothing is in the pool at its address. Both ends log why they cannot use a connection.
