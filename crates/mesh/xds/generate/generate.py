@@ -64,7 +64,7 @@ def main() -> None:
         if name.startswith("*"):
             type_names += f'super::packed!({message.name}, "{full_name}");\n'
     with tempfile.TemporaryDirectory() as folder:
-        command = ["cargo", "run", "--quiet", "--target-dir", "../../../target/generate", folder]
+        command = ["cargo", "run", "--quiet", "--target-dir", "../../../../target/generate", folder]
         subprocess.run(command, cwd=HERE, input=files.SerializeToString(), check=True)
         code = Path(folder, "xds.rs").read_text(encoding="utf-8")
     # Nothing uses the names of enum values.
