@@ -110,7 +110,7 @@ fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
 
 fn owner<'a>(packages: &'a [Package], file: &str) -> Option<&'a Package> {
     let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
-    let path = workspace::root().join(if is_embedded { "crates/http" } else { file });
+    let path = workspace::root().join(if is_embedded { "crates/agent/http" } else { file });
     packages.iter().find(|package| path.starts_with(package.folder()))
 }
 
@@ -171,7 +171,7 @@ mod tests {
     fn a_change_selects_its_crate_the_crates_above_it_and_the_tests_that_read_it() {
         let everything = "tribune agent-core config http state xtask";
         for (files, expected) in [
-            (&["crates/http/src/kv.rs"][..], "tribune config/tests::used:: http xtask"),
+            (&["crates/agent/http/src/kv.rs"][..], "tribune config/tests::used:: http xtask"),
             (&["crates/core/state/src/lib.rs"], everything),
             (&["crates/core/state/src/tests.rs"], "config/tests::used:: state xtask"),
             (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),

@@ -54,7 +54,7 @@ mod tests {
         let lints = Lints::new(http, folder.path().to_owned()).unwrap();
         assert_eq!(lints.missed(&[]), ["tribune-http"]);
         fs::write(folder.path().join("tribune-http/lib.rmeta"), "").unwrap();
-        assert!(lints.missed(&["crates/http/src/lib.rs"]).is_empty());
-        assert_eq!(lints.missed(&["crates/http/build.rs"]), ["tribune-http"]);
+        assert!(lints.missed(&["crates/agent/http/src/lib.rs"]).is_empty());
+        assert_eq!(lints.missed(&["crates/agent/http/build.rs"]), ["tribune-http"]);
     }
 }

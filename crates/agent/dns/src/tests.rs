@@ -25,12 +25,12 @@ use super::responder::Responder;
 use super::serve::bind;
 use super::*;
 
-const BASIC: &str = include_str!("../../tribune/tests/compat/transcripts/dns/basic.txt");
-const SERVICE: &str = include_str!("../../tribune/tests/compat/transcripts/dns/service.txt");
-const LIMITS: &str = include_str!("../../tribune/tests/compat/transcripts/dns/limits.txt");
-const ANSWERS: &str = include_str!("../../tribune/tests/compat/transcripts/dns/limits_answers.txt");
+const BASIC: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/basic.txt");
+const SERVICE: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/service.txt");
+const LIMITS: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/limits.txt");
+const ANSWERS: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/limits_answers.txt");
 const TRUNCATE: &str =
-    include_str!("../../tribune/tests/compat/transcripts/dns/limits_truncate.txt");
+    include_str!("../../../tribune/tests/compat/transcripts/dns/limits_truncate.txt");
 
 /// The time that stands for `<serial>`, and the port for `<port-server>`.
 const SERIAL: u32 = 1_700_000_000;

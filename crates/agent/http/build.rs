@@ -12,7 +12,7 @@ const MAIN: &str = "src/app.js";
 const LIBRARIES: &str = "src/lib.js";
 
 fn main() -> Result<()> {
-    let ui = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../ui").canonicalize()?;
+    let ui = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../../ui").canonicalize()?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let mut files = Vec::new();
     for part in ["index.html", "src", "vendor"] {

@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn every_route_is_in_the_compatibility_table() {
-        let listed = include_str!("../../../docs/compat.md");
+        let listed = include_str!("../../../../docs/compat.md");
         for route in ROUTES {
             assert!(listed.contains(&format!("| `{}` |", route.pattern)), "{}", route.pattern);
         }
