@@ -28,7 +28,8 @@ use super::*;
 const BASIC: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/basic.txt");
 const SERVICE: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/service.txt");
 const LIMITS: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/limits.txt");
-const ANSWERS: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/limits_answers.txt");
+const ANSWERS: &str =
+    include_str!("../../../tribune/tests/compat/transcripts/dns/limits_answers.txt");
 const TRUNCATE: &str =
     include_str!("../../../tribune/tests/compat/transcripts/dns/limits_truncate.txt");
 

@@ -2,7 +2,7 @@
 # Fuzzes the HTTP/1 parsers. Usage: run.sh [SECONDS]; an input that fails is saved in target/fuzz.
 set -euo pipefail
 cd "$(dirname "$0")"
-target=$(realpath -m ../../../../../target/fuzz)
+target=$(realpath -m ../../../../target/fuzz)
 host=$(rustc --print host-tuple)
 
 # With --target, build scripts get none of these flags.

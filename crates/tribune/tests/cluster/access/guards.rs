@@ -1,5 +1,5 @@
 //! What must be refused. Each test stands for a public fault of a system like this one, and has a
-//! line in `crates/sim/guards.txt` without which it fails.
+//! line in `crates/tools/sim/guards.txt` without which it fails.
 
 use std::thread;
 

@@ -5,7 +5,7 @@
 #
 # SIDECARS is 1000 by default. Needs curl, jq, openssl and python3.
 set -euo pipefail
-# shellcheck source=crates/bench/common.sh
+# shellcheck source=crates/tools/bench/common.sh
 source "$(dirname "$0")/common.sh"
 tribune=$(program "$1")
 count=${2:-1000}

@@ -77,11 +77,14 @@ fn plant(options: &Options) -> Result<()> {
             && options.world.as_deref().is_none_or(|world| bug.scenario.contains(&world))
     };
     let bugs: Vec<Bug> = entries(BUGS).filter(is_chosen).collect();
-    ensure!(!bugs.is_empty(), "crates/sim/planted-bugs.txt has no bug with this name and world");
+    ensure!(
+        !bugs.is_empty(),
+        "crates/tools/sim/planted-bugs.txt has no bug with this name and world"
+    );
     let is_trace = options.args.iter().any(|arg| arg.starts_with("--trace"));
     ensure!(
         options.args.is_empty() || is_trace && bugs.len() == 1,
-        "a search takes its options from crates/sim/planted-bugs.txt; --trace needs --bug"
+        "a search takes its options from crates/tools/sim/planted-bugs.txt; --trace needs --bug"
     );
     let (simulator, seed) = (build(&planted()?)?, options.seed.unwrap_or(1));
     if is_trace {

@@ -8,7 +8,7 @@ from typing import Any
 
 from harness import ApiError, Sandbox, eventually, fetch
 
-ROOT = Path(__file__).resolve().parents[4]
+ROOT = Path(__file__).resolve().parents[5]
 CHART = ROOT / "packaging/helm/tribune"
 GUIDE = ROOT / "docs/user/platforms/kubernetes.md"
 AGENTS = "--selector=app.kubernetes.io/component in (server, client)"

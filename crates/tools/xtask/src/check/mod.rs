@@ -171,7 +171,7 @@ const OTHER_CHECKS: &[(&str, &str)] = &[
     (".ci/", ".ci/run scripts tiers"),
     (".github/", ".ci/run scripts"),
     ("crates/core/replica/", "cargo xtask sim --tests"),
-    ("crates/sim/", "cargo xtask sim --tests"),
+    ("crates/tools/sim/", "cargo xtask sim --tests"),
     ("crates/tribune/tests/compat/", "cargo xtask compat"),
     ("deny.toml", "cargo xtask supply"),
     ("ui/", "cargo xtask ui"),

@@ -110,7 +110,7 @@ impl Suite {
 }
 
 fn sources() -> PathBuf {
-    workspace::root().join("crates/xtask/suites")
+    workspace::root().join("crates/tools/xtask/suites")
 }
 
 fn file_names(directory: &Path) -> Result<Vec<String>> {

@@ -8,7 +8,7 @@
 # connection, so that it includes no queue. Every proxy has one worker thread.
 # Needs wrk, nginx, curl and jq.
 set -euo pipefail
-# shellcheck source=crates/bench/common.sh
+# shellcheck source=crates/tools/bench/common.sh
 source "$(dirname "$0")/common.sh"
 tribune=$(program "$1")
 envoy=$(program "${ENVOY:-envoy}")

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 pub fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    package.ancestors().nth(2).map_or_else(|| package.clone(), Path::to_path_buf)
+    package.ancestors().nth(3).map_or_else(|| package.clone(), Path::to_path_buf)
 }
 
 /// The folder of cargo's output.

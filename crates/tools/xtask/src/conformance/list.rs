@@ -105,7 +105,7 @@ fn read(name: &str) -> Result<String> {
 }
 
 fn folder() -> PathBuf {
-    workspace::root().join("crates/xtask/conformance")
+    workspace::root().join("crates/tools/xtask/conformance")
 }
 
 pub const ALL: &str = "all";

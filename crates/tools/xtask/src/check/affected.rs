@@ -163,7 +163,10 @@ mod tests {
     #[test]
     fn only_changed_packages_are_linted() {
         let packages = packages();
-        assert_eq!(linted(&packages, &["crates/core/state/src/lib.rs", "README.md"]), ["tribune-state"]);
+        assert_eq!(
+            linted(&packages, &["crates/core/state/src/lib.rs", "README.md"]),
+            ["tribune-state"]
+        );
         assert_eq!(linted(&packages, &["clippy.toml"]).len(), packages.len());
     }
 

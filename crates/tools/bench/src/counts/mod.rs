@@ -63,7 +63,7 @@ pub async fn run(options: &Options) -> Result<()> {
     }
     ensure!(
         grown.is_empty(),
-        "{}. Undo that, or update crates/bench/counts.txt with the reason",
+        "{}. Undo that, or update crates/tools/bench/counts.txt with the reason",
         grown.join("; ")
     );
     Ok(())
