@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tokio::time::sleep;
 use tribune_api::acl::{Policy, Token};
 use tribune_config::{RuntimeConfig, policy};
-use tribune_runtime::server::Server;
+use tribune_server::Server;
 use tribune_state::acl::{AclRow, is_uuid};
 
 use super::{AgentAccess, read_text};

@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
+use tribune_client_agent::{DownPolicy, RightsCache};
 use tribune_config::RuntimeConfig;
-use tribune_runtime::client_agent::{DownPolicy, RightsCache};
-use tribune_runtime::disk::private_file;
+use tribune_disk::private_file;
 use tribune_state::acl::{
     AclSettings, AgentTokens, Caller, Credential, Resolver, Rights, TokenRules, templates,
 };

@@ -2,9 +2,9 @@
 //! healthy when it fails.
 
 use tribune_agent_core::Registration;
+use tribune_cluster::{Cluster, ClusterError, Consistency};
 use tribune_config::RuntimeConfig;
-use tribune_runtime::cluster::{ClusterError, Consistency};
-use tribune_runtime::{Cluster, Local};
+use tribune_local_services::Local;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, Need, Resource};
 

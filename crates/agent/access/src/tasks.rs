@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tribune_base::clock::wall_ms;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::{Cluster, ClusterError, Signal, Write};
 use tribune_config::RuntimeConfig;
-use tribune_runtime::clock::wall_ms;
-use tribune_runtime::cluster::{ClusterError, Signal, Write};
-use tribune_runtime::task::spawn_blocking;
-use tribune_runtime::{Cluster, Local};
+use tribune_local_services::Local;
 use tribune_state::acl::{AclCommand, UsageReport};
 use tribune_state::{Command, Index, Outcome};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tribune_runtime::server::Server;
+use tribune_server::Server;
 use tribune_state::history::VAULT_PREFIX;
 
 /// The time between two checks doubles up to this.

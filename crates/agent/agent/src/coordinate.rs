@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_cluster::{Read, Signal};
 use tribune_http::Api;
-use tribune_runtime::cluster::{Read, Signal};
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::{NodeName, query};
 

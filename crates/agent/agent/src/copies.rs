@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tribune_access::AgentAccess;
 use tribune_config::RuntimeConfig;
 use tribune_http::ApiHandle;
-use tribune_runtime::server::Server;
-use tribune_runtime::server::copies::{self, Settings};
+use tribune_server::copies::Settings;
+use tribune_server::{Server, copies};
 
 pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
     let (node, security) = (&config.node, &config.security);

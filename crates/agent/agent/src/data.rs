@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
+use tribune_disk::LockError;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
-use tribune_runtime::disk::LockError;
-use tribune_runtime::server::{
+use tribune_server::{
     DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
 };
-use tribune_runtime::task::spawn_blocking;
 
 /// How often the agent looks for its data directory.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribune_base::task::spawn_blocking;
 use tribune_config::{AgentArgs, RuntimeConfig};
-use tribune_runtime::task::spawn_blocking;
 
 /// A change is complete when nothing else has changed for this time: editors and tools write a file
 /// in several steps, and several files one after the other.

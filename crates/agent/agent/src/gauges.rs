@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use tribune_api::connect::ENTRY_KINDS;
+use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
+use tribune_gossip::{Member, MemberStatus};
 use tribune_host::process::Process;
 use tribune_host::unix_time;
 use tribune_http::endpoints::operator::usage;
+use tribune_metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
 use tribune_pool::LanPool;
 use tribune_pool::self_registration::CONSUL_VERSION;
-use tribune_runtime::Cluster;
-use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
-use tribune_runtime::gossip::{Member, MemberStatus};
-use tribune_runtime::metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
+use tribune_replica::agents::{ROLE, ROLE_SERVER};
 use tribune_state::View;
 use tribune_tls::AgentTls;
 use tribune_tls::expiry::UsedCertificate;
@@ -222,7 +222,7 @@ fn count<T: TryInto<u64>>(number: T) -> f64 {
 #[cfg(test)]
 mod tests {
     use tribune_fixtures::MemoryCluster;
-    use tribune_runtime::server::Identity;
+    use tribune_server::Identity;
     use tribune_telemetry::Telemetry;
 
     use super::*;

@@ -11,14 +11,14 @@ use tribune_agent_core::{
     DeclaredService, ProbeOutcome, ProbeRequest, ReloadedSettings, Request, RequestError,
     RestoreError, Settings,
 };
+use tribune_base::entropy::random_bytes;
 use tribune_checks::{SocketProber, TlsError};
+use tribune_cluster::Cluster;
 use tribune_config::{RuntimeConfig, local_service_settings};
 use tribune_dns::names;
+use tribune_local_services::{CatalogAccess, Local, Prober};
 use tribune_pool::self_registration;
-use tribune_runtime::Cluster;
-use tribune_runtime::entropy::random_bytes;
-use tribune_runtime::local::{CatalogAccess, Local, Prober};
-use tribune_runtime::server::Identity;
+use tribune_server::Identity;
 
 use crate::rlimit;
 

@@ -8,29 +8,32 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::Request;
+use tribune_base::entropy::random_uuid;
+use tribune_base::task::boxed;
+use tribune_client_agent::federation::{Federation, FederationConfig};
+use tribune_client_agent::{
+    ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
+};
+use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
+use tribune_gossip::GossipKey;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_http::api::parts::{AgentParts, Membership, Security};
 use tribune_http::endpoints::operator::autopilot::first_settings;
+use tribune_local_services::Local;
 use tribune_login::Logins;
+use tribune_metrics::Registry;
+use tribune_pki::built_in;
+use tribune_pki::built_in::Lifetimes;
 use tribune_pool::{own_cluster, self_registration};
-use tribune_runtime::client_agent::{
-    ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
+use tribune_replica::clusters::{ClusterTag, OwnCluster};
+use tribune_replica::disk_health::DiskHealth;
+use tribune_rpc::PortAccess;
+use tribune_server::copies::CopiesState;
+use tribune_server::{
+    CallSettings, DataDir, Identity, RpcConfig, Server, ServerConfig, ServerControl, ServerFailure,
 };
-use tribune_runtime::entropy::random_uuid;
-use tribune_runtime::federation::{Federation, FederationConfig};
-use tribune_runtime::gossip::clusters::{ClusterTag, OwnCluster};
-use tribune_runtime::gossip::{DiskHealth, GossipKey};
-use tribune_runtime::local::Local;
-use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::copies::CopiesState;
-use tribune_runtime::server::{
-    self, CallSettings, DataDir, Identity, Server, ServerConfig, ServerControl, ServerFailure,
-};
-use tribune_runtime::task::boxed;
-use tribune_runtime::tls::built_in::{self, Lifetimes};
-use tribune_runtime::{Cluster, PortAccess, RpcConfig};
 use tribune_tls::auto_encrypt::AutoEncrypt;
 
 use crate::readiness::Starting;
@@ -283,7 +286,7 @@ async fn start_server(
     dir: Option<&DataDir>,
 ) -> Result<(Server, ServerControl), Failure> {
     let disk = dir.map(|dir| dir.disk.clone());
-    let started = run_detached("start", move || server::start(settings, disk))?;
+    let started = run_detached("start", move || tribune_server::start(settings, disk))?;
     Ok(started.await.map_err(|_| server_stopped(ServerFailure::Thread("start")))??)
 }
 
@@ -341,7 +344,7 @@ async fn server_config(
         bootstrap_expect: if forms_alone { 1 } else { config.role.bootstrap_expect },
         raft_multiplier: config.role.raft_multiplier,
         acl: access.resolver.clone(),
-        new_cluster: server::NewCluster {
+        new_cluster: tribune_server::NewCluster {
             autopilot: first_settings(&config.autopilot),
             feature_gates: config.feature_gates.clone(),
             first: Some((cluster_id, built_in::new_root(trust_id, config.ca.root_ttl)?)),

@@ -9,12 +9,12 @@ use std::future::pending;
 use std::time::Duration;
 
 use tribune_agent_core::Request;
+use tribune_client_agent::ClientAgent;
+use tribune_cluster::ClusterError;
 use tribune_config::RuntimeConfig;
+use tribune_local_services::Local;
 use tribune_pool::{LanPool, own_cluster};
-use tribune_runtime::Local;
-use tribune_runtime::client_agent::ClientAgent;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::server::Server;
+use tribune_server::Server;
 
 use crate::sd_notify;
 

@@ -8,15 +8,15 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
 use tribune_host::Failure;
 use tribune_host::listeners::ENDING_TIME_OPTIONAL;
 use tribune_http::ApiHandle;
-use tribune_runtime::Local;
-use tribune_runtime::cluster::{ClusterLimits, LimitMode};
-use tribune_runtime::metrics::Gauge;
-use tribune_runtime::task::spawn_blocking;
+use tribune_local_services::Local;
+use tribune_metrics::Gauge;
 
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_access::AgentAccess;
+use tribune_base::task::{Task, boxed};
 use tribune_config::runtime::ListenAddress;
 use tribune_config::{
     AgentArgs, ConfigError, ConfigErrors, Environment as _, Loaded, Machine, RuntimeConfig,
@@ -21,17 +22,16 @@ use tribune_http::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http::endpoints::event;
 use tribune_http::{Api, ApiHandle};
+use tribune_local_services::{CatalogAccess, Local};
 use tribune_log::Log;
 use tribune_log::audit::AuditLog;
+use tribune_metrics::Registry;
 use tribune_pool::own_cluster::Successor;
 use tribune_pool::self_registration::{Build, CONSUL_VERSION, TRIBUNE_VERSION};
 use tribune_pool::wan_pool::WanPool;
 use tribune_pool::{LanPool, own_cluster};
-use tribune_runtime::local::{CatalogAccess, Local};
-use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::mesh::roots;
-use tribune_runtime::server::{DataDir, Identity, Server};
-use tribune_runtime::task::{Task, boxed};
+use tribune_server::mesh::roots;
+use tribune_server::{DataDir, Identity, Server};
 use tribune_telemetry::{Collector, Telemetry};
 use tribune_tls::AgentTls;
 

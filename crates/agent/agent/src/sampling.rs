@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use tribune_api::operator::trends::ClusterPoint;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::{Cluster as _, ClusterStatus as _, Signal, SignalOutcome};
 use tribune_host::unix_time;
 use tribune_http::endpoints::operator::autopilot::failure_tolerance;
-use tribune_runtime::Cluster as _;
-use tribune_runtime::cluster::{ClusterStatus as _, Signal, SignalOutcome};
-use tribune_runtime::metrics::{INTERVAL, Registry, count_as_f64};
-use tribune_runtime::server::{Server, trends_of};
-use tribune_runtime::task::spawn_blocking;
+use tribune_metrics::{INTERVAL, Registry, count_as_f64};
+use tribune_server::{Server, trends_of};
 use tribune_state::Caller;
 
 /// The time between two questions to the leader while a server is unhealthy, as at every start.

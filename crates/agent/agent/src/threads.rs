@@ -4,7 +4,7 @@
 use std::io;
 
 use tokio::runtime::{Builder, Runtime};
-use tribune_runtime::background::step_back;
+use tribune_base::background::step_back;
 
 /// Runtimes that live as long as the agent.
 #[derive(Debug)]

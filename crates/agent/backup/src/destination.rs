@@ -13,8 +13,8 @@ use jiff::Timestamp;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::Command;
+use tribune_base::task::spawn_blocking;
 use tribune_config::runtime::BackupConfig;
-use tribune_runtime::task::spawn_blocking;
 
 use super::ArchiveParts;
 

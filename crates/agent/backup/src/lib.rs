@@ -16,12 +16,11 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tokio::runtime::Handle;
 use tribune_archive::Meta;
+use tribune_base::clock::wall_ms;
+use tribune_cluster::export::{Export, ExportHead};
+use tribune_cluster::{Cluster as _, Read};
 use tribune_config::runtime::BackupConfig;
-use tribune_runtime::Cluster as _;
-use tribune_runtime::clock::wall_ms;
-use tribune_runtime::cluster::Read;
-use tribune_runtime::export::{Export, ExportHead};
-use tribune_runtime::server::Server;
+use tribune_server::Server;
 use tribune_state::{Caller, Source};
 
 use self::destination::BackupName;

@@ -8,13 +8,12 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tribune_api::operator::backup::SavedBackup;
+use tribune_base::task::boxed;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{Cluster, ClusterError};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BackupConfig;
-use tribune_runtime::Cluster;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::server::BackupRequest;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
-use tribune_runtime::task::boxed;
+use tribune_server::BackupRequest;
 use tribune_state::Caller;
 
 use super::restore::RestoreError;

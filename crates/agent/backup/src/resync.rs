@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use tribune_agent_core::Request;
+use tribune_base::entropy::random_u64;
+use tribune_base::task::boxed;
+use tribune_local_services::Local;
 use tribune_pool::LanPool;
-use tribune_runtime::Local;
-use tribune_runtime::entropy::random_u64;
-use tribune_runtime::task::boxed;
 
 /// It has no payload, unlike the events of users.
 pub const EVENT: &str = "tribune:restored";

@@ -7,13 +7,12 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tribune_base::clock::{wall_ms, whole_ms};
+use tribune_cluster::{Cluster as _, ClusterStatus as _, Write};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BackupConfig;
-use tribune_runtime::Cluster as _;
-use tribune_runtime::clock::{wall_ms, whole_ms};
-use tribune_runtime::cluster::{ClusterStatus as _, Write};
-use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
-use tribune_runtime::server::Server;
+use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_server::Server;
 use tribune_state::backup::{BackupCommand, Schedule};
 use tribune_state::{Command, Outcome};
 

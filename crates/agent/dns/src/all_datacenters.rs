@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tribune_runtime::Federation;
-use tribune_runtime::cluster::{Cluster, ClusterError, Read};
-use tribune_runtime::shared::SharedAnswer;
+use tribune_client_agent::Federation;
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{Cluster, ClusterError, Read};
 use tribune_state::catalog::{CatalogBody, NodeRow, translate_body};
 use tribune_state::{Body, Caller, Query};
 

@@ -19,13 +19,14 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use tribune_access::AgentAccess;
+use tribune_base::entropy::random_u64;
+use tribune_base::task::{Task, boxed};
+use tribune_client_agent::Federation;
+use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_runtime::entropy::random_u64;
-use tribune_runtime::metrics::Registry;
-use tribune_runtime::task::{Task, boxed};
-use tribune_runtime::{Cluster, Federation};
+use tribune_metrics::Registry;
 
 use super::record_sets::RecordSets;
 use super::responder::{Responder, UnansweredRequest};

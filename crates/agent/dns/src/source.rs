@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_cluster::Memory;
 use tribune_config::RuntimeConfig;
-use tribune_runtime::cluster::Memory;
 
 use super::fetched::Fetched;
 use super::zones::CallerZones;

@@ -12,9 +12,9 @@ use proptest::prelude::*;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
+use tribune_cluster::NoMemory;
 use tribune_fixtures::{MemoryCluster, config};
-use tribune_runtime::cluster::NoMemory;
-use tribune_runtime::metrics::Registry;
+use tribune_metrics::Registry;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, Weights as DnsWeights,
 };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, StatusCode};
 use tribune_api::acl::REASON_HEADER;
-use tribune_runtime::cluster::Consistency;
+use tribune_cluster::Consistency;
 use tribune_state::acl::{
     ANONYMOUS_ID, Access, Caller, Denial, MissingRight, Need, Resource, Rights, SECRET_BYTES_MAX,
     op_denials,

@@ -12,8 +12,8 @@ use tribune_agent_core::RequestError;
 use tribune_api::acl::REASON_HEADER;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
+use tribune_cluster::ClusterError;
 use tribune_config::policy::PolicyError;
-use tribune_runtime::cluster::ClusterError;
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
 

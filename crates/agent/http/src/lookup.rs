@@ -1,8 +1,8 @@
 //! Reads that handlers need for their own decisions: stale ones, which a server answers from its
 //! own state. The reads of clients are in `Api::read`.
 
-use tribune_runtime::cluster::Read;
-use tribune_runtime::shared::Rows;
+use tribune_cluster::Read;
+use tribune_cluster::shared_answer::Rows;
 use tribune_state::catalog::{Catalog, NodeInfo};
 use tribune_state::query::{self, NodeServices, TypedQuery};
 use tribune_state::system::SystemInfo;

@@ -2,7 +2,7 @@
 //! Invariant: X-Consul-Index is at least 1.
 
 use hyper::header::{HeaderName, HeaderValue};
-use tribune_runtime::cluster::{Consistency, Contact};
+use tribune_cluster::{Consistency, Contact};
 
 use crate::wire::reply::Reply;
 

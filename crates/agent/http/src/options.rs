@@ -8,9 +8,9 @@ use hyper::header::{CACHE_CONTROL, HeaderMap, HeaderName};
 use tribune_api::duration::GoDuration;
 use tribune_api::history::REASON_BYTES_MAX;
 use tribune_api::messages;
+use tribune_cluster::{Consistency, Read, Wait, Write, WriteNote};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::LimitsConfig;
-use tribune_runtime::cluster::{Consistency, Read, Wait, Write, WriteNote};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::{Index, Source};
 

@@ -9,7 +9,7 @@ use hyper::{Request, Response, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tribune_runtime::task::{Task, boxed};
+use tribune_base::task::{Task, boxed};
 
 use crate::wire::memory::Transfer;
 use crate::wire::reply::ReplyBody;

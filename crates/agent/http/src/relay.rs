@@ -15,11 +15,9 @@ use tribune_api::agent::CheckRegistration;
 use tribune_api::duration::GoDuration;
 use tribune_api::health::STATUS_WARNING;
 use tribune_api::messages::{self, SERVICE_DRAIN_CHECK};
-use tribune_runtime::Local;
-use tribune_runtime::cluster::relay::{
-    NodeWork, RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest,
-};
-use tribune_runtime::cluster::{ClusterError, Signal, SignalOutcome};
+use tribune_cluster::relay::{NodeWork, RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
+use tribune_cluster::{ClusterError, Signal, SignalOutcome};
+use tribune_local_services::Local;
 use tribune_state::Caller;
 
 use crate::api::relays::Relays;

@@ -13,6 +13,8 @@ use tracing::{Event, Level};
 use tribune_api::visible;
 use tribune_host::unix_time;
 
+use crate::module_name::module_name;
+
 /// One event, ready to be written.
 #[derive(Debug)]
 pub(super) struct Line {
@@ -28,7 +30,7 @@ pub(super) struct Line {
 impl Line {
     pub fn new(event: &Event<'_>) -> Line {
         let metadata = event.metadata();
-        let mut line = Line::of(*metadata.level(), module(metadata.target()), String::new());
+        let mut line = Line::of(*metadata.level(), module_name(metadata.target()), String::new());
         event.record(&mut line);
         line
     }
@@ -115,24 +117,6 @@ impl Line {
         }
     }
 }
-
-/// The source of an event, from its crate and module, such as `agent.http`.
-fn module(target: &str) -> String {
-    let module_path = target.strip_prefix("tribune_").unwrap_or(target);
-    let mut parts = module_path.split("::");
-    match (parts.next().unwrap_or_default(), parts.next()) {
-        (part, _) if PARTS.contains(&part) => format!("agent.{part}"),
-        ("agent" | "host" | "pool" | "runtime", Some(module)) if module != "run" => {
-            format!("agent.{module}")
-        }
-        ("agent", _) => "agent".to_owned(),
-        (owner, Some(module)) => format!("agent.{owner}.{module}"),
-        (owner, None) => format!("agent.{owner}"),
-    }
-}
-
-/// The crates that log under one name each.
-const PARTS: [&str; 8] = ["access", "backup", "dns", "http", "log", "login", "telemetry", "tls"];
 
 pub(super) fn now_ms() -> u64 {
     u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
@@ -222,20 +206,6 @@ mod tests {
             (4_107_542_400, "2100-03-01T00:00:00.000Z"),
         ] {
             assert_eq!(utc(unix_s * 1000), expected);
-        }
-    }
-
-    #[test]
-    fn modules_are_named_after_the_parts_of_an_agent() {
-        for (target, expected) in [
-            ("tribune_agent::run", "agent"),
-            ("tribune_http::wire::server", "agent.http"),
-            ("tribune_pool", "agent.pool"),
-            ("tribune_pool::joining", "agent.joining"),
-            ("tribune_runtime::server::start", "agent.server"),
-            ("hyper", "agent.hyper"),
-        ] {
-            assert_eq!(module(target), expected);
         }
     }
 

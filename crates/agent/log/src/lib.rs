@@ -11,6 +11,7 @@ pub mod audit;
 mod file;
 mod format;
 mod listener;
+mod module_name;
 mod subscriber;
 mod syslog;
 mod writer;

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 
 use tokio::sync::Semaphore;
 use tribune_access::new_id;
-use tribune_runtime::cluster::{Cluster, ClusterError, Pending, Read, Write};
-use tribune_runtime::login::{Authenticator, Login, LoginOutcome, LoginStep};
+use tribune_cluster::login::{Authenticator, Login, LoginOutcome, LoginStep};
+use tribune_cluster::{Cluster, ClusterError, Pending, Read, Write};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, Details, Grant, TokenDetails};
 use tribune_state::{Caller, Command, Outcome, query};
 

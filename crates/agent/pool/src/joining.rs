@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use tribune_base::clock::whole_ms;
+use tribune_base::entropy::random_u64;
 use tribune_config::CloudJoin;
-use tribune_runtime::clock::whole_ms;
-use tribune_runtime::entropy::random_u64;
-use tribune_runtime::gossip::{Gossip, Members, NodeName, Stopped};
+use tribune_gossip::{Members, NodeName};
+use tribune_gossip_driver::{Gossip, Stopped};
 
 /// The delay after the first failure to join an agent. It doubles with each further one.
 pub const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);

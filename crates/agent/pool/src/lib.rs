@@ -23,21 +23,23 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
+use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
+use tribune_gossip::{
+    AllowedNetworks, GossipKey, Keyring, Member, MemberStatus, Members, NodeDescription, NodeName,
+    PoolConfig, Tags, Timing, UserEvent,
+};
+use tribune_gossip_driver::keys::PoolKeys;
+use tribune_gossip_driver::known_agents::LAN;
+use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, Stopped, keys, known_agents};
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_runtime::gossip::agents::server_address;
-use tribune_runtime::gossip::clusters::{self, ClusterTag};
-use tribune_runtime::gossip::keys::{self, PoolKeys};
-use tribune_runtime::gossip::known_agents::LAN;
-use tribune_runtime::gossip::{
-    AllowedNetworks, DISK, DiskHealth, Gossip, GossipKey, GossipSockets, Keyring, Member,
-    MemberStatus, Members, NodeDescription, NodeName, PoolConfig, PoolHandle, Stopped, Tags,
-    Timing, UserEvent, agents, known_agents,
-};
-use tribune_runtime::server::Identity;
-use tribune_runtime::task::spawn_blocking;
+use tribune_replica::agents::server_address;
+use tribune_replica::clusters::ClusterTag;
+use tribune_replica::disk_health::{DISK, DiskHealth};
+use tribune_replica::{agents, clusters};
+use tribune_server::Identity;
 
 use crate::joining::{RETRY_DELAY_MIN, join_one, keep_joining_agent};
 

@@ -9,13 +9,14 @@ use std::process::Command;
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
+use tribune_gossip_driver::own_cluster::RememberedCluster;
+use tribune_gossip_driver::{known_agents, own_cluster};
 use tribune_host::Failure;
-use tribune_runtime::gossip::clusters::{ClusterId, ClusterTag};
-use tribune_runtime::gossip::own_cluster::{self, RememberedCluster};
-use tribune_runtime::gossip::{DiskHealth, known_agents};
-use tribune_runtime::server::{self, Identity};
-use tribune_runtime::task::spawn_blocking;
+use tribune_replica::clusters::{ClusterId, ClusterTag};
+use tribune_replica::disk_health::DiskHealth;
+use tribune_server::Identity;
 
 use crate::LanPool;
 
@@ -32,7 +33,7 @@ pub struct Successor {
 /// Starts this program again, without the log of the former cluster. The process keeps its id, so
 /// that a service manager does not see an end. Returns only if that fails.
 pub fn start_again(data_dir: &Path, successor: &Successor) -> Failure {
-    if let Err(error) = server::leave_log(data_dir, successor.cluster) {
+    if let Err(error) = tribune_server::leave_log(data_dir, successor.cluster) {
         return format!("{successor}. The log cannot be moved aside: {error}").into();
     }
     let mut args = std::env::args_os();

@@ -9,8 +9,8 @@ use std::sync::OnceLock;
 pub use tribune_api::version::{CONSUL_VERSION, TRIBUNE_VERSION};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::ListenAddress;
-use tribune_runtime::gossip::agents;
-use tribune_runtime::server::Identity;
+use tribune_replica::agents;
+use tribune_server::Identity;
 use tribune_state::catalog::{
     Locality, NodeRow, Register, SERVER_SERVICE, ServiceRow, serf_health,
 };

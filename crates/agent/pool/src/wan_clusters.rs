@@ -9,11 +9,12 @@ use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tribune_runtime::federation::NameConflict;
-use tribune_runtime::gossip::agents::{BAD_TOKEN, PRIMARY, PROMOTION};
-use tribune_runtime::gossip::clusters::{CLUSTER, ClusterTag};
-use tribune_runtime::gossip::{Gossip, PoolHandle, Tags};
-use tribune_runtime::server::copies::Announcement;
+use tribune_client_agent::federation::NameConflict;
+use tribune_gossip::Tags;
+use tribune_gossip_driver::{Gossip, PoolHandle};
+use tribune_replica::agents::{BAD_TOKEN, PRIMARY, PROMOTION};
+use tribune_replica::clusters::{CLUSTER, ClusterTag};
+use tribune_server::copies::Announcement;
 
 /// A conflict is logged once it has lasted this long. A server that has lost its data may have a
 /// cluster of its own for a moment, until it finds the others.

@@ -15,16 +15,16 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
+use tribune_gossip::{
+    AllowedNetworks, Member, MemberStatus, Members, PoolConfig, TagRules, Tags, Timing,
+};
+use tribune_gossip_driver::keys::PoolKeys;
+use tribune_gossip_driver::known_agents::{KnownServer, WAN};
+use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, known_agents};
 use tribune_host::Failure;
 use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
-use tribune_runtime::gossip::agents::{PRIMARY, PROMOTION, ROLE, ROLE_SERVER};
-use tribune_runtime::gossip::keys::PoolKeys;
-use tribune_runtime::gossip::known_agents::{self, KnownServer, WAN};
-use tribune_runtime::gossip::{
-    AllowedNetworks, Gossip, GossipSockets, Member, MemberStatus, Members, PoolConfig, PoolHandle,
-    TagRules, Tags, Timing,
-};
-use tribune_runtime::server::{Identity, Server, copies};
+use tribune_replica::agents::{PRIMARY, PROMOTION, ROLE, ROLE_SERVER};
+use tribune_server::{Identity, Server, copies};
 
 use crate::joining::{join_one, keep_joining_agent};
 use crate::{LanPool, keyring, self_registration, use_disk};

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tribune_api::agent::metrics::MetricsSummary;
 use tribune_config::runtime::TelemetryConfig;
 use tribune_host::unix_time;
-use tribune_runtime::metrics::{INTERVAL, Registry, Snapshot};
+use tribune_metrics::{INTERVAL, Registry, Snapshot};
 
 use self::filter::Filter;
 use self::statsd::Dialect;

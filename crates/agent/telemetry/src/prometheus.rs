@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 
 use tribune_host::process::Process;
-use tribune_runtime::metrics::{Labels, QUANTILES, Reading, Snapshot};
+use tribune_metrics::{Labels, QUANTILES, Reading, Snapshot};
 
 pub(super) fn text(snapshot: &Snapshot, prefix: &str) -> String {
     let mut page = Page { text: String::new(), last: String::new() };
@@ -65,7 +65,7 @@ impl Page {
             let value = reading.quantiles.and_then(|values| values.get(at).copied());
             self.row(name, &reading.labels, Some(*quantile), value.unwrap_or(f64::NAN));
         }
-        let count = tribune_runtime::metrics::count_as_f64(reading.total_count);
+        let count = tribune_metrics::count_as_f64(reading.total_count);
         self.row(&format!("{name}_sum"), &reading.labels, None, reading.total_sum);
         self.row(&format!("{name}_count"), &reading.labels, None, count);
     }

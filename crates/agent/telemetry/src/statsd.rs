@@ -8,7 +8,7 @@
 
 use std::fmt::Write as _;
 
-use tribune_runtime::metrics::{Labels, Reading, Snapshot};
+use tribune_metrics::{Labels, Reading, Snapshot};
 
 use super::Names;
 
@@ -107,7 +107,7 @@ impl Series {
         let value = (value * PRECISION).round() / PRECISION;
         let mut line = format!("{name}:{value}|{kind}");
         if stands_for > 1 {
-            let rate = 1.0 / tribune_runtime::metrics::count_as_f64(stands_for);
+            let rate = 1.0 / tribune_metrics::count_as_f64(stands_for);
             let _ = write!(line, "|@{rate}");
         }
         line + tags
@@ -143,7 +143,7 @@ pub(super) fn packets(lines: &[String], bytes_max: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use tribune_runtime::metrics::Registry;
+    use tribune_metrics::Registry;
 
     use super::*;
 

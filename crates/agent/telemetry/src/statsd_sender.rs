@@ -226,7 +226,7 @@ mod tests {
     use std::io::Read as _;
 
     use tokio::task::JoinHandle;
-    use tribune_runtime::metrics::Registry;
+    use tribune_metrics::Registry;
 
     use super::*;
     use crate::tests::config;

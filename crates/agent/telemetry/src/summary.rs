@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use tribune_api::agent::metrics::{GaugeValue, MetricsSummary, SampledValue};
 use tribune_api::time::GoTime;
-use tribune_runtime::metrics::{INTERVAL, Labels, Reading, Snapshot};
+use tribune_metrics::{INTERVAL, Labels, Reading, Snapshot};
 
 use super::Names;
 

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use tribune_api::json::{Layout, to_json};
-use tribune_runtime::metrics::Labels;
+use tribune_metrics::Labels;
 
 use super::*;
 

@@ -11,7 +11,7 @@ use rustls::sign::SingleCertAndKey;
 use tribune_client::tls::{TlsFiles, certified, identity, roots};
 use tribune_config::{TlsListener, tls_provider};
 use tribune_host::Failure;
-use tribune_runtime::tls::{ClientVerifier, OwnCertificate};
+use tribune_pki::{ClientVerifier, OwnCertificate};
 
 use super::versions;
 

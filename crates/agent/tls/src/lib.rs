@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tribune_client::tls::{TlsFiles, certified, identity, roots};
 use tribune_config::{RuntimeConfig, TlsListener, tls_provider};
 use tribune_host::Failure;
-use tribune_runtime::tls::{OwnCertificate, PortTls, PortTlsSettings, server_name, trial};
+use tribune_pki::{OwnCertificate, PortTls, PortTlsSettings, server_name, trial};
 
 use self::expiry::UsedCertificate;
 

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Write};
 use tribune_config::runtime::CaConfig;
-use tribune_runtime::Cluster;
-use tribune_runtime::cluster::{ClusterError, ClusterStatus as _, Write};
-use tribune_runtime::server::Server;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
-use tribune_runtime::tls::built_in::{made_at_s, renew_at_s};
+use tribune_pki::built_in::{made_at_s, renew_at_s};
+use tribune_server::Server;
 use tribune_state::connect::ConnectCommand;
 use tribune_state::{Caller, Command};
 

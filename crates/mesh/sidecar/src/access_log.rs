@@ -10,8 +10,8 @@ use std::sync::{Arc, mpsc};
 use serde_json::Value;
 use tribune_api::time::GoTime;
 use tribune_api::visible;
+use tribune_base::clock::wall_ms;
 use tribune_mesh::Fields;
-use tribune_runtime::clock::wall_ms;
 
 /// The lines that wait for the writer.
 const LINES_MAX: usize = 4096;

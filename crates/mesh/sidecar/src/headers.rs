@@ -8,9 +8,9 @@ use hyper::http::request::Parts;
 use serde_json::Value;
 use tribune_api::time::GoTime;
 use tribune_balancer::proxy::router::Addresses;
+use tribune_base::clock::wall_ms;
 use tribune_mesh::Fields;
 use tribune_mesh::request::template::{self, AddressPart, Endpoint, Part, Variable};
-use tribune_runtime::clock::wall_ms;
 
 /// In the order in which they apply.
 #[derive(Clone)]

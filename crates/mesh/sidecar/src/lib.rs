@@ -24,8 +24,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use tribune_balancer::proxy::{Proxy, Rules};
+use tribune_base::task::{Task, boxed, spawn_blocking};
 use tribune_mesh::plan::{Plan, Report, Update};
-use tribune_runtime::task::{Task, boxed, spawn_blocking};
 
 use self::access_log::AccessLog;
 use self::backends::Backends;

@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tribune_base::clock::wall_ms;
 use tribune_mesh::plan::{Report, Role};
-use tribune_runtime::clock::wall_ms;
 use tribune_state::connect::Calls;
 
 use crate::backends::Planned;

@@ -160,7 +160,7 @@ impl Connection {
             "method": head.map(|it| it.method.as_str()),
             "path": head.map(|it| it.uri.path()),
             "status": status.map(|it| it.as_u16()),
-            "duration_ms": tribune_runtime::clock::whole_ms(began.elapsed()),
+            "duration_ms": tribune_base::clock::whole_ms(began.elapsed()),
         }));
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+use tribune_base::task::{Task, boxed};
 use tribune_client::{Client, Download, Error, raw};
 use tribune_mesh::plan::{FORMAT, HEARTBEAT_INTERVAL, Report, Update};
-use tribune_runtime::task::{Task, boxed};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Room for the instances of a service with tens of thousands of them.

@@ -12,12 +12,12 @@ use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tribune_base::task::{Task, boxed};
 use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{certified, provider};
 use tribune_mesh::identity::ServiceIdentity;
 use tribune_mesh::plan::Certificate;
-use tribune_runtime::task::{Task, boxed};
-use tribune_runtime::tls::{CertificateInfo, CheckVerifier, OwnCertificate};
+use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
 
 /// The limit for a trial connection.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);

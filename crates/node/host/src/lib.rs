@@ -100,7 +100,7 @@ fn read(path: &str) -> String {
 
 /// 0 if the whole is 0.
 fn percent(part: u64, whole: u64) -> f64 {
-    use tribune_runtime::metrics::count_as_f64;
+    use tribune_metrics::count_as_f64;
     if whole == 0 { 0.0 } else { count_as_f64(part) * 100.0 / count_as_f64(whole) }
 }
 

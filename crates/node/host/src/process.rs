@@ -1,7 +1,7 @@
 //! The resources of this process, from /proc/self.
 
 use rustix::process::{Resource, getrlimit};
-use tribune_runtime::metrics::count_as_f64;
+use tribune_metrics::count_as_f64;
 
 use super::{cpu, read, unix_time, uptime_s};
 

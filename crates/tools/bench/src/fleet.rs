@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tribune_runtime::PortAccess;
-use tribune_runtime::client_agent::{ClientAgent, ClientAgentConfig};
-use tribune_runtime::gossip::clusters::OwnCluster;
-use tribune_runtime::metrics::Registry;
-use tribune_runtime::tls::PortTls;
+use tribune_client_agent::{ClientAgent, ClientAgentConfig};
+use tribune_metrics::Registry;
+use tribune_pki::PortTls;
+use tribune_replica::clusters::OwnCluster;
+use tribune_rpc::PortAccess;
 use tribune_testkit::WAIT_MAX;
 
 pub struct Fleet {

@@ -10,12 +10,12 @@ use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tribune_balancer::proxy::PacedFrames;
+use tribune_base::task::{Task, boxed};
 use tribune_http::mesh::port::ProxyPort;
 use tribune_http::wire::clients::Clients;
 use tribune_http::wire::listen::Socket;
 use tribune_http::wire::server::Stream as _;
 use tribune_http::{ApiHandle, ServerLimits, Tls};
-use tribune_runtime::task::{Task, boxed};
 
 use super::stream::Streams;
 

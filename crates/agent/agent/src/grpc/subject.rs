@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
+use tribune_base::task::Task;
 use tribune_http::endpoints::mesh::proxy::accept;
 use tribune_http::mesh::direct::{self, Readable};
 use tribune_http::mesh::follow::{self, Proxy};
 use tribune_http::{Api, HttpError, access};
 use tribune_mesh::plan::{Report, Update};
-use tribune_runtime::task::Task;
 use tribune_state::Caller;
 use tribune_xds::wire::Node;
 use tribune_xds::{DirectClient, Inputs, ResourceType, Session, Snapshot};

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tribune_balancer::proxy::{Instances, Observer, Proxy, Rules, TlsConfigs};
 use tribune_balancer::{Instance, LoadBalancer};
+use tribune_base::task::{boxed, spawn_blocking};
 use tribune_client::Error;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::{RuntimeConfig, TlsListener};
@@ -25,7 +26,6 @@ use tribune_host::Failure;
 pub use tribune_host::listeners::ENDING_TIME_MAX;
 use tribune_host::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_http::ApiHandle;
-use tribune_runtime::task::{boxed, spawn_blocking};
 use tribune_state::acl::AgentTokens;
 use tribune_watch::{Fetched, Plan, Runner};
 

@@ -8,7 +8,7 @@ use tribune_config::runtime::TelemetryConfig;
 pub use tribune_http::api::balancers::Observers;
 use tribune_http::wire::reply::TYPE_HTML;
 use tribune_http::{Reply, pages, ui};
-use tribune_runtime::metrics::Registry;
+use tribune_metrics::Registry;
 use tribune_telemetry::Telemetry;
 
 /// Serves the status of the load balancers of a process without an agent: a page at `/`, JSON at

@@ -8,9 +8,9 @@ use futures_util::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_api::push::SyncStatus;
+use tribune_base::task::boxed;
 use tribune_http::ApiHandle;
-use tribune_runtime::metrics::{ComputedGauge, count_as_f64};
-use tribune_runtime::task::boxed;
+use tribune_metrics::{ComputedGauge, count_as_f64};
 use tribune_sync::{Block, SyncSettings};
 
 use crate::watches;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tribune_access::AgentAccess;
+use tribune_cluster::{Cluster, ClusterError, REPORT_INTERVAL, Signal, SignalOutcome};
 use tribune_http::api::reports::Reports;
-use tribune_runtime::Cluster;
-use tribune_runtime::cluster::{ClusterError, REPORT_INTERVAL, Signal, SignalOutcome};
 
 /// How often an agent with a report looks for a new leader, and for other listeners.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);

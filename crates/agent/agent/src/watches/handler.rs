@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tribune_agent_core::{HttpProbe, ProbeRequest, ProbeSpec, TlsProbe};
 use tribune_checks::without_password;
 use tribune_client::outside::OWN_USER_AGENT;
-use tribune_runtime::local::Prober;
+use tribune_local_services::Prober;
 use tribune_state::catalog::CheckStatus;
 use tribune_watch::{Change, Handler, HttpHandler};
 

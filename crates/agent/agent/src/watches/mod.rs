@@ -14,11 +14,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::Method;
 use tokio::task::JoinSet;
+use tribune_base::task::boxed;
 use tribune_client::Error;
 use tribune_config::RuntimeConfig;
 use tribune_http::{ApiHandle, Call, FILTERED, INDEX};
-use tribune_runtime::local::Prober;
-use tribune_runtime::task::boxed;
+use tribune_local_services::Prober;
 use tribune_watch::{Fetched, PlanError, Runner, Watching};
 
 /// The running watches. Dropping this ends them.

@@ -11,8 +11,8 @@ use tribune_fixtures::MemoryCluster;
 use tribune_http::Api;
 use tribune_http::api::lifecycle::{Lifecycle, LongWork};
 use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
-use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::Identity;
+use tribune_metrics::Registry;
+use tribune_server::Identity;
 use tribune_state::catalog::CheckStatus;
 
 use super::*;

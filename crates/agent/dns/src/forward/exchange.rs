@@ -11,7 +11,7 @@ use bytes::BufMut as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
-use tribune_runtime::entropy::random_u64;
+use tribune_base::entropy::random_u64;
 
 use super::super::request::{EDNS_FLAG_DNSSEC_OK, Request, read_question, read_u16};
 use super::super::wire::{

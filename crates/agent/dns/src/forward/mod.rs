@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
+use tribune_base::entropy::random_u64;
 use tribune_config::RuntimeConfig;
 use tribune_host::client_slots::ClientSlots;
-use tribune_runtime::entropy::random_u64;
 
 use super::request::Request;
 use super::wire::{

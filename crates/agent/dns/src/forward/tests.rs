@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tribune_fixtures::config;
-use tribune_runtime::metrics::Registry;
+use tribune_metrics::Registry;
 
 use super::super::tests::{request, served, show};
 use super::*;

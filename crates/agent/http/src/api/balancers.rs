@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::proxy::Observer;
-use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 
 /// The running load balancers. A clone shows the same ones.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use tribune_runtime::metrics::{Counter, CounterFamily, Registry, Sample};
+use tribune_metrics::{Counter, CounterFamily, Registry, Sample};
 
 use crate::Reply;
 use crate::endpoints::catalog::cached::CACHE;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use tribune_access::AgentAccess;
+use tribune_client_agent::federation::{Datacenter, Federation};
 use tribune_config::runtime::ListenAddress;
+use tribune_gossip::Member;
 use tribune_log::Log;
 use tribune_log::audit::AuditLog;
 use tribune_pool::LanPool;
 use tribune_pool::wan_pool::WanPool;
-use tribune_runtime::federation::{Datacenter, Federation};
-use tribune_runtime::gossip::Member;
 use tribune_telemetry::Telemetry;
 use tribune_tls::AgentTls;
 

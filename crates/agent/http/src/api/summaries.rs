@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_api::internal as wire;
-use tribune_runtime::cluster::{Consistency, Read};
-use tribune_runtime::shared::Rows;
+use tribune_cluster::shared_answer::Rows;
+use tribune_cluster::{Consistency, Read};
 use tribune_state::Caller;
 use tribune_state::listing::{ListQuery, Listed};
 

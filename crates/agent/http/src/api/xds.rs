@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use serde::Serialize;
-use tribune_runtime::metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 
 /// A clone shows the same ones.
 #[derive(Clone, Debug, Default)]

@@ -14,8 +14,8 @@ use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_api::json::Layout;
 use tribune_api::operator::datacenter::UNANSWERED_HEADER;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::federation::ALL_WAIT_MAX;
+use tribune_client_agent::federation::ALL_WAIT_MAX;
+use tribune_cluster::ClusterError;
 
 use crate::meta::{KNOWN_LEADER, LAST_CONTACT, Meta};
 use crate::options::Options;

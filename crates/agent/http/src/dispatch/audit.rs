@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use tribune_api::time::GoTime;
 use tribune_api::visible;
-use tribune_runtime::clock::wall_ms;
+use tribune_base::clock::wall_ms;
 use tribune_state::Caller;
 
 use crate::audit_notes::{AuditNotes, DENIED, cut};

@@ -7,8 +7,8 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_config::RuntimeConfig;
-use tribune_runtime::task::{BoxFuture, Task, boxed};
 
 use crate::wire::memory::Transfer;
 use crate::wire::reply::ReplyBody;

@@ -16,7 +16,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 use tribune_api::messages;
 use tribune_api::operator::datacenter::ALL_DATACENTERS;
-use tribune_runtime::cluster::Pending;
+use tribune_cluster::Pending;
 use tribune_state::acl::Denial;
 
 use crate::dispatch::audit::AuditedRequest;

@@ -8,7 +8,7 @@ use tribune_api::health::{HealthCheck, HealthCheckDefinition};
 use tribune_api::proxy::ConnectProxy;
 use tribune_api::session::{ServiceCheck, Session};
 use tribune_api::time::GoTime;
-use tribune_runtime::tls::key_id;
+use tribune_pki::key_id;
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::connect::PublicCaRoot;
 use tribune_state::ids::CheckId;

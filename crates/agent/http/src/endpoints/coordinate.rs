@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use tribune_api::{coordinate as wire, messages};
-use tribune_runtime::cluster::Signal;
+use tribune_cluster::Signal;
 use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow, DIMENSIONS};
 use tribune_state::{NodeName, query};
 

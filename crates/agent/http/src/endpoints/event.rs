@@ -12,10 +12,10 @@ use tribune_api::event::UserEvent;
 use tribune_api::json::{Base64, Layout, to_json};
 use tribune_api::messages;
 use tribune_backup::resync;
-use tribune_runtime::cluster::{ClusterError, Read};
-use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER, has_acl};
-use tribune_runtime::gossip::{self, EVENT_BYTES_MAX};
-use tribune_runtime::server_call::ServerCall;
+use tribune_cluster::server_call::ServerCall;
+use tribune_cluster::{ClusterError, Read};
+use tribune_gossip::EVENT_BYTES_MAX;
+use tribune_replica::agents::{ROLE, ROLE_SERVER, has_acl};
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::ServiceRow;
 use tribune_state::filter::{Budget, FilterError, Pattern};
@@ -74,7 +74,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// An event passes no server, and starts programs on other nodes. So neither the settings of this
 /// agent nor the permissions that it remembers suffice.
 async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    let is_server = |member: &&gossip::Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
+    let is_server = |member: &&tribune_gossip::Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
     if !api.membership.agents().iter().filter(is_server).any(has_acl) {
         return Ok(());
     }
@@ -114,8 +114,8 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
     }
 }
 
-async fn remember(api: &Api, received: gossip::UserEvent) {
-    let gossip::UserEvent { time, name, payload } = received;
+async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
+    let tribune_gossip::UserEvent { time, name, payload } = received;
     // Other programs in the pool have events of their own.
     let event = serde_json::from_slice::<UserEvent>(&payload).ok();
     let Some(event) = event.filter(|event| event.version == VERSION) else { return };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_api::listing::Health;
-use tribune_runtime::cluster::{ClusterError, Consistency, Read};
+use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_state::filter::{CHECK, INSTANCE, NODE};
 use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
 use tribune_state::{Index, query};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use tribune_agent_core::maintenance_check;
 use tribune_api::messages;
-use tribune_runtime::cluster::Read;
-use tribune_runtime::cluster::relay::{NodeWork, RelayedAnswer, RelayedRequest};
-use tribune_runtime::gossip::MemberStatus;
+use tribune_cluster::Read;
+use tribune_cluster::relay::{NodeWork, RelayedAnswer, RelayedRequest};
+use tribune_gossip::MemberStatus;
 use tribune_state::acl::{Access, Resource, Rights};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use tribune_api::operator::Connection;
-use tribune_runtime::cluster::{MemberStatus, Signal, SignalOutcome};
+use tribune_cluster::{MemberStatus, Signal, SignalOutcome};
 use tribune_state::Caller;
 
 use crate::{Api, Call, HttpError, Reply, options};

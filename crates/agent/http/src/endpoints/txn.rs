@@ -12,7 +12,7 @@ use tribune_api::decode::{Unknown, decode};
 use tribune_api::health::HealthCheck;
 use tribune_api::json::Layout;
 use tribune_api::{messages, txn as wire};
-use tribune_runtime::cluster::{Consistency, Read, Write};
+use tribune_cluster::{Consistency, Read, Write};
 use tribune_state::catalog::NodeRow;
 use tribune_state::codec::encode_ops;
 use tribune_state::kv::{KvCommand, KvSet};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tribune_runtime::tls::CertificateInfo;
+use tribune_pki::CertificateInfo;
 use tribune_state::cache::Cache;
 use tribune_state::connect::Trust;
 use tribune_state::{Index, Secret};

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use tribune_base::task::{Task, boxed};
 use tribune_mesh::plan::DirectName;
-use tribune_runtime::task::{Task, boxed};
 use tribune_state::acl::{Access, Resource};
 use tribune_state::{Caller, Rights, query};
 

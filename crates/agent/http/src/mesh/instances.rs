@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tribune_api::json::{Layout, to_json};
+use tribune_base::task::{Task, boxed};
+use tribune_client_agent::federation::or_anonymous;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{ClusterError, Consistency};
 use tribune_mesh::kind;
 use tribune_mesh::plan::{Instances, Source, SourceKind, Update};
-use tribune_runtime::cluster::{ClusterError, Consistency};
-use tribune_runtime::federation::or_anonymous;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
-use tribune_runtime::task::{Task, boxed};
 use tribune_state::catalog::{CatalogQuery, Instance, ServiceRead};
 use tribune_state::filter::{Filter, INSTANCE};
 use tribune_state::prepared_query::execute::Execute;
@@ -101,8 +101,7 @@ async fn find(
     let text = format!("({}) or Service.Kind == {:?}", source.filter, kind::TERMINATING);
     let filter = (!source.filter.is_empty()).then(|| Filter::new(&text, &INSTANCE)).transpose()?;
     let query = Query::Catalog(CatalogQuery { filter, ..typed.query.into() });
-    let options =
-        Options { read: tribune_runtime::cluster::Read::stale(&caller), ..Options::default() };
+    let options = Options { read: tribune_cluster::Read::stale(&caller), ..Options::default() };
     let rows = api.read(TypedQuery { query: query.clone(), rows: typed.rows }, &options).await?;
     let mut left = Vec::new();
     if rows.is_empty() && rows.shared().answer().is_filtered {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tribune_runtime::clock::{wall_ms, whole_ms};
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::entropy::random_u64;
-use tribune_runtime::server_call::{LeafRequest, MeshCall, MeshOutcome};
-use tribune_runtime::task::{BoxFuture, Task, boxed};
-use tribune_runtime::tls::{CertificateInfo, built_in, keys};
+use tribune_base::clock::{wall_ms, whole_ms};
+use tribune_base::entropy::random_u64;
+use tribune_base::task::{BoxFuture, Task, boxed};
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{LeafRequest, MeshCall, MeshOutcome};
+use tribune_pki::{CertificateInfo, built_in, keys};
 use tribune_state::acl::Resource;
 use tribune_state::connect::Trust;
 use tribune_state::{Caller, Query, Rights, Secret, query};

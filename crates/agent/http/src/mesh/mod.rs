@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tribune_api::messages;
+use tribune_base::task::{BoxFuture, Task, boxed};
+use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{ClusterError, Read, Wait};
 use tribune_mesh::kind;
-use tribune_runtime::cluster::{ClusterError, Read, Wait};
-use tribune_runtime::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
-use tribune_runtime::shared::SharedAnswer;
-use tribune_runtime::task::{BoxFuture, Task, boxed};
 use tribune_state::catalog::{Instance, SERVER_SERVICE};
 use tribune_state::{Caller, Query};
 

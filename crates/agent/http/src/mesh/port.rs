@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
-use tribune_runtime::task::BoxFuture;
+use tribune_base::task::BoxFuture;
 
 use crate::wire::listen::Socket;
 use crate::wire::memory::Transfer;

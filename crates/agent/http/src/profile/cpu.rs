@@ -12,7 +12,7 @@ use std::{io, ptr};
 use nix::libc;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use tokio::time::{Instant, sleep_until};
-use tribune_runtime::task::spawn_blocking;
+use tribune_base::task::spawn_blocking;
 
 use super::stack::{self, DEPTH_MAX, Stack};
 use super::{Name, Profile, symbols};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use tokio::time::advance;
-use tribune_runtime::feed::BOOKMARK_INTERVAL;
+use tribune_cluster::feed::BOOKMARK_INTERVAL;
 
 use super::memory::{MemoryCluster, config, parts, send};
 use crate::Api;

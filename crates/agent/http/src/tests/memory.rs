@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, Settings};
 use tribune_config::RuntimeConfig;
 pub use tribune_fixtures::{MemoryCluster, config};
+use tribune_local_services::{CatalogAccess, Local, Prober};
 use tribune_log::Log;
+use tribune_metrics::Registry;
 use tribune_pool::LanPool;
-use tribune_runtime::local::{CatalogAccess, Local, Prober};
-use tribune_runtime::metrics::Registry;
-use tribune_runtime::server::Identity;
+use tribune_server::Identity;
 use tribune_state::catalog::{CheckStatus, NodeRow};
 use tribune_telemetry::Telemetry;
 

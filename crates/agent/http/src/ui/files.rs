@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
-use tribune_runtime::task::spawn_blocking;
+use tribune_base::task::spawn_blocking;
 
 use crate::HttpError;
 

@@ -15,7 +15,7 @@ use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
-use tribune_runtime::task::boxed;
+use tribune_base::task::boxed;
 
 use super::memory::{MemoryBudget, Transfer, held};
 use crate::HttpError;

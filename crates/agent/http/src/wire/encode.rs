@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use tribune_api::json::{Layout, to_json};
-use tribune_runtime::shared::SharedAnswer;
+use tribune_cluster::shared_answer::SharedAnswer;
 
 use super::memory::Reservation;
 use super::reply::{self, PackedBody, Reply};

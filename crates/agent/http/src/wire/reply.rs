@@ -16,7 +16,7 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, Heade
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 use tribune_api::json::{Layout, to_json};
-use tribune_runtime::shared::SharedAnswer;
+use tribune_cluster::shared_answer::SharedAnswer;
 
 use super::memory::{MemoryBudget, Reservation, Transfer, held};
 

@@ -11,10 +11,9 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tokio::task::JoinSet;
-use tribune_runtime::Cluster as _;
-use tribune_runtime::client_agent::ClientAgent;
-use tribune_runtime::cluster::Read;
-use tribune_runtime::tls::{PortTls, PortTlsSettings};
+use tribune_client_agent::ClientAgent;
+use tribune_cluster::{Cluster as _, Read};
+use tribune_pki::{PortTls, PortTlsSettings};
 use tribune_state::{Caller, Query};
 use tribune_testkit::{Agent, AgentCommand, command, wait_until};
 

@@ -8,8 +8,8 @@ use tribune_access::tasks::REPORT_INTERVAL;
 use tribune_api::acl as wire;
 use tribune_api::acl::insight::{Explanation, MissingTokens, Usage, Use};
 use tribune_api::time::GoTime;
-use tribune_runtime::cluster::{Read, Signal, SignalOutcome};
-use tribune_runtime::gossip::MemberStatus;
+use tribune_cluster::{Read, Signal, SignalOutcome};
+use tribune_gossip::MemberStatus;
 use tribune_state::acl::{
     ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Need, Resource, Rights,
     TokenRules, UsageReport,

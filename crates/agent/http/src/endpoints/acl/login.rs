@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tribune_api::acl as wire;
-use tribune_runtime::login::{Login, LoginOutcome, LoginStep};
+use tribune_cluster::login::{Login, LoginOutcome, LoginStep};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, Denial};
 use tribune_state::{Caller, query};
 

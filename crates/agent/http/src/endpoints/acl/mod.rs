@@ -17,8 +17,8 @@ use tribune_access::{TokenKind, new_id, tasks};
 use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
 use tribune_api::time::{GoTime, ZERO_TIME};
-use tribune_runtime::cluster::{ClusterError, Read, Write};
-use tribune_runtime::server_call::{CallOutcome, ReplicationStatus, ServerCall};
+use tribune_cluster::server_call::{CallOutcome, ReplicationStatus, ServerCall};
+use tribune_cluster::{ClusterError, Read, Write};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tribune_api::flags::parse_bool;
-use tribune_runtime::clock::wall_ms;
+use tribune_base::clock::wall_ms;
 use tribune_state::acl::templates::{SERVICE, Template};
 use tribune_state::acl::{AclKind, AclQuery, AclRow, AclTables, Denial, Grant};
 use tribune_state::query;

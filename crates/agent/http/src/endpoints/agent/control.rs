@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
-use tribune_runtime::gossip::agents::{ROLE, ROLE_SERVER};
-use tribune_runtime::task::boxed;
+use tribune_base::task::boxed;
+use tribune_replica::agents::{ROLE, ROLE_SERVER};
 use tribune_state::system::{LeaveReason, SystemInfo};
 
 use crate::endpoints::operator;

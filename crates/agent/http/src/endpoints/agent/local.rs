@@ -18,7 +18,7 @@ use tribune_api::health::{
 };
 use tribune_api::messages;
 use tribune_dns::names;
-use tribune_runtime::local::Local;
+use tribune_local_services::Local;
 use tribune_state::Caller;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::{CheckRow, CheckStatus, ServiceRow, agent_service};

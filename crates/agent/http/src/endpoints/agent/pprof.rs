@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use tribune_api::json::Layout;
-use tribune_runtime::task::spawn_blocking;
+use tribune_base::task::spawn_blocking;
 
 use crate::profile::{Profile, cpu, threads};
 use crate::{Api, Call, HttpError, Reply};

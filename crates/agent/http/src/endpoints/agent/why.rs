@@ -9,10 +9,10 @@ use tribune_access::missing;
 use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
 use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
 use tribune_api::{messages, suggestions};
+use tribune_cluster::Read;
 use tribune_dns::names;
 use tribune_dns::names::NameProblem;
-use tribune_runtime::Local;
-use tribune_runtime::cluster::Read;
+use tribune_local_services::Local;
 use tribune_state::acl::{Resource, Rights};
 use tribune_state::catalog::{
     CheckRow, CheckStatus, Consumer, Instance, NodeRow, ServiceRead, has_tag, panic_threshold,

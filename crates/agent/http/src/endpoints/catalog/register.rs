@@ -12,7 +12,7 @@ use tribune_api::catalog::{
 use tribune_api::health::HealthCheck;
 use tribune_api::json::Layout;
 use tribune_api::messages;
-use tribune_runtime::cluster::Write;
+use tribune_cluster::Write;
 use tribune_state::catalog::{CatalogCommand, Deregister, Register, refuse_strange_checks};
 use tribune_state::ids::ServiceId;
 use tribune_state::{Caller, Command, Outcome, Source};

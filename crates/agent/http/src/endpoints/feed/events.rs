@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use tribune_api::catalog::Node;
 use tribune_api::feed::{self as wire, Bookmark, Reset, StreamError};
 use tribune_api::json::{Layout, to_json};
-use tribune_runtime::cluster::Contact;
+use tribune_cluster::Contact;
 use tribune_state::feed::{Batch, Change, Position, ResetCause, Row};
 use tribune_state::filter::{Budget, FilterError};
 

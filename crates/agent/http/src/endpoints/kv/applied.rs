@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
-use tribune_runtime::cluster::{ClusterError, Read, Signal, SignalOutcome};
+use tribune_cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_state::acl::RowFilter;
 use tribune_state::push::{Follower, Goal, HeldReport, progress};
 use tribune_state::{Caller, Index, Key, NodeName, Rights, query};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tribune_runtime::cluster::Read;
+use tribune_cluster::Read;
 use tribune_state::{Caller, Index, Key, Source, query};
 
 use crate::Api;

@@ -10,8 +10,8 @@ use tribune_api::duration::GoDuration;
 use tribune_api::history::{HistoryLimits, KeyDiff, KeyVersion};
 use tribune_api::json::Base64;
 use tribune_api::time::GoTime;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_state::history::{
     self, Before, HistoryCommand, Limits, Target, Trial, VERSIONS_MAX, Version,
 };

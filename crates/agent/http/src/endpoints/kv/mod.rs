@@ -18,7 +18,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use tribune_api::json::{Layout, to_json};
 use tribune_api::messages;
-use tribune_runtime::cluster::Write;
+use tribune_cluster::Write;
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::{Command, Index, Key, Outcome, Refusal, query};
 

@@ -8,8 +8,8 @@ use tribune_api::push::{
     self as wire, KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, RolloutState, Written,
 };
 use tribune_api::time::GoTime;
-use tribune_runtime::cluster::{Read, Write};
-use tribune_runtime::entropy::random_u64;
+use tribune_base::entropy::random_u64;
+use tribune_cluster::{Read, Write};
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::history::Trial;

@@ -12,10 +12,10 @@ use tribune_api::connect::CaRoots;
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_api::time::GoTime;
+use tribune_cluster::server_call::{MeshCall, MeshOutcome};
+use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_mesh::Fields;
-use tribune_runtime::cluster::{ClusterError, Consistency, Read};
-use tribune_runtime::server_call::{MeshCall, MeshOutcome};
-use tribune_runtime::tls::built_in::cluster_of;
+use tribune_pki::built_in::cluster_of;
 use tribune_state::connect::Trust;
 use tribune_state::{Caller, Secret, query};
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tribune_api::schema::is_same_field;
 use tribune_mesh::chain::{self, ChainRequest};
 use tribune_mesh::{EntryTables, Fields, kind};
-use tribune_runtime::tls::mesh::trust_domain;
+use tribune_mesh_ca::signing::trust_domain;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 

@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tribune_api::decode::parse::{parse, shown};
+use tribune_base::task::BoxFuture;
+use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_mesh::write::EntryWrite;
 use tribune_mesh::{EntryRow, Fields};
-use tribune_runtime::server_call::{MeshCall, MeshOutcome};
-use tribune_runtime::task::BoxFuture;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 

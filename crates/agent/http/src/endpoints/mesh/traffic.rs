@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
+use tribune_cluster::{Signal, SignalOutcome};
 use tribune_mesh::intention::Intention;
 use tribune_mesh::{EntryTables, WILDCARD, kind};
-use tribune_runtime::cluster::{Signal, SignalOutcome};
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::connect::Calls;

@@ -11,9 +11,10 @@ use tribune_api::duration::GoDuration;
 use tribune_api::time::GoTime;
 use tribune_api::version::CONSUL_VERSION;
 use tribune_api::{messages, operator as wire};
+use tribune_cluster::MemberStatus;
 use tribune_config::runtime::AutopilotConfig;
-use tribune_runtime::cluster::MemberStatus;
-use tribune_runtime::gossip::{DiskHealth, Member};
+use tribune_gossip::Member;
+use tribune_replica::disk_health::DiskHealth;
 use tribune_state::system::{AutopilotRow, AutopilotSet, AutopilotSettings, SystemCommand};
 use tribune_state::{Command, Index, Outcome, query};
 

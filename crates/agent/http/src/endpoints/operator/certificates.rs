@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tribune_api::operator::keys::{Certificate, Certificates};
 use tribune_api::time::GoTime;
-use tribune_runtime::gossip::MemberStatus;
-use tribune_runtime::gossip::agents::CERTIFICATE_END;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
-use tribune_runtime::tls::CertificateInfo;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_gossip::MemberStatus;
+use tribune_pki::CertificateInfo;
+use tribune_replica::agents::CERTIFICATE_END;
 use tribune_state::{Caller, query};
 use tribune_tls::expiry::UsedCertificate;
 use tribune_tls::now_s;

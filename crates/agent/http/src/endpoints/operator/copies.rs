@@ -6,9 +6,10 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use tribune_api::json::Layout;
 use tribune_api::operator::copies::Settlement;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::promotion::{self, PromotionError};
-use tribune_runtime::server_call::{
+use tribune_client_agent::promotion;
+use tribune_client_agent::promotion::PromotionError;
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
 };
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use tribune_api::operator::datacenter::DatacenterStatus;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
 
 use crate::{Api, Call, HttpError, Reply, options};
 

@@ -15,9 +15,7 @@ use std::time::Duration;
 
 use tribune_api::time::GoTime;
 use tribune_api::{messages, operator as wire};
-use tribune_runtime::cluster::{
-    ClusterError, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome,
-};
+use tribune_cluster::{ClusterError, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome};
 use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome};
 

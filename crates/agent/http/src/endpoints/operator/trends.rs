@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use tribune_api::messages;
-use tribune_runtime::cluster::ClusterError;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
 
 use crate::meta::mark_filtered;
 use crate::{Api, Call, HttpError, Reply, access, options};

@@ -14,9 +14,9 @@ use tribune_api::flags::parse_bool;
 use tribune_api::prepared_query::{
     PreparedQuery, QueryDns, QueryExplanation, QueryMeta, QueryResult,
 };
-use tribune_runtime::cluster::{ClusterError, Consistency, Contact, Read, Write};
-use tribune_runtime::entropy::random_uuid;
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_base::entropy::random_uuid;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{ClusterError, Consistency, Contact, Read, Write};
 use tribune_state::prepared_query::execute::Execute;
 use tribune_state::prepared_query::{PreparedCommand, PreparedError, PreparedRead, PreparedRow};
 use tribune_state::{Command, Outcome, Refusal, query};

@@ -13,7 +13,7 @@ use tribune_api::decode::{DecodeError, Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::messages;
 use tribune_api::session::{ServiceCheck, SessionCreate as SessionRequest, SessionCreated};
-use tribune_runtime::cluster::{Read, Signal, SignalOutcome};
+use tribune_cluster::{Read, Signal, SignalOutcome};
 use tribune_state::catalog::SERF_HEALTH;
 use tribune_state::ids::CheckId;
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery, SessionRow};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tribune_runtime::cluster::{ClusterError, Read, Wait, Write};
-use tribune_runtime::gossip::MemberStatus;
+use tribune_cluster::{ClusterError, Read, Wait, Write};
+use tribune_gossip::MemberStatus;
 use tribune_state::catalog::{Catalog, SERF_HEALTH};
 use tribune_state::session::SessionCommand;
 use tribune_state::{Command, Index, NodeName, Outcome, Query, Refusal};
@@ -80,14 +80,13 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::{Arc, Mutex};
 
+    use tribune_cluster::shared_answer::SharedAnswer;
+    use tribune_cluster::{
+        Cluster, ClusterStatus, Consistency, Memory, Pending, Signal, SignalOutcome, Status, Upkeep,
+    };
     use tribune_fixtures::{MemoryCluster, config};
     use tribune_pool::LanPool;
-    use tribune_runtime::Cluster;
-    use tribune_runtime::cluster::{
-        ClusterStatus, Consistency, Memory, Pending, Signal, SignalOutcome, Status, Upkeep,
-    };
-    use tribune_runtime::server::Identity;
-    use tribune_runtime::shared::SharedAnswer;
+    use tribune_server::Identity;
     use tribune_state::catalog::{CatalogCommand, NodeRow, Register, serf_health};
     use tribune_state::{Caller, Rights};
 

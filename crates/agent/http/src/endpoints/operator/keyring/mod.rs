@@ -16,11 +16,11 @@ use tribune_api::flags::parse_bool;
 use tribune_api::json::decode_base64;
 use tribune_api::operator::datacenter::{Link, LinkState, LinkTest};
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
-use tribune_runtime::cluster::{ClusterError, Consistency};
-use tribune_runtime::federation::Datacenter;
-use tribune_runtime::gossip::keys::{KeyringRequest, PoolReport};
-use tribune_runtime::gossip::{KeyAction, RELAY_FACTOR_MAX};
-use tribune_runtime::server_call::{CallOutcome, ServerCall};
+use tribune_client_agent::federation::Datacenter;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{ClusterError, Consistency};
+use tribune_gossip::{KeyAction, RELAY_FACTOR_MAX};
+use tribune_gossip_driver::keys::{KeyringRequest, PoolReport};
 use tribune_state::acl::Resource;
 use tribune_state::{Caller, Secret};
 

@@ -1,8 +1,8 @@
 //! What the pools have answered to a request about keys: what has failed, and what has changed.
 
 use tribune_api::json::decode_base64;
-use tribune_runtime::gossip::keys::PoolReport;
-use tribune_runtime::gossip::{KeyAction, KeyError};
+use tribune_gossip::{KeyAction, KeyError};
+use tribune_gossip_driver::keys::PoolReport;
 
 /// The answer of the agents of one pool, or why there is none.
 pub(super) struct PoolOutcome {

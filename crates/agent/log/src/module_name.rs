@@ -1,0 +1,68 @@
+//! The name of the module in a log line, such as `agent.http`.
+//!
+//! Invariant: operators filter on these names, so a name stays when its code moves or is renamed.
+
+/// The module name for an event's target, which is the path of its Rust module.
+pub(crate) fn module_name(target: &str) -> String {
+    let path = target.strip_prefix("tribune_").unwrap_or(target);
+    let is_within = |prefix: &str| {
+        path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+    };
+    if let Some((_, name)) = FIXED_NAMES.iter().find(|(prefix, _)| is_within(prefix)) {
+        return format!("agent.{name}");
+    }
+    let mut parts = path.split("::");
+    match (parts.next().unwrap_or_default(), parts.next()) {
+        ("agent", None | Some("run")) => "agent".to_owned(),
+        ("agent" | "host" | "pool", Some(module)) => format!("agent.{module}"),
+        (owner, Some(module)) => format!("agent.{owner}.{module}"),
+        (owner, None) => format!("agent.{owner}"),
+    }
+}
+
+/// Crates and modules that log under one name each. The first match counts.
+const FIXED_NAMES: &[(&str, &str)] = &[
+    ("access", "access"),
+    ("backup", "backup"),
+    ("client_agent::cache_file", "disk"),
+    ("client_agent", "client_agent"),
+    ("disk", "disk"),
+    ("dns", "dns"),
+    ("gossip_driver", "gossip"),
+    ("http", "http"),
+    ("local_services", "local"),
+    ("log", "log"),
+    ("login", "login"),
+    ("rpc", "rpc"),
+    ("server::connections", "rpc"),
+    ("server", "server"),
+    ("telemetry", "telemetry"),
+    ("tls", "tls"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modules_keep_the_names_of_earlier_releases() {
+        for (target, expected) in [
+            ("tribune_agent", "agent"),
+            ("tribune_agent::run", "agent"),
+            ("tribune_agent::reload", "agent.reload"),
+            ("tribune_client_agent::cache_file", "agent.disk"),
+            ("tribune_client_agent::link::dialer", "agent.client_agent"),
+            ("tribune_gossip_driver::log", "agent.gossip"),
+            ("tribune_http::wire::server", "agent.http"),
+            ("tribune_local_services::log", "agent.local"),
+            ("tribune_pool", "agent.pool"),
+            ("tribune_pool::joining", "agent.joining"),
+            ("tribune_rpc::access", "agent.rpc"),
+            ("tribune_server::connections::peers", "agent.rpc"),
+            ("tribune_server::start", "agent.server"),
+            ("hyper", "agent.hyper"),
+        ] {
+            assert_eq!(module_name(target), expected, "{target}");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The certificate authority of the service mesh: its settings, signing, and the change of roots.
+//!
+//! It reads a state and returns certificates. The server stores them.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+pub mod rotation;
+mod settings;
+pub mod signing;
+
+pub use self::settings::CaSettings;

@@ -1,0 +1,127 @@
+//! The settings of the built-in CA, their limits, and the root that they ask for.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tribune_api::duration::GoDuration;
+use tribune_api::schema::is_same_field;
+use tribune_mesh::Fields;
+use tribune_pki::built_in::{self, Lifetimes};
+use tribune_pki::{Authority, PemPair, keys};
+use tribune_state::connect::CaRoot;
+
+const YEAR: Duration = Duration::from_hours(8760);
+const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
+const LEAVES_PER_S: f64 = 50.0;
+
+/// The `Config` of the CA. Source: Consul 2.1 documentation, "Built-in CA".
+#[derive(Clone, Default)]
+pub struct CaSettings {
+    pub lifetimes: Lifetimes,
+    pub intermediate_ttl: Duration,
+    /// On each server; 0 for no limit.
+    pub leaves_per_s: f64,
+    pub private_key: String,
+    pub root_cert: String,
+    /// The names of the settings without an effect.
+    pub idle: Vec<String>,
+}
+
+impl CaSettings {
+    /// `lifetimes` are the defaults from the configuration files.
+    pub fn parse(config: &Value, lifetimes: Lifetimes) -> Result<CaSettings, String> {
+        let mut settings = CaSettings {
+            lifetimes,
+            intermediate_ttl: YEAR,
+            leaves_per_s: LEAVES_PER_S,
+            ..CaSettings::default()
+        };
+        for (name, value) in
+            config.pairs("").into_iter().filter(|(_, it)| !it.is_null() && *it != "")
+        {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            let invalid = |why: &dyn std::fmt::Display| {
+                format!(
+                    "error decoding config: decoding failed due to the following error(s):\n\n\
+                 '{name}' {why}"
+                )
+            };
+            let time = || {
+                value
+                    .as_i64()
+                    .map_or_else(|| text.parse(), |it| Ok(GoDuration(it)))
+                    .map(GoDuration::to_std)
+                    .map_err(|why| invalid(&why))
+            };
+            let is = |known| is_same_field(known, name);
+            if is("LeafCertTTL") {
+                settings.lifetimes.leaf = time()?;
+            } else if is("RootCertTTL") {
+                settings.lifetimes.root = time()?;
+            } else if is("IntermediateCertTTL") {
+                settings.intermediate_ttl = time()?;
+            } else if is("CSRMaxPerSecond") {
+                settings.leaves_per_s = text.parse().map_err(|why| invalid(&why))?;
+            } else if is("PrivateKey") {
+                settings.private_key = text;
+            } else if is("RootCert") {
+                settings.root_cert = text;
+            } else if !is("PrivateKeyType") && !is("PrivateKeyBits") {
+                settings.idle.push(name.to_owned());
+            } else if !["ec", "256", "0"].contains(&&*text) {
+                return Err(format!(
+                    "{name} is {text:?}, but the built-in CA has only EC keys of 256 bits"
+                ));
+            }
+        }
+        Ok(settings)
+    }
+
+    /// The limits for what an operator sets.
+    pub fn check(&self, of_files: Lifetimes) -> Result<(), &'static str> {
+        let Lifetimes { leaf, root } = self.lifetimes;
+        Err(if leaf < LEAF_TTL_MIN && leaf != of_files.leaf {
+            "leaf cert TTL must be greater or equal than 1h0m0s"
+        } else if leaf > YEAR {
+            "leaf cert TTL must be at most 8760h0m0s"
+        } else if self.intermediate_ttl < leaf * 3 {
+            "IntermediateCertTTL must be at least three times LeafCertTTL"
+        } else if root < leaf * 2 {
+            "RootCertTTL must be at least twice LeafCertTTL"
+        } else if self.leaves_per_s != 0.0 && !(0.1..=1e6).contains(&self.leaves_per_s) {
+            "CSRMaxPerSecond must be from 0.1 to 1000000, or 0 for no limit"
+        } else if !self.root_cert.is_empty() && self.private_key.is_empty() {
+            "RootCert needs its PrivateKey"
+        } else {
+            return Ok(());
+        })
+    }
+
+    /// The root that follows `active`, with the key and the certificate of these settings, if any.
+    pub fn new_root(&self, active: &CaRoot) -> Result<CaRoot, String> {
+        let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
+        let key = match &*self.private_key {
+            "" => None,
+            pem => Some(keys::to_pem("PRIVATE KEY", &keys::pkcs8(pem).ok_or(NOT_P256)?)),
+        };
+        let made = match (key, self.root_cert.trim()) {
+            (key, "") => built_in::root_spec(cluster, self.lifetimes.root).create(key.as_deref()),
+            (Some(key), pem)
+                if built_in::cluster_of(pem) == Some(cluster)
+                    && pem.matches("-----BEGIN").count() == 1 =>
+            {
+                Authority::load(pem.as_bytes(), key.as_bytes())
+                    .map(|_| PemPair { certificate: format!("{pem}\n"), key })
+            }
+            _ => {
+                return Err(format!(
+                    "RootCert must be one certificate with the URI spiffe://{cluster}.consul"
+                ));
+            }
+        };
+        made.and_then(built_in::root_row).map_err(|why| why.to_string())
+    }
+}
+
+const NOT_P256: &str = "PrivateKey is not a P-256 key in PEM form: create one with `openssl \
+                        ecparam -name prime256v1 -genkey -noout`";

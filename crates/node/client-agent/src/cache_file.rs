@@ -1,0 +1,40 @@
+//! Files in which a client agent keeps copies for the time after a restart. Each has a checksum.
+
+use std::io;
+use std::path::Path;
+
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tribune_disk::private_file;
+use tribune_rpc::agent_message;
+
+/// What [`write`] has written. It is only a cache, so an error is a warning.
+pub fn read<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> Option<T> {
+    let warn = |error: &io::Error| {
+        let file = file.display();
+        tracing::warn!(%file, %error, "cannot read a cache file: the agent asks a server instead");
+    };
+    read_value(file, bytes_max).inspect_err(warn).ok()?
+}
+
+fn read_value<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> io::Result<Option<T>> {
+    let Some(content) = private_file::read_up_to(file, bytes_max)? else { return Ok(None) };
+    let checked = content.split_last_chunk::<SHA256_OUTPUT_LEN>();
+    let checked = checked.filter(|(bytes, hash)| digest(&SHA256, bytes).as_ref() == *hash);
+    let (bytes, _) = checked.ok_or_else(|| io::Error::other("it is damaged"))?;
+    agent_message::decode(bytes).map(Some).map_err(io::Error::other)
+}
+
+/// Writes a value with its checksum.
+pub fn write(file: &Path, value: &impl Serialize) {
+    let mut content = agent_message::encode(value);
+    content.extend_from_slice(digest(&SHA256, &content).as_ref());
+    if let Err(error) = private_file::write(file, &content) {
+        tracing::warn!(
+            file = %file.display(),
+            %error,
+            "cannot save a cache file, so this agent needs a server after a restart. Check the disk"
+        );
+    }
+}

@@ -1,0 +1,284 @@
+//! The interface of the cluster on a client agent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream;
+use tokio::time::timeout;
+use tribune_agent_core::client_agent::RequestKind;
+use tribune_base::entropy::random_u64;
+use tribune_cluster::export::Export;
+use tribune_cluster::feed::Feeds;
+use tribune_cluster::login::{Login, LoginOutcome};
+use tribune_cluster::server_call::{CallOutcome, CopyCall, MeshCall, ServerCall};
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{
+    Cluster, ClusterError, ClusterLimits, ClusterStatus, Consistency, Contact, Memory, MemoryUse,
+    Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
+};
+use tribune_replica::ENTRY_BYTES_MAX;
+use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
+use tribune_rpc::agent_message;
+use tribune_rpc::agent_message::{AgentWork, ExportStep, Reply};
+use tribune_state::acl::{AclCommand, AclKind};
+use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
+
+use super::ClientAgent;
+use super::link::{ServerLink, lock};
+use super::memory::AgentMemory;
+
+/// How long the error of a request waits for its cause.
+const WHY_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The bytes of a request besides its command.
+const REQUEST_FIXED_BYTES: usize = 1 << 10;
+
+/// Sends a write in the form that `work` gives it.
+pub(super) async fn write_command(
+    link: &Arc<ServerLink>,
+    command: Command,
+    write: Write,
+    work: impl FnOnce(Command, Write) -> AgentWork,
+) -> Result<Outcome, ClusterError> {
+    check_datacenter(write.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
+    let priority = Priority::of_write(&command, write.source);
+    link.check_rate(priority != Priority::Essential)?;
+    // Anti-entropy repeats its writes itself, and must not keep the clients of the agent waiting.
+    let kind = match write.source {
+        Source::Agent => RequestKind::Sync,
+        _ => RequestKind::Write,
+    };
+    let work = agent_message::encode(&work(command, write));
+    let (have, limit) = (work.len(), ENTRY_BYTES_MAX);
+    if have > limit + REQUEST_FIXED_BYTES {
+        return Err(ClusterError::TooLarge { have, limit });
+    }
+    link.admit(priority, have)?;
+    match link.request_reply(kind, work.into()).await?.as_ref() {
+        Reply::Written(outcome) => Ok(outcome.clone()),
+        _ => Err(ClusterError::UnknownRequest),
+    }
+}
+
+async fn send_signal(
+    link: &Arc<ServerLink>,
+    signal: Signal,
+    caller: Caller,
+) -> Result<SignalOutcome, ClusterError> {
+    let priority = Priority::of_signal(&signal);
+    let work = agent_message::encode(&match caller {
+        Caller::Anonymous => AgentWork::Signal(signal),
+        caller => AgentWork::SignalOf(caller, signal),
+    });
+    link.admit(priority, work.len())?;
+    match link.request_reply(RequestKind::Read, work.into()).await?.as_ref() {
+        Reply::Signalled(outcome) => Ok(outcome.clone()),
+        _ => Err(ClusterError::UnknownRequest),
+    }
+}
+
+async fn export(
+    link: Arc<ServerLink>,
+    read: &Read,
+    caller: Caller,
+) -> Result<Export, ClusterError> {
+    check_datacenter(read.datacenter.as_deref(), &link.dialer.greeting.datacenter)?;
+    link.check_rate(true)?;
+    let id = random_u64();
+    let kind =
+        if read.consistency == Consistency::Stale { RequestKind::Stale } else { RequestKind::Read };
+    let request = move |step| {
+        let work = match caller.clone() {
+            Caller::Anonymous => AgentWork::Export(id, step),
+            caller => AgentWork::ExportOf(caller, id, step),
+        };
+        let (link, work) = (link.clone(), agent_message::encode(&work));
+        async move { link.request_reply(kind, work.into()).await }
+    };
+    let Reply::ExportHead(head) = *request(ExportStep::Begin(read.consistency)).await? else {
+        return Err(ClusterError::UnknownRequest);
+    };
+    let parts = stream::try_unfold(0, move |offset| {
+        let reply = request(ExportStep::Part(offset));
+        async move {
+            let Reply::ExportPart(Some(part)) = &*reply.await? else { return Ok(None) };
+            Ok(Some((part.clone(), offset + part.len() as u64)))
+        }
+    });
+    Ok(Export { head, parts: Box::pin(parts) })
+}
+
+/// Why an agent without any server in its pool has no leader.
+const NO_SERVER_KNOWN: &str = "this agent knows no server: either all of them are \
+    down, or it needs the address of one in retry_join or `tribune join ADDRESS`";
+
+/// Why this agent has no leader. It asks its server.
+async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
+    let own_cluster = link.dialer.own_cluster.borrow().clone();
+    if let Some(cause) = own_cluster.why_no_server() {
+        return Some(cause);
+    }
+    if let Some(refusal) = lock(&link.dialer.refusal).clone() {
+        return Some(refusal);
+    }
+    if !link.state().requests.is_connected() {
+        let addresses: Vec<String> = own_cluster.servers.iter().map(ToString::to_string).collect();
+        return Some(match addresses.as_slice() {
+            [] => NO_SERVER_KNOWN.to_owned(),
+            _ => format!("no server answers at its server port: {}", addresses.join(", ")),
+        });
+    }
+    let work = agent_message::encode(&AgentWork::WhyNoLeader).into();
+    let answer = timeout(WHY_WAIT_MAX, link.request_reply(RequestKind::Stale, work)).await;
+    match answer.ok()?.ok()?.as_ref() {
+        Reply::NoLeader(cause) => cause.clone(),
+        _ => None,
+    }
+}
+
+impl Cluster for ClientAgent {
+    fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
+        Box::pin(async move {
+            let send = |write| write_command(&self.link, command.clone(), write, AgentWork::Write);
+            let mut outcome = Err(ClusterError::UnknownRequest);
+            if write.note.is_some() {
+                outcome = send(write.clone()).await;
+            }
+            // A server of an earlier version cannot read a note.
+            if outcome == Err(ClusterError::UnknownRequest) {
+                let without_note = |caller| send(Write { caller, note: None, ..write.clone() });
+                outcome = self.link.with_token(&write.caller, without_note).await;
+            }
+            if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
+                // The caller may have logged out.
+                self.store.lock().copies.rights.forget(&write.caller);
+            }
+            outcome
+        })
+    }
+
+    fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
+        Box::pin(self.reader.read(query, read))
+    }
+
+    fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome> {
+        Box::pin(async move {
+            let send = |caller| send_signal(&self.link, signal.clone(), caller);
+            self.link.with_token(&caller, send).await
+        })
+    }
+
+    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
+        Box::pin(async move { self.store.rights(&caller, consistency).await })
+    }
+
+    fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
+        Box::pin(async {
+            let work = agent_message::encode(&AgentWork::Login(Box::new(login)));
+            self.link.check_rate(true)?;
+            self.link.admit(Priority::Write, work.len())?;
+            match self.link.request_reply(RequestKind::Once, work.into()).await?.as_ref() {
+                Reply::Login(outcome) => Ok(outcome.clone()),
+                _ => Err(ClusterError::UnknownRequest),
+            }
+        })
+    }
+
+    fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
+        Box::pin(async {
+            let kind = match call {
+                ServerCall::Datacenters
+                | ServerCall::NameConflicts
+                | ServerCall::Replication
+                | ServerCall::ClusterTrend
+                | ServerCall::ServiceTrend(_)
+                | ServerCall::Report(_)
+                | ServerCall::WhyDatacenter(_)
+                | ServerCall::Execute(_, Consistency::Stale)
+                | ServerCall::ExecuteForDns(_, Consistency::Stale)
+                | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
+                ServerCall::SendEvent { .. } | ServerCall::RemoveDatacenter(_) => RequestKind::Once,
+                ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
+                    MeshCall::Status => RequestKind::Stale,
+                    MeshCall::Write(_) | MeshCall::SetCaConfig(_) => RequestKind::Once,
+                    _ => RequestKind::Read,
+                },
+                ServerCall::Copies(ref call) => match **call {
+                    CopyCall::Settle(_) | CopyCall::Promote(_) => RequestKind::Once,
+                    _ => RequestKind::Read,
+                },
+                _ => RequestKind::Read,
+            };
+            let is_own = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
+            self.link.check_rate(!is_own)?;
+            let work = agent_message::encode(&AgentWork::Call(caller, call));
+            self.link.admit(Priority::Write, work.len())?;
+            match self.link.request_reply(kind, work.into()).await?.as_ref() {
+                Reply::Called(outcome) => Ok(outcome.clone()),
+                _ => Err(ClusterError::UnknownRequest),
+            }
+        })
+    }
+
+    fn export(&self, read: Read) -> PendingResult<'_, Export> {
+        Box::pin(async move {
+            let begin = |caller| export(self.link.clone(), &read, caller);
+            self.link.with_token(&read.caller, begin).await
+        })
+    }
+
+    fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
+        Arc::new(AgentMemory::new(self.reader.clone(), caller.clone()))
+    }
+
+    fn feeds(&self) -> Feeds {
+        self.feeds.clone()
+    }
+}
+
+impl ClusterStatus for ClientAgent {
+    fn position(&self) -> u64 {
+        self.link.state().contact.seen_at
+    }
+
+    fn why_no_leader(&self) -> Pending<'_, Option<String>> {
+        Box::pin(why_no_leader(&self.link))
+    }
+
+    fn status(&self) -> Status {
+        let contact = self.contact();
+        let status = self.link.state().status.clone();
+        Status {
+            leader: status.leader.filter(|_| contact.known_leader),
+            is_leader: false,
+            last_contact_ms: contact.last_contact_ms,
+            ..status
+        }
+    }
+
+    fn refresh_status(&self) -> PendingResult<'_, ()> {
+        Box::pin(self.link.refresh_status())
+    }
+
+    fn current_server(&self) -> Option<std::net::SocketAddr> {
+        self.link.state().requests.current_server()
+    }
+
+    fn contact(&self) -> Contact {
+        self.link.contact()
+    }
+}
+
+impl Upkeep for ClientAgent {
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        let answers = self.store.lock().copies.answers.bytes();
+        let requests = self.link.state().requests.bytes();
+        let views = ("views", "caches", self.store.views_bytes());
+        vec![views, ("answers", "caches", answers), ("requests to servers", "queues", requests)]
+    }
+
+    fn set_limits(&self, limits: &ClusterLimits) {
+        let at_once = limits.agent_requests_at_once.into();
+        self.link.state().rate = RateLimit::new(limits.agent_requests_per_s, at_once);
+    }
+}

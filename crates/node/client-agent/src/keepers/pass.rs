@@ -1,0 +1,177 @@
+//! What an agent needs to meet keepers: a certificate of its own, the note of a server for it, and
+//! the keys of the servers.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ring::digest::{SHA256, digest};
+use rustls::client::Resumption;
+use rustls::crypto::{CryptoProvider, ring as provider};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ServerConfig};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tribune_base::clock::wall_ms;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{Cluster, ClusterError};
+use tribune_pki::LaterVerifier;
+use tribune_pki::signatures::{Note, ServerKeys};
+use tribune_rpc::{agent_message, frame};
+use tribune_state::Caller;
+
+use crate::cache_file;
+
+const FILE: &str = "keeper-note.bin";
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The longest note, and the longest question to a keeper.
+pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Pass {
+    certificate: Vec<u8>,
+    key: Vec<u8>,
+    pub note: Note,
+    signature: Bytes,
+    pub servers: ServerKeys,
+}
+
+impl Pass {
+    /// That of an earlier process, if it can be read.
+    pub fn load(data_dir: &Path) -> Option<Pass> {
+        cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX)
+    }
+
+    pub fn remove(data_dir: &Path) {
+        // Usually there is none.
+        let _ = std::fs::remove_file(data_dir.join(FILE));
+    }
+
+    /// Makes a certificate, and asks a server for its note.
+    pub async fn request(
+        agent: &dyn Cluster,
+        caller: Caller,
+        data_dir: Option<PathBuf>,
+    ) -> Result<Pass, ClusterError> {
+        let made = rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
+        let (certificate, key) = (made.cert.der().to_vec(), made.signing_key.serialize_der());
+        let call = agent.call(ServerCall::KeeperNote(hash(&certificate)), caller);
+        let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
+            return Err(ClusterError::UnknownRequest);
+        };
+        let pass = Pass { certificate, key, note, signature, servers };
+        let save = move || {
+            data_dir.iter().for_each(|dir| cache_file::write(&dir.join(FILE), &pass));
+            pass
+        };
+        spawn_blocking(save).await.map_err(|_| ClusterError::Stopping)
+    }
+
+    pub async fn dial(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
+        let (provider, verifier, chain, key) = self.tls_parts()?;
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map(|it| it.dangerous().with_custom_certificate_verifier(verifier))
+            .and_then(|it| it.with_client_auth_cert(chain, key));
+        let mut config = config.map_err(io::Error::other)?;
+        config.resumption = Resumption::disabled();
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let stream =
+            TlsConnector::from(Arc::new(config)).connect(address.ip().into(), socket).await?;
+        self.exchange_notes(stream.into()).await
+    }
+
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let (provider, verifier, chain, key) = self.tls_parts()?;
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .and_then(|it| it.with_client_cert_verifier(verifier).with_single_cert(chain, key));
+        socket.set_nodelay(true)?;
+        let stream = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)).accept(socket);
+        self.exchange_notes(stream.await?.into()).await
+    }
+
+    fn tls_parts(&self) -> io::Result<TlsParts> {
+        let provider = provider::default_provider();
+        let verifier = LaterVerifier { algorithms: provider.signature_verification_algorithms };
+        let key = PrivateKeyDer::try_from(self.key.clone()).map_err(io::Error::other)?;
+        Ok((provider.into(), verifier.into(), vec![self.certificate.clone().into()], key))
+    }
+
+    async fn exchange_notes(
+        &self,
+        mut stream: TlsStream<TcpStream>,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let own = agent_message::encode(&(&self.note, &self.signature));
+        frame::write_frame(&mut stream, &own).await?;
+        let (note, signature): (Note, Bytes) = read(&mut stream, SHORT_BYTES_MAX).await?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        match certificate.is_some_and(|it| self.admits(it, &note, &signature, wall_ms())) {
+            true => Ok(stream),
+            false => {
+                Err(io::Error::other("the other agent has no valid signed note from the servers"))
+            }
+        }
+    }
+
+    fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
+        note.certificate == hash(certificate)
+            && wall_ms < note.until_ms
+            // One from the time before access control does not count with it.
+            && note.is_checked >= self.note.is_checked
+            && self.servers.have_signed(note, signature)
+    }
+}
+
+type TlsParts =
+    (Arc<CryptoProvider>, Arc<LaterVerifier>, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// Reads one message.
+pub(super) async fn read<T: DeserializeOwned>(
+    stream: &mut TlsStream<TcpStream>,
+    bytes_max: usize,
+) -> io::Result<T> {
+    let length = stream.read_u32_le().await?;
+    let length = usize::try_from(length).ok().filter(|length| *length <= bytes_max);
+    let length = length.ok_or_else(|| io::Error::other("the message is too long"))?;
+    agent_message::decode(&frame::read_content(stream, length).await?).map_err(io::Error::other)
+}
+
+fn hash(certificate: &[u8]) -> [u8; 32] {
+    digest(&SHA256, certificate).as_ref().try_into().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tribune_pki::{built_in, signatures};
+
+    use super::*;
+
+    #[test]
+    fn only_a_current_note_of_the_servers_for_that_certificate_admits_an_agent() {
+        let root = || built_in::new_root(uuid::Uuid::nil(), Duration::from_secs(60)).unwrap();
+        let (ours, foreign) = (root(), root());
+        let note = Note { certificate: hash(b"theirs"), until_ms: 100, is_checked: true };
+        let (certificate, key, signature) = Default::default();
+        let servers = ServerKeys::of([&ours].into_iter());
+        let pass = Pass { certificate, key, note: note.clone(), signature, servers };
+        let signed = signatures::sign(&ours, &note).unwrap();
+        assert!(pass.admits(b"theirs", &note, &signed, 99));
+        assert!(!pass.admits(b"theirs", &note, &signed, 100), "expired");
+        assert!(!pass.admits(b"a thief's", &note, &signed, 99));
+        assert!(!pass.admits(b"theirs", &Note { until_ms: 101, ..note.clone() }, &signed, 99));
+        assert!(!pass.admits(b"theirs", &note, &signatures::sign(&foreign, &note).unwrap(), 99));
+        let open = Note { is_checked: false, ..note };
+        assert!(!pass.admits(b"theirs", &open, &signatures::sign(&ours, &open).unwrap(), 99));
+    }
+}

@@ -1,0 +1,314 @@
+//! The requests of a client agent that are in flight: frames them, and matches their answers.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+use tribune_agent_core::client_agent::{ConnectionId, SentRequest, ServerRequests};
+use tribune_base::clock::whole_ms;
+use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
+use tribune_cluster::{ClusterError, Contact, Status};
+use tribune_replica::requests::RateLimit;
+use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
+use tribune_rpc::{agent_message, frame};
+
+use super::answer::{ReceivedAnswer, ReceivedRows};
+
+/// The maximum bytes of the incomplete answers of a connection.
+const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
+
+pub struct Traffic {
+    pub requests: ServerRequests<Recipient>,
+    pub connections: BTreeMap<ConnectionId, Connection>,
+    /// When the timer's task wakes.
+    pub wakes_at: Option<Duration>,
+    pub contact: LastContact,
+    /// True once the log says that no server is reachable.
+    pub is_loss_reported: bool,
+    /// The limit on the requests of this agent.
+    pub rate: Option<RateLimit>,
+    /// What a server last reported of the cluster.
+    pub status: Status,
+    /// The Raft id of the leader when a server last answered a question for the status.
+    pub status_leader: u64,
+}
+
+impl Traffic {
+    pub fn new(requests: ServerRequests<Recipient>) -> Traffic {
+        Traffic {
+            requests,
+            connections: BTreeMap::new(),
+            wakes_at: None,
+            contact: LastContact::default(),
+            is_loss_reported: false,
+            rate: None,
+            status: Status::default(),
+            status_leader: 0,
+        }
+    }
+
+    /// Handles a message from a server.
+    pub fn receive(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        content: Vec<u8>,
+    ) -> io::Result<Receipt> {
+        let (head, rest) =
+            agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
+        let rest = content.len() - rest.len();
+        let bytes = Bytes::from(content).slice(rest..);
+        if head.number == agent_message::UNSOLICITED {
+            return self.receive_report(now, id, &head, &bytes);
+        }
+        self.note_contact(now, id, &head);
+        if self.status_leader != head.leader {
+            self.requests.refresh_status(now);
+        }
+        if head.content == Content::Part {
+            return self.add_part(now, id, head.number, &bytes).map(|()| Receipt::Handled);
+        }
+        let bytes = self.complete(id, head.number, bytes);
+        let received = if head.content == Content::Rows {
+            let known_leader = head.leader != 0;
+            let contact = Contact { known_leader, last_contact_ms: head.last_contact_ms };
+            ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
+        } else {
+            match agent_message::decode(&bytes).map_err(io::Error::other)? {
+                Reply::Unchanged => {
+                    self.requests.unchanged(now, id, head.number);
+                    return Ok(Receipt::Handled);
+                }
+                Reply::Status(status) => {
+                    (self.status, self.status_leader) = (*status, head.leader);
+                    self.requests.answered_status(now, head.number, head.leader != 0);
+                    return Ok(Receipt::Status);
+                }
+                reply => ReceivedAnswer::Reply(Arc::new(reply)),
+            }
+        };
+        let is_stream = match self.requests.stream(id, head.number) {
+            Some(Recipient::Stream(stream)) if stream.try_send(received.clone()).is_ok() => {
+                return Ok(Receipt::Handled);
+            }
+            caller => caller.is_some(),
+        };
+        // A stream that is full ends, and its reader goes on from its position.
+        let answered = match received.is_failure() && !is_stream {
+            true => self.requests.refused(id, head.number),
+            false if received.names_owner() => self.requests.declined(id, head.number),
+            false => self.requests.answered(id, head.number),
+        };
+        if is_stream {
+            self.send_work(id, head.number, &AgentWork::Cancel);
+        }
+        let Some(answered) = answered else { return Ok(Receipt::Handled) };
+        let result = received.into_result(answered.is_uncertain);
+        Ok(Receipt::Answer(answered.callers, result))
+    }
+
+    /// Handles a status that the agent has not asked for.
+    fn receive_report(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        head: &AnswerHead,
+        bytes: &[u8],
+    ) -> io::Result<Receipt> {
+        let Reply::Status(status) = agent_message::decode(bytes).map_err(io::Error::other)? else {
+            return Ok(Receipt::Handled);
+        };
+        let has_same_leader = head.leader != 0 && head.leader == self.contact.leader;
+        if !self.requests.reported_status(now, id, has_same_leader) {
+            return Ok(Receipt::Handled);
+        }
+        self.note_contact(now, id, head);
+        self.status = *status;
+        Ok(Receipt::Status)
+    }
+
+    /// Keeps a part of a long answer until the rest arrives.
+    fn add_part(
+        &mut self,
+        now: Duration,
+        id: ConnectionId,
+        number: u64,
+        part: &[u8],
+    ) -> io::Result<()> {
+        // The caller may have gone while the server sent it.
+        if self.requests.received_part(now, id, number)
+            && let Some(connection) = self.connections.get_mut(&id)
+        {
+            connection.parts.entry(number).or_default().extend_from_slice(part);
+            if connection.parts.values().map(Vec::len).sum::<usize>() > PARTS_BYTES_MAX {
+                return Err(io::Error::other("the server sends too many long answers at a time"));
+            }
+        }
+        Ok(())
+    }
+
+    fn note_contact(&mut self, now: Duration, id: ConnectionId, head: &AnswerHead) {
+        self.requests.received(now, id);
+        self.contact = LastContact {
+            at: Some(now),
+            leader: head.leader,
+            last_contact_ms: head.last_contact_ms,
+            seen_at: self.contact.seen_at.max(head.at),
+            ..self.contact
+        };
+    }
+
+    /// The whole answer, of which these bytes are the last part.
+    fn complete(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
+        let connection = self.connections.get_mut(&id);
+        match connection.and_then(|connection| connection.parts.remove(&number)) {
+            Some(mut parts) => {
+                parts.extend_from_slice(&last);
+                parts.into()
+            }
+            None => last,
+        }
+    }
+
+    pub fn send(&self, id: ConnectionId, request: SentRequest) {
+        let SentRequest { number, answered, remaining, body } = request;
+        let remaining_ms = whole_ms(remaining);
+        let request = AgentRequest { number, answered, remaining_ms, work: body };
+        let mut framed = Vec::new();
+        // Longer requests are refused before.
+        frame::put_frame(&mut framed, &agent_message::encode(&request));
+        if let Some(connection) = self.connections.get(&id) {
+            // The task reports its end.
+            let _ = connection.outgoing.send(framed);
+        }
+    }
+
+    pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
+        let (answered, remaining) = (0, Duration::ZERO);
+        let body = agent_message::encode(work).into();
+        self.send(id, SentRequest { number, answered, remaining, body });
+    }
+}
+
+/// What remains to be done about a message once the traffic is unlocked.
+pub enum Receipt {
+    Handled,
+    /// The server has sent its status, so it accepts this agent.
+    Status,
+    Answer(Vec<Recipient>, Result<ReceivedAnswer, ClusterError>),
+}
+
+/// Gets the answer to a request.
+pub enum Recipient {
+    Once(oneshot::Sender<Result<ReceivedAnswer, ClusterError>>),
+    /// It ends when this is dropped.
+    Stream(mpsc::Sender<ReceivedAnswer>),
+}
+
+impl Recipient {
+    pub fn finish(self, result: Result<ReceivedAnswer, ClusterError>) {
+        if let Recipient::Once(caller) = self {
+            // The client may have disconnected.
+            let _ = caller.send(result);
+        }
+    }
+}
+
+/// A connection to a server. Dropping it ends it.
+pub struct Connection {
+    /// Frames to send. The limit on all requests also limits them.
+    pub outgoing: mpsc::UnboundedSender<Vec<u8>>,
+    /// The first parts of long answers.
+    pub parts: BTreeMap<u64, Vec<u8>>,
+    pub _task: AbortOnDropHandle<()>,
+}
+
+/// The last message of a server.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastContact {
+    /// When it came; none if there was none.
+    pub at: Option<Duration>,
+    /// The Raft id of the leader, and the silence of the leader.
+    pub leader: u64,
+    pub last_contact_ms: u64,
+    /// The newest state that this agent may have seen.
+    pub seen_at: u64,
+    /// The newest one that a program may have seen. A view must have it before it answers.
+    pub shown_at: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use tribune_agent_core::client_agent::ServerEffect;
+
+    use super::agent_message::UNSOLICITED;
+    use super::*;
+
+    /// Opens the connection that is due, and answers its questions with the leader 1.
+    fn connect(traffic: &mut Traffic, now: Duration) -> ConnectionId {
+        traffic.requests.tick(now);
+        let dialled = traffic.requests.take_effects().into_iter().find_map(|effect| match effect {
+            ServerEffect::Connect(id, _) => Some(id),
+            _ => None,
+        });
+        let id = dialled.expect("a server to dial");
+        traffic.requests.connected(now, id);
+        // The first answer names a new leader, so the agent may ask once more.
+        for _ in 0..2 {
+            traffic.requests.tick(now);
+            for effect in traffic.requests.take_effects() {
+                if let ServerEffect::AskStatus(_, number) = effect {
+                    receive(traffic, now, id, number, 1);
+                }
+            }
+        }
+        id
+    }
+
+    fn receive(traffic: &mut Traffic, now: Duration, id: ConnectionId, number: u64, leader: u64) {
+        let head =
+            AnswerHead { number, content: Content::Reply, at: 1, leader, last_contact_ms: 0 };
+        let status = Status { leader: Some(leader.to_string()), ..Status::default() };
+        let reply = agent_message::encode(&Reply::Status(Box::new(status)));
+        traffic.receive(now, id, [agent_message::encode(&head), reply].concat()).unwrap();
+    }
+
+    fn use_server(traffic: &mut Traffic, now: Duration, address: &str) -> ConnectionId {
+        traffic.requests.set_servers(now, [address.parse().unwrap()].into(), &BTreeSet::new());
+        connect(traffic, now)
+    }
+
+    fn traffic() -> Traffic {
+        Traffic::new(ServerRequests::new(Duration::from_secs(7), [1; 32]))
+    }
+
+    #[test]
+    fn news_of_a_leader_changes_the_status_and_no_timer() {
+        let mut traffic = traffic();
+        let id = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
+        let (due, now) = (traffic.requests.next_deadline(), Duration::from_secs(1));
+        assert_eq!(due, Some(Duration::from_secs(5)));
+        for leader in [0, 2] {
+            receive(&mut traffic, now, id, UNSOLICITED, leader);
+            assert_eq!(traffic.status.leader, Some(leader.to_string()));
+            assert_eq!(traffic.requests.next_deadline(), due);
+        }
+        receive(&mut traffic, now, id, UNSOLICITED, 2);
+        assert!(traffic.requests.next_deadline() > due, "a routine report saves a question");
+    }
+
+    #[test]
+    fn news_from_a_server_that_the_agent_has_left_is_ignored() {
+        let mut traffic = traffic();
+        let left = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
+        use_server(&mut traffic, Duration::from_secs(1), "10.0.0.2:8300");
+        receive(&mut traffic, Duration::from_secs(1), left, UNSOLICITED, 0);
+        assert_eq!((traffic.status.leader.as_deref(), traffic.contact.leader), (Some("1"), 1));
+    }
+}

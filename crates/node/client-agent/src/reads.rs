@@ -1,0 +1,232 @@
+//! Carries out the reads of a client agent. [`ClientRead`] decides each step.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tribune_agent_core::client_agent::RequestKind;
+use tribune_agent_core::copies::{
+    ClientRead, ReadInput, ReadMode, ReadStep, Refusal, RememberedAnswer, WaitStep,
+};
+use tribune_agent_core::views::Confirmation;
+use tribune_base::clock::whole_ms;
+use tribune_base::entropy::random_u64;
+use tribune_cluster::ClusterError::{LeadershipLost, NoLeader};
+use tribune_cluster::feed::batch_of;
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{ClusterError, Consistency, Contact, Read, Wait};
+use tribune_replica::requests::{Priority, check_datacenter, wait_time};
+use tribune_rpc::agent_message::AgentRead;
+use tribune_state::codec::encode_query;
+use tribune_state::feed::FeedQuery;
+use tribune_state::{Caller, Query, Source};
+
+use super::keepers::Keepers;
+use super::link::{ReadResult, ReceivedRows, Remote, ServerLink};
+use super::store::CopyStore;
+
+type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
+
+/// The sources of answers.
+pub(super) struct Reader {
+    pub link: Arc<ServerLink>,
+    pub store: Arc<CopyStore>,
+    pub keepers: Arc<Keepers>,
+    /// Cancelled when the agent is about to stop, to end all waiting queries.
+    pub ending: CancellationToken,
+}
+
+impl Reader {
+    /// Reads, and waits for a change if `read` says so.
+    pub async fn read(&self, query: Query, read: Read) -> ReadResult {
+        check_datacenter(read.datacenter.as_deref(), &self.link.dialer.greeting.datacenter)?;
+        self.link.check_rate(read.source != Source::Agent)?;
+        self.link.with_token(&read.caller, |caller| self.read_as(&query, &read, caller)).await
+    }
+
+    async fn read_as(&self, query: &Query, read: &Read, caller: Caller) -> ReadResult {
+        let key = &encode_query(query, &caller);
+        self.link.admit(Priority::of_read(query, read), key.len())?;
+        if let Some(remote) = &self.link.dialer.remote {
+            return Box::pin(self.read_remote(remote, query, key, read)).await;
+        }
+        let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
+        let (is_blocking, is_internal) = (read.wait.is_some(), read.source == Source::Agent);
+        let mode = ReadMode { accepts_copy, is_blocking, is_internal };
+        let core = ClientRead::new(query, &read.caller, key, mode);
+        let mut reading = Reading { reader: self, core, query, key, read };
+        let changed = match read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+            Some(wait) => reading.await_change(wait).await,
+            None => None,
+        };
+        let kind = if accepts_copy { RequestKind::Stale } else { RequestKind::Read };
+        let answer = match changed {
+            Some(rows) => reading.remember(rows).await,
+            // If the time is over, the client gets the current answer. The box keeps waits small.
+            None => Box::pin(reading.answer(kind)).await,
+        };
+        if let Err(ClusterError::Denied(why)) = &answer {
+            self.store.step(|it, _| it.copies.deny(key, &caller, why));
+        }
+        answer
+    }
+
+    /// Another datacenter answers each read itself.
+    async fn read_remote(
+        &self,
+        remote: &Remote,
+        query: &Query,
+        key: &Bytes,
+        read: &Read,
+    ) -> ReadResult {
+        let mut changed = None;
+        if let Some(wait) = read.wait.filter(|wait| wait.index.0 > 0 && query.can_wait()) {
+            let change = self.request(key, read, RequestKind::Wait, wait.index.0);
+            let change = timeout(wait_time(wait.max, random_u64()), change);
+            changed = remote.ending.run_until_cancelled(change).await.and_then(Result::ok);
+        }
+        let is_stale = read.consistency == Consistency::Stale;
+        let kind = if is_stale { RequestKind::Stale } else { RequestKind::Read };
+        match changed {
+            Some(rows) => rows?.decode().await,
+            None => self.request(key, read, kind, 0).await?.decode().await,
+        }
+    }
+
+    async fn request(&self, key: &Bytes, read: &Read, kind: RequestKind, after: u64) -> RowsResult {
+        let seen_at =
+            if kind == RequestKind::Stale { self.link.state().contact.seen_at } else { 0 };
+        let sent = AgentRead { query: key.clone(), consistency: read.consistency, after, seen_at };
+        self.link.request_rows(kind, read.source, sent).await
+    }
+
+    async fn confirm_view(&self, query: FeedQuery, caller: &Caller) -> Result<(), ClusterError> {
+        let request = Query::Feed(Box::new(query.clone()));
+        let answer = self.link.request_own(&request, caller, Consistency::Stale).await?;
+        let (at, batch) = (answer.answer().at, batch_of(answer)?);
+        self.store.step(|it, now| it.copies.views.confirm(now.heard, (&query, caller), &batch, at));
+        Ok(())
+    }
+}
+
+/// A read in progress.
+struct Reading<'a> {
+    reader: &'a Reader,
+    core: ClientRead<'a>,
+    query: &'a Query,
+    key: &'a Bytes,
+    read: &'a Read,
+}
+
+impl Reading<'_> {
+    /// The answer of a server with a higher index; none if it is time to read the current one.
+    async fn await_change(&mut self, Wait { index, max }: Wait) -> Option<RowsResult> {
+        let Reader { store, ending, .. } = self.reader;
+        let until = Instant::now() + wait_time(max, random_u64());
+        if ending.is_cancelled() {
+            // A caller that asks again at once must not keep its thread from stopping it.
+            tokio::task::yield_now().await;
+        }
+        loop {
+            let moment = self.reader.link.moment();
+            let mut view = {
+                // One lock covers the decision and the subscription, so no change is missed.
+                let mut state = store.lock();
+                match self.core.wait(&mut state.copies, &moment, index) {
+                    WaitStep::OnView(topic) => state.waiting.entry(topic).or_default().subscribe(),
+                    WaitStep::OnServer => break,
+                    WaitStep::Done => return None,
+                }
+            };
+            let _ = ending.run_until_cancelled(timeout_at(until, view.changed())).await?.ok()?;
+        }
+        let change = self.reader.request(self.key, self.read, RequestKind::Wait, index.0);
+        ending.run_until_cancelled(timeout_at(until, change)).await?.ok()
+    }
+
+    async fn answer(&mut self, kind: RequestKind) -> ReadResult {
+        let Reading { reader, query, key, read, .. } = *self;
+        let (Reader { store, keepers, .. }, caller) = (reader, &read.caller);
+        let contact = |age| Contact { known_leader: false, last_contact_ms: whole_ms(age) };
+        let aged = |answer, age| Arc::new(SharedAnswer::of_server(answer, contact(age)));
+        let no_server = |is_pending| ReadInput::NoServer { is_pending, keepers: keepers.access() };
+        // It is sent when it is first awaited, and stays pending while copies are tried.
+        let mut request = pin!(reader.request(key, read, kind, 0));
+        let (mut input, mut failure) = (ReadInput::Start, NoLeader);
+        let rows = loop {
+            input = match store.step(|it, moment| self.core.step(&mut it.copies, moment, input)) {
+                ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
+                    Some(answer) => return Ok(answer),
+                    None => ReadInput::ViewUnusable,
+                },
+                ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
+                    Some(answer) => return Ok(aged(answer, age)),
+                    None => ReadInput::ViewUnusable,
+                },
+                ReadStep::FromKeeper(list, rights, age) => match list.answer(query, &rights) {
+                    Some(answer) => return Ok(aged(answer, age)),
+                    None => ReadInput::KeeperList(None),
+                },
+                ReadStep::FromLastAnswer(rows, age) => {
+                    return Arc::new(ReceivedRows::new(rows, contact(age))).decode().await;
+                }
+                ReadStep::ConfirmView(feed, wait_max) => {
+                    match timeout(wait_max, Box::pin(reader.confirm_view(feed, caller))).await {
+                        Ok(Ok(())) => ReadInput::ViewConfirmed,
+                        Err(_) | Ok(Err(NoLeader | LeadershipLost)) => ReadInput::ViewUnconfirmed,
+                        Ok(Err(_)) => ReadInput::ViewUnusable,
+                    }
+                }
+                ReadStep::AskServer(wait_max) => {
+                    let answered = match wait_max {
+                        Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
+                        None => Some(request.as_mut().await),
+                    };
+                    let is_pending = answered.is_none();
+                    match answered.unwrap_or(Err(NoLeader)) {
+                        Err(error @ (NoLeader | LeadershipLost)) => failure = error,
+                        rows => break rows,
+                    }
+                    no_server(is_pending)
+                }
+                ReadStep::AskKeepers(service) => {
+                    let now = reader.link.moment().now;
+                    ReadInput::KeeperList(Box::pin(keepers.list(now, &service)).await)
+                }
+                ReadStep::ResolveRights => {
+                    match Box::pin(store.rights(caller, Consistency::Stale)).await {
+                        Err(NoLeader) => ReadInput::Rights(None),
+                        rights => ReadInput::Rights(Some(rights?)),
+                    }
+                }
+                ReadStep::Refuse(Refusal::NeedsServer) => return Err(failure),
+                ReadStep::Refuse(_) => return Err(NoLeader),
+            };
+        };
+        self.remember(rows).await
+    }
+
+    /// Decodes an answer, and keeps it for the time without a server.
+    async fn remember(&self, rows: RowsResult) -> ReadResult {
+        let (Reader { link, store, .. }, rows) = (self.reader, rows?);
+        link.note_shown();
+        let answer = rows.decode().await?;
+        if matches!(self.query, Query::Feed(_)) {
+            return Ok(answer);
+        }
+        let confirmed = store.step(|it, moment| {
+            self.core.note_answer(&mut it.copies, moment, &answer.answer().body);
+            let age = Duration::from_millis(rows.contact.last_contact_ms);
+            Confirmation { at: moment.now, age }
+        });
+        if let Ok(rights) = store.rights(&self.read.caller, Consistency::Stale).await {
+            let last =
+                RememberedAnswer { rows: rows.bytes.clone(), confirmed, rights, version: None };
+            store.lock().copies.answers.put(self.key.clone(), last);
+        }
+        Ok(answer)
+    }
+}

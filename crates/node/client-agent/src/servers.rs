@@ -1,0 +1,71 @@
+//! The cluster of a client agent and the addresses of its servers, from the gossip pool.
+
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{broadcast, watch};
+use tokio::time::{Instant, sleep_until};
+use tribune_gossip::{Members, NodeName};
+use tribune_replica::clusters::{OwnCluster, Replacement};
+
+/// What [`follow_pool`] follows.
+#[derive(Debug)]
+pub struct PoolChanges {
+    pub members: watch::Receiver<Members>,
+    /// True once these are all.
+    pub knows_pool: watch::Receiver<bool>,
+    /// The names of the agents that `retry_join` leads to.
+    pub found: broadcast::Receiver<NodeName>,
+    /// The datacenter of this agent.
+    pub datacenter: String,
+}
+
+/// Keeps the cluster and the list of its servers up to date until this agent has left the pool.
+pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
+    let PoolChanges { mut members, mut knows_pool, mut found, datacenter } = pool;
+    let (mut is_reported, mut replacement, start) = (false, Replacement::default(), Instant::now());
+    loop {
+        let mut own_cluster = list.borrow().clone();
+        let before = own_cluster.id();
+        // The members are complete before this is true.
+        own_cluster.is_joining = !*knows_pool.borrow_and_update();
+        let is_replaced = replacement.update(
+            start.elapsed(),
+            &mut own_cluster,
+            &members.borrow_and_update(),
+            &datacenter,
+        );
+        if is_replaced {
+            tracing::warn!(
+                cluster = before.map(tracing::field::display),
+                successor = own_cluster.id().map(tracing::field::display),
+                "no server of this agent's cluster answers, and retry_join leads to another one: \
+                 the agent uses that cluster until a server of its cluster is back"
+            );
+        } else if before.is_some_and(|id| {
+            !id.is_temporary && own_cluster.id().is_some_and(|current| current.id != id.id)
+        }) {
+            tracing::warn!("a server of this agent's cluster is back: the agent returns to it");
+        }
+        let why = own_cluster.why_no_server();
+        if let Some(why) = why.as_ref().filter(|_| !is_reported) {
+            tracing::error!("{why}");
+        }
+        is_reported = why.is_some();
+        list.send_if_modified(|list| {
+            let has_changed = *list != own_cluster;
+            *list = own_cluster;
+            has_changed
+        });
+        let due = replacement.next_deadline().map(|due| start + due);
+        tokio::select! {
+            changed = members.changed() => if changed.is_err() { return },
+            Ok(()) = knows_pool.changed() => {}
+            name = found.recv() => match name {
+                Ok(name) => replacement.joined(&name),
+                // The agent joins again until it has a server.
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
+            },
+            () = sleep_until(due.unwrap_or(start)), if due.is_some() => {}
+        }
+    }
+}

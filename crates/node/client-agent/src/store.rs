@@ -1,0 +1,251 @@
+//! Drives the [`Copies`] of a client agent: runs the streams of its views, wakes those who wait for
+//! them, renews permissions, and saves the views to a file, which is only a cache.
+//!
+//! Invariant: while the copies are locked, nobody builds an answer or locks the link.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tribune_agent_core::copies::{Copies, DnsMemory, Moment, RightsCache, RightsStep};
+use tribune_agent_core::views::{Found, StreamId, VIEWS_BYTES_MAX, ViewEffect, Views};
+use tribune_base::clock::wall_ms;
+use tribune_base::task::{boxed, spawn_blocking};
+use tribune_cluster::shared_answer::{CountedAnswer, SharedAnswer};
+use tribune_cluster::{ClusterError, Consistency};
+use tribune_state::acl::Resolver;
+use tribune_state::cache::Cache;
+use tribune_state::codec::{encode_answer, encode_query, encoded_bytes};
+use tribune_state::feed::FeedTopic;
+use tribune_state::{Answer, Caller, Query, Rights};
+
+use super::link::{ServerLink, lock};
+use super::view_stream;
+use crate::cache_file;
+
+const FILE: &str = "views.bin";
+/// A keeper has the rows of a service twice.
+const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
+
+/// The memory for the answers of views with their encodings.
+const ANSWERS_BYTES_MAX: usize = 16 << 20;
+/// An answer with its JSON takes about this many times the memory of its rows.
+const ENCODED_FACTOR: usize = 4;
+/// The memory of an answer and its query besides that.
+const ANSWER_FIXED_BYTES: usize = 4 << 10;
+
+/// How often idle views are forgotten, and the file is compared with the views.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
+/// The file gets changed rows after this time, and the age of the others after the longer one.
+const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
+const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Debug)]
+pub struct ViewsConfig {
+    /// The data directory, if views outlast a restart.
+    pub data_dir: Option<PathBuf>,
+    /// No older view answers.
+    pub age_max: Duration,
+    /// True to ask for the signatures that a keeper needs.
+    pub is_keeper: bool,
+}
+
+impl Default for ViewsConfig {
+    fn default() -> ViewsConfig {
+        ViewsConfig { data_dir: None, age_max: Duration::MAX, is_keeper: false }
+    }
+}
+
+pub(super) struct CopyStore {
+    pub link: Arc<ServerLink>,
+    pub config: ViewsConfig,
+    /// Compiles rules outside the lock.
+    pub resolver: Arc<Resolver>,
+    state: Mutex<StoreState>,
+    /// Held while the file is written.
+    saving: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+pub(super) struct StoreState {
+    pub copies: Copies,
+    pub dns: DnsMemory<AbortOnDropHandle<()>>,
+    streams: BTreeMap<StreamId, AbortOnDropHandle<()>>,
+    /// An entry is dropped at the next change of its topic.
+    pub waiting: BTreeMap<FeedTopic, watch::Sender<()>>,
+    /// With the version of their views.
+    answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
+}
+
+impl CopyStore {
+    pub fn open(link: Arc<ServerLink>, config: ViewsConfig, rights: RightsCache) -> CopyStore {
+        let read = |dir: &PathBuf| cache_file::read(&dir.join(FILE), FILE_BYTES_MAX);
+        let (saved, age_max) = (config.data_dir.as_ref().and_then(read), config.age_max);
+        let views = Views::restore(saved.unwrap_or_default(), wall_ms(), age_max);
+        let resolver = rights.resolver.clone();
+        let copies = Copies { views, rights, age_max, ..Copies::default() };
+        let state = Mutex::new(StoreState { copies, ..StoreState::default() });
+        CopyStore { link, config, resolver, state, saving: Default::default() }
+    }
+
+    pub fn views_bytes(&self) -> usize {
+        let state = self.lock();
+        state.copies.views.bytes() + state.answers.size()
+    }
+
+    /// For anything that leaves the views unchanged.
+    pub fn lock(&self) -> MutexGuard<'_, StoreState> {
+        lock(&self.state)
+    }
+
+    /// Changes the copies, and carries out what follows.
+    pub fn step<T>(self: &Arc<Self>, change: impl FnOnce(&mut StoreState, &Moment) -> T) -> T {
+        let moment = self.link.moment();
+        let mut state = self.lock();
+        let result = change(&mut state, &moment);
+        for effect in state.copies.views.take_effects() {
+            match effect {
+                ViewEffect::Start(id) => {
+                    let task =
+                        self.link.runtime.spawn(boxed(view_stream::run(self.clone(), id.clone())));
+                    state.streams.insert(id, AbortOnDropHandle::new(task));
+                }
+                ViewEffect::Stop(id) => drop(state.streams.remove(&id)),
+                ViewEffect::Changed(topic) => drop(state.waiting.remove(&topic)),
+            }
+        }
+        result
+    }
+
+    /// The answer of a view.
+    pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
+        let answer = found.content.answer(query)?;
+        query.unload();
+        let key = encode_query(query, caller);
+        if self.lock().copies.is_outdated(&key, found) {
+            let (moment, rows) = (self.link.moment(), encode_answer(&answer, usize::MAX));
+            self.lock().copies.replace_answer(&moment, key, caller, found, rows);
+        }
+        Some(answer)
+    }
+
+    /// The answer of a current view, which its reads share.
+    pub fn shared_answer(
+        &self,
+        found: &Found,
+        query: &Query,
+        caller: &Caller,
+    ) -> Option<Arc<SharedAnswer>> {
+        let Found { content, version, .. } = found;
+        self.link.note_shown_at(content.changed_at.0);
+        let is_current =
+            |(of, answer): &mut (u64, Arc<SharedAnswer>)| (of == version).then(|| answer.clone());
+        if let Some(known) = self.lock().answers.find(query, is_current) {
+            return Some(known);
+        }
+        let answer = self.answer(found, query, caller)?;
+        let bytes =
+            ANSWER_FIXED_BYTES + ENCODED_FACTOR * content.rows.bytes() + encoded_bytes(query);
+        let answer = Arc::new(SharedAnswer::from(CountedAnswer::from(answer)));
+        self.lock().answers.insert(query.clone(), (*version, answer.clone()), bytes);
+        Some(answer)
+    }
+
+    /// The permissions of a caller. Only a stale request may get cached ones.
+    pub async fn rights(
+        self: &Arc<Self>,
+        caller: &Caller,
+        consistency: Consistency,
+    ) -> Result<Rights, ClusterError> {
+        // Another datacenter has its own settings, and nothing of it is cached.
+        if self.link.dialer.remote.is_some() {
+            let rules = Box::pin(self.link.request_rules(caller, consistency)).await?;
+            return Ok(rules.map_or(Rights::All, |rules| self.resolver.compile(caller, rules)));
+        }
+        if !self.resolver.settings.is_enabled {
+            return Ok(Rights::All);
+        }
+        if consistency != Consistency::Stale {
+            return self.renew(caller, consistency).await;
+        }
+        let (step, asked_at) = self.step(|it, at| (it.copies.rights.resolve(at, caller), at.now));
+        match step {
+            RightsStep::Use(rights) => Ok(rights),
+            RightsStep::Refuse(why) => Err(why.into()),
+            RightsStep::UseAndRenew(rights) => {
+                let (store, caller) = (self.clone(), caller.clone());
+                self.link
+                    .runtime
+                    .spawn(boxed(async move { store.renew(&caller, consistency).await }));
+                Ok(rights)
+            }
+            RightsStep::AskServer { wait_max, outdated } => {
+                let renewal =
+                    timeout(wait_max.unwrap_or(Duration::MAX), self.renew(caller, consistency));
+                match renewal.await.unwrap_or(Err(ClusterError::NoLeader)) {
+                    Err(error @ (ClusterError::NoLeader | ClusterError::LeadershipLost)) => self
+                        .lock()
+                        .copies
+                        .rights
+                        .without_server(asked_at, caller, outdated)
+                        .ok_or(error),
+                    renewed => renewed,
+                }
+            }
+        }
+    }
+
+    async fn renew(
+        &self,
+        caller: &Caller,
+        consistency: Consistency,
+    ) -> Result<Rights, ClusterError> {
+        let asked_at = self.link.moment().now;
+        let rules = match self.link.request_rules(caller, consistency).await {
+            // The server has a version without access control.
+            Err(ClusterError::UnknownRequest) => None,
+            Err(error @ ClusterError::Denied(_)) => {
+                self.lock().copies.rights.forget(caller);
+                return Err(error);
+            }
+            rules => rules?,
+        };
+        let rights = self.resolver.with_own_default(caller, rules);
+        self.lock().copies.rights.confirm(asked_at, caller, &rights);
+        Ok(rights)
+    }
+
+    /// Forgets idle views, and keeps the file current.
+    pub async fn maintain(self: &Arc<Self>) {
+        let (mut saved, mut saved_at) = (self.lock().copies.views.revisions(), Duration::ZERO);
+        loop {
+            sleep(MAINTENANCE_INTERVAL).await;
+            let ((grants, rows), now) = self.step(|state, moment| {
+                if moment.is_connected {
+                    state.copies.views.sweep(moment.now);
+                }
+                state.waiting.retain(|_, sender| sender.receiver_count() > 0);
+                (state.copies.views.revisions(), moment.now)
+            });
+            let interval = if rows == saved.1 { SAVE_AGES_INTERVAL } else { SAVE_ROWS_INTERVAL };
+            if grants != saved.0 || saved_at + interval <= now {
+                (saved, saved_at) = ((grants, rows), now);
+                self.save().await;
+            }
+        }
+    }
+
+    pub async fn save(&self) {
+        let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else { return };
+        let _turn = self.saving.lock().await;
+        let Moment { now, wall_ms, heard, .. } = self.link.moment();
+        let saved = self.lock().copies.views.save(now, wall_ms, heard.age(now));
+        if !saved.is_empty() || file.exists() {
+            let _ = spawn_blocking(move || cache_file::write(&file, &saved)).await;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! One stream of the feed from a server, for a view or for the permissions of a token. After a loss
+//! it goes on at the next server, from the position that it has reached.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tribune_agent_core::views::StreamId;
+use tribune_base::entropy::random_u64;
+use tribune_cluster::feed::batch_of;
+use tribune_cluster::{ClusterError, Consistency};
+use tribune_replica::requests::wait_time;
+use tribune_rpc::agent_message::{AgentWork, Reply};
+use tribune_state::codec::encode_query;
+use tribune_state::feed::FeedQuery;
+use tribune_state::{Caller, Query};
+
+use super::link::ReceivedAnswer;
+use super::store::{CopyStore, StoreState};
+
+/// A stream that ends again and again must not keep a server busy.
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
+    while let Some((query, caller)) = store.step(|it, _| it.copies.views.subscription(&id)) {
+        let topic = query.topics.first().cloned();
+        let ended = follow(&store, &id, query, &caller).await;
+        let is_overloaded =
+            matches!(ended, Err(ClusterError::Overloaded | ClusterError::TooManyWait));
+        store.step(|StoreState { copies, .. }, moment| {
+            copies.views.lose(&id, moment.heard);
+            match ended {
+                Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
+                Err(_) if is_overloaded => copies.views.delay(&id),
+                Err(ClusterError::Denied(why)) => {
+                    copies.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
+                }
+                Err(error) => {
+                    tracing::debug!(
+                        ?topic, %error,
+                        "a local view is unavailable: its reads go to the servers"
+                    );
+                    copies.views.refuse(moment.now, &id);
+                }
+            }
+        });
+        sleep(if is_overloaded { wait_time(OVERLOAD_PAUSE, random_u64()) } else { RESTART_PAUSE })
+            .await;
+    }
+}
+
+async fn follow(
+    store: &Arc<CopyStore>,
+    id: &StreamId,
+    query: FeedQuery,
+    caller: &Caller,
+) -> Result<(), ClusterError> {
+    let query = encode_query(&Query::Feed(Box::new(query)), caller);
+    let wants_seals = store.config.is_keeper;
+    let (mut answers, _active) = store.link.stream(&AgentWork::Follow { query, wants_seals });
+    while let Some(answer) = answers.recv().await {
+        match answer.into_result(false)? {
+            ReceivedAnswer::Rows(rows) => {
+                let batch = batch_of(rows.decode().await?)?;
+                let at = batch.shared().answer().at;
+                let has_other_rights = store.lock().copies.forget_changed_rights(caller, &batch);
+                // On a busy machine, this task runs long after the batch has come.
+                let came_at = store.link.moment().heard.at;
+                if !store.step(|it, _| it.copies.views.receive(came_at, id, caller, &batch, at)) {
+                    break;
+                }
+                if has_other_rights {
+                    let _ = Box::pin(store.rights(caller, Consistency::Stale)).await;
+                }
+            }
+            ReceivedAnswer::Reply(reply) => {
+                if let Reply::Seal(seal, signature) = &*reply {
+                    store.step(|it, _| it.copies.views.seal(id, seal.clone(), signature.clone()));
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,72 @@
+//! The rows of one state, for a backup. A view holds still, so writers go on meanwhile.
+//!
+//! Invariant: only a few parts are in memory, however large the state and slow the reader is.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tribune_base::background;
+use tribune_base::task::boxed;
+use tribune_state::View;
+
+use crate::ClusterError;
+
+/// The most backups of a server at a time. Each keeps the rows that were replaced since its start.
+pub const EXPORTS_MAX: usize = 8;
+/// A backup ends if its reader takes no part for this time.
+const EXPORT_PAUSE_MAX: Duration = Duration::from_secs(60);
+const PART_BYTES: usize = 256 << 10;
+
+/// A state, as [`tribune_state::backup::Row::put`] writes its rows.
+pub struct Export {
+    pub head: ExportHead,
+    /// If the server has given up, they end before [`ExportHead::bytes`].
+    pub parts: BoxStream<'static, Result<Bytes, ClusterError>>,
+}
+
+/// What is known before the first row.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ExportHead {
+    pub index: u64,
+    pub term: u64,
+    /// The length of all parts.
+    pub bytes: u64,
+}
+
+impl Export {
+    pub async fn of(view: View, term: u64, has_secrets: bool) -> Result<Export, ClusterError> {
+        static RUNNING: Semaphore = Semaphore::const_new(EXPORTS_MAX);
+        let permit = RUNNING.try_acquire().map_err(|_| ClusterError::Overloaded)?;
+        let ((encoder, mut encoded), (counted, bytes)) = (mpsc::channel(1), oneshot::channel());
+        let index = view.index().0;
+        let started = background::spawn("export", move || {
+            let _permit = permit;
+            let _ = counted.send(view.backup_bytes(has_secrets));
+            let rows = view.backup_rows().filter(|row| has_secrets || !row.is_secret());
+            let mut rows = rows.peekable();
+            while rows.peek().is_some() {
+                let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
+                while let Some(row) = rows.next_if(|_| part.len() < PART_BYTES) {
+                    row.put(&mut part);
+                }
+                if encoder.blocking_send(Bytes::from(part)).is_err() {
+                    return;
+                }
+            }
+        });
+        started.map_err(|_| ClusterError::Overloaded)?;
+        let bytes = bytes.await.map_err(|_| ClusterError::Stopping)?;
+        // The thread cannot keep the time limit: timers end with their runtime.
+        let (sender, mut parts) = mpsc::channel(1);
+        tokio::spawn(boxed(async move {
+            while let Some(part) = encoded.recv().await
+                && sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await.is_ok()
+            {}
+        }));
+        let parts = stream::poll_fn(move |context| parts.poll_recv(context)).boxed();
+        Ok(Export { head: ExportHead { index, term, bytes }, parts })
+    }
+}

@@ -1,0 +1,152 @@
+//! Readers to which their group sends a batch itself. To wake a task for each of 1,000 client
+//! agents costs as much as their packets. So a reader that is up to date sleeps. It wakes only for
+//! a batch that is long, does not fit its position, or finds its connection busy.
+//!
+//! Invariant: while a reader is in the list, only the list has its position.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+use tribune_state::feed::{Batch, Fit, Position};
+
+use crate::shared_answer::Rows;
+
+/// Other tasks can run after so many readers.
+const READERS_PER_TURN: usize = 64;
+
+/// Sends the bytes of a batch without a wait. False if it has sent nothing.
+pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
+/// The sleeping readers of a group.
+#[derive(Default)]
+pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
+
+struct SleepingReader {
+    position: Position,
+    send_now: SendNow,
+    /// Dropped to wake it. Then it gets no further batch.
+    waker: Option<oneshot::Sender<()>>,
+}
+
+/// A reader in the list. When this is dropped, the reader has its position back.
+pub(super) struct DirectReader<'a> {
+    list: &'a DirectReaders,
+    number: u64,
+    position: &'a mut Position,
+    woken: oneshot::Receiver<()>,
+}
+
+impl DirectReaders {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, SleepingReader>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
+        let ((waker, woken), mut all) = (oneshot::channel(), self.lock());
+        let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
+        all.insert(number, SleepingReader { position: *position, send_now, waker: Some(waker) });
+        DirectReader { list: self, number, position, woken }
+    }
+
+    /// Sends a batch that was read from `from` to each reader that lacks it, or wakes the reader.
+    pub async fn offer(&self, from: Position, batch: &Rows<Batch>) {
+        let Some(last) = self.lock().last_key_value().map(|(last, _)| *last) else { return };
+        let is_short = batch.shared().is_short();
+        let bytes = is_short.then(|| batch.shared().encoded_for_agents(None).ok()).flatten();
+        let mut next = 0;
+        while next <= last {
+            let first = std::mem::replace(&mut next, u64::MAX);
+            for (number, reader) in self.lock().range_mut(first..=last).take(READERS_PER_TURN) {
+                next = number + 1;
+                reader.offer(from, batch, bytes.as_deref());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    pub fn wake_all(&self) {
+        self.lock().values_mut().for_each(|reader| reader.waker = None);
+    }
+}
+
+impl SleepingReader {
+    fn offer(&mut self, from: Position, batch: &Batch, bytes: Option<&[u8]>) {
+        match batch.fit(from, self.position) {
+            Fit::Known => {}
+            Fit::Next if self.waker.is_some() && bytes.is_some_and(&*self.send_now) => {
+                self.position = batch.end;
+            }
+            Fit::Next | Fit::Gap => self.waker = None,
+        }
+    }
+}
+
+impl DirectReader<'_> {
+    pub async fn woken(&mut self) {
+        let _ = (&mut self.woken).await;
+    }
+}
+
+impl Drop for DirectReader<'_> {
+    fn drop(&mut self) {
+        if let Some(reader) = self.list.lock().remove(&self.number) {
+            *self.position = reader.position;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::FutureExt as _;
+    use tribune_state::{Answer, Body, Index, LogIndex};
+
+    use super::*;
+    use crate::Contact;
+    use crate::shared_answer::SharedAnswer;
+
+    fn at(index: u64) -> Position {
+        Position { index: Index(index), ..Position::default() }
+    }
+
+    fn batch(end: u64) -> Rows<Batch> {
+        let body = Body::Feed(Box::new(Batch { end: at(end), ..Batch::default() }));
+        let (index, at) = (Index(end), LogIndex(end));
+        let answer = Answer { index, index_without_wait: index, at, body, is_filtered: false };
+        super::super::batch_of(SharedAnswer::of_server(answer, Contact::default()).into()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn each_reader_gets_a_batch_once_or_wakes_with_the_position_before_it() {
+        // Its position and which of its sends fails; then its sends, its position, and if it wakes.
+        let cases = [
+            ((1, None), (2, 3, false)),
+            ((2, None), (1, 3, false)),
+            ((0, None), (0, 0, true)),
+            ((1, Some(0)), (1, 1, true)),
+            ((1, Some(1)), (2, 2, true)),
+        ];
+        let cases = cases.repeat(READERS_PER_TURN);
+        let list = DirectReaders::default();
+        let mut positions = Vec::from_iter(cases.iter().map(|((index, _), _)| at(*index)));
+        let mut readers = Vec::new();
+        for (position, ((_, fails), _)) in positions.iter_mut().zip(cases.clone()) {
+            let sends = Arc::new(AtomicUsize::new(0));
+            let count = sends.clone();
+            let send_now = move |_: &[u8]| Some(count.fetch_add(1, Ordering::Relaxed)) != fails;
+            readers.push((list.add(position, Arc::new(send_now)), sends));
+        }
+        list.offer(at(1), &batch(2)).await;
+        list.offer(at(2), &batch(3)).await;
+        let ends = Vec::from_iter(readers.into_iter().map(|(mut reader, sends)| {
+            let is_woken = tokio::task::unconstrained(reader.woken()).now_or_never().is_some();
+            (sends.load(Ordering::Relaxed), is_woken)
+        }));
+        for (((sends, is_woken), position), case) in ends.into_iter().zip(positions).zip(cases) {
+            assert_eq!((sends, position.index.0, is_woken), case.1, "{case:?}");
+        }
+        assert!(list.lock().is_empty());
+    }
+}

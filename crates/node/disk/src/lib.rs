@@ -1,0 +1,389 @@
+//! Implements the `Disk` of `storage` with the files of a directory.
+//!
+//! `storage` decides what to write, and handles the errors. Invariants: only the owner can access
+//! the files, a full disk and a broken one have different errors, and a failed sync is never
+//! retried.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod lock;
+pub mod private_file;
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+use tribune_base::entropy::random_bytes;
+use tribune_storage::{Disk, DiskError, ballast};
+
+pub use self::lock::{DirLock, LockError};
+
+/// The size of one write to a new file: a page. The kernel caches the bytes of one write as one
+/// unit, and changing a byte later costs as much as the unit is large.
+const PREFILL_BYTES: usize = 4 << 10;
+/// A long prefill is synced in steps of this size: a sync of the log waits behind each one.
+const PREFILL_SYNC_BYTES: u64 = 256 << 10;
+
+/// A clonable handle of one directory. Clones share the open files, so a snapshot can be written on
+/// a thread other than the log.
+#[derive(Debug, Clone)]
+pub struct FileDisk {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    root: PathBuf,
+    directory: File,
+    /// The open files. They stay open until they are removed; there are a dozen at most.
+    open: Mutex<BTreeMap<String, OpenFile>>,
+}
+
+#[derive(Debug)]
+struct OpenFile {
+    file: Arc<File>,
+    /// If the file is shorter, somebody else has truncated it.
+    len_min: u64,
+}
+
+impl OpenFile {
+    fn is_at(&mut self, path: &Path) -> bool {
+        let statuses = statuses(path, &self.file);
+        if statuses[1].as_ref().is_ok_and(|opened| opened.len < self.len_min) {
+            // For good: a copy that somebody puts back would lack the last writes.
+            self.len_min = u64::MAX;
+            return false;
+        }
+        is_same(statuses)
+    }
+}
+
+impl FileDisk {
+    /// True while another clone of this disk exists, such as the one that writes a snapshot.
+    pub fn has_other_users(&self) -> bool {
+        Arc::strong_count(&self.shared) > 1
+    }
+
+    /// Opens the directory. Creates it and its parents if they are missing, only for the owner.
+    ///
+    /// # Errors
+    /// If it cannot be created, opened or synced.
+    pub fn open(root: &Path) -> Result<FileDisk, DiskError> {
+        make_directory(root).map_err(|error| translate("open", &root.to_string_lossy(), &error))?;
+        FileDisk::open_existing(root)
+    }
+
+    /// Opens a directory that must exist: a running agent must not make a new one in the place of
+    /// one that was removed.
+    ///
+    /// # Errors
+    /// Also if there is none.
+    pub fn open_existing(root: &Path) -> Result<FileDisk, DiskError> {
+        let failed = |error: io::Error| translate("open", &root.to_string_lossy(), &error);
+        let directory = File::open(root).map_err(failed)?;
+        let open = Mutex::new(BTreeMap::new());
+        Ok(FileDisk { shared: Arc::new(Shared { root: root.to_owned(), directory, open }) })
+    }
+
+    /// The directory.
+    pub fn root(&self) -> &Path {
+        &self.shared.root
+    }
+
+    /// What somebody else removed, replaced or truncated since it was opened: the directory, or one
+    /// of its open files that has data. The files must not be written by other handles.
+    pub fn removed(&self) -> Option<PathBuf> {
+        if !self.is_directory_in_place() {
+            return Some(self.shared.root.clone());
+        }
+        // Nothing is renamed or removed meanwhile.
+        let mut files = self.files();
+        let mut with_data = files.iter_mut().filter(|(name, _)| *name != ballast::NAME);
+        with_data.find_map(|(name, open)| Some(self.path(name)).filter(|path| !open.is_at(path)))
+    }
+
+    /// False if somebody else removed or replaced the directory.
+    pub fn is_directory_in_place(&self) -> bool {
+        is_same(statuses(&self.shared.root, &self.shared.directory))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.shared.root.join(name)
+    }
+
+    /// No call panics while it holds the lock, so the map of a poisoned lock is still consistent.
+    fn files(&self) -> MutexGuard<'_, BTreeMap<String, OpenFile>> {
+        self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a file if necessary, and calls a function with the lock.
+    fn with_file<T>(
+        &self,
+        name: &str,
+        call: impl FnOnce(&mut OpenFile) -> T,
+    ) -> Result<T, DiskError> {
+        let mut files = self.files();
+        if let Some(open) = files.get_mut(name) {
+            return Ok(call(open));
+        }
+        flat(name)?;
+        let failed = |error| translate("open", name, &error);
+        let file = OpenOptions::new().read(true).write(true).open(self.path(name));
+        let file = Arc::new(file.map_err(failed)?);
+        let open = OpenFile { len_min: file.metadata().map_err(failed)?.len(), file };
+        Ok(call(files.entry(name.to_owned()).or_insert(open)))
+    }
+
+    fn file(&self, name: &str) -> Result<Arc<File>, DiskError> {
+        self.with_file(name, |open| Arc::clone(&open.file))
+    }
+
+    /// Notes that this handle has written a file up to `end`.
+    fn has_written(&self, name: &str, end: u64) {
+        if let Some(open) = self.files().get_mut(name) {
+            open.len_min = open.len_min.max(end);
+        }
+    }
+
+    /// Creates a file with pages of these bytes.
+    fn create_with(
+        &self,
+        name: &str,
+        len: u64,
+        page: impl FnMut() -> [u8; PREFILL_BYTES],
+    ) -> Result<(), DiskError> {
+        flat(name)?;
+        let mut files = self.files();
+        let path = self.path(name);
+        let created =
+            OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
+        let file = created.map_err(|error| match translate("create", name, &error) {
+            DiskError::NotFound { .. } => DiskError::Removed,
+            other => other,
+        })?;
+        // Insert the file before the prefill, which takes long and must not hold the lock.
+        let file = Arc::new(file);
+        files.insert(name.to_owned(), OpenFile { file: Arc::clone(&file), len_min: 0 });
+        drop(files);
+        FileDisk::prefill(&file, len, page).map_err(|error| {
+            self.files().remove(name);
+            // Best effort: the earlier error is the one to report.
+            let _ = fs::remove_file(&path);
+            translate("create", name, &error)
+        })?;
+        self.has_written(name, len);
+        Ok(())
+    }
+
+    fn prefill(
+        file: &File,
+        bytes: u64,
+        mut page: impl FnMut() -> [u8; PREFILL_BYTES],
+    ) -> io::Result<()> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        // One call reserves all space at once, or fails before anything is written.
+        match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes) {
+            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
+            Err(error) => return Err(error.into()),
+        }
+        // The first write to reserved space changes metadata. Writing all of it does that now.
+        let mut offset = 0;
+        while offset < bytes {
+            let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
+            let page = page();
+            let step = page.get(..left).unwrap_or(&page);
+            file.write_all_at(step, offset)?;
+            offset += step.len() as u64;
+            if offset.is_multiple_of(PREFILL_SYNC_BYTES) && bytes > 4 * PREFILL_SYNC_BYTES {
+                file.sync_data()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Disk for FileDisk {
+    fn list(&self) -> Result<Vec<String>, DiskError> {
+        let failed = |error: io::Error| translate("list", ".", &error);
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.shared.root).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
+            // Ignore directories, and names that are not UTF-8.
+            if entry.file_type().map_err(failed)?.is_file()
+                && let Ok(name) = entry.file_name().into_string()
+            {
+                names.push(name);
+            }
+        }
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    fn len(&self, name: &str) -> Result<u64, DiskError> {
+        let metadata = self.file(name)?.metadata();
+        Ok(metadata.map_err(|error| translate("stat", name, &error))?.len())
+    }
+
+    fn read(&self, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+        let file = self.file(name)?;
+        let left = self.len(name)?.saturating_sub(offset);
+        let mut bytes = vec![0; usize::try_from(left).map_or(len, |left| left.min(len))];
+        let mut done = 0;
+        while let Some(rest) = bytes.get_mut(done..).filter(|rest| !rest.is_empty()) {
+            match file.read_at(rest, offset + done as u64) {
+                Ok(0) => break,
+                Ok(step) => done += step,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(translate("read", name, &error)),
+            }
+        }
+        bytes.truncate(done);
+        Ok(bytes)
+    }
+
+    fn create(&mut self, name: &str, len_reserved: u64) -> Result<(), DiskError> {
+        self.create_with(name, len_reserved, || [0; PREFILL_BYTES])
+    }
+
+    fn reserve(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
+        self.create_with(name, len, random_bytes)
+    }
+
+    fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        let written = self.file(name)?.write_all_at(bytes, offset);
+        written.map_err(|error| translate("write", name, &error))?;
+        if !bytes.is_empty() {
+            self.has_written(name, offset + bytes.len() as u64);
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self, name: &str) -> Result<(), DiskError> {
+        let synced = self.file(name)?.sync_data();
+        synced.map_err(|error| sync_failed(name, &error))
+    }
+
+    fn sync_dir(&mut self) -> Result<(), DiskError> {
+        self.shared.directory.sync_all().map_err(|error| sync_failed(".", &error))
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
+        flat(from)?;
+        flat(to)?;
+        let mut files = self.files();
+        let renamed = fs::rename(self.path(from), self.path(to));
+        renamed.map_err(|error| translate("rename", from, &error))?;
+        match files.remove(from) {
+            Some(file) => files.insert(to.to_owned(), file),
+            None => files.remove(to),
+        };
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &str) -> Result<(), DiskError> {
+        flat(name)?;
+        // The system frees a file when it is closed, which takes long for a snapshot. With this
+        // handle that happens after the lock, which each append to the log needs.
+        let _last_handle = self.file(name);
+        let mut files = self.files();
+        let removed = fs::remove_file(self.path(name));
+        removed.map_err(|error| translate("remove", name, &error))?;
+        files.remove(name);
+        Ok(())
+    }
+
+    fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
+        self.with_file(name, |open| open.len_min = open.len_min.min(len))?;
+        let truncated = self.file(name)?.set_len(len);
+        truncated.map_err(|error| translate("truncate", name, &error))
+    }
+
+    fn is_in_place(&self, name: &str) -> bool {
+        let is_at = self.with_file(name, |open| open.is_at(&self.path(name)));
+        is_at.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
+    }
+}
+
+/// True if a path leads to a file. After an error other than a missing one, nobody knows.
+fn is_same(statuses: [io::Result<Status>; 2]) -> bool {
+    match statuses {
+        [Ok(there), Ok(opened)] => there.id == opened.id,
+        [Err(error), _] => {
+            !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+        }
+        [Ok(_), Err(_)] => true,
+    }
+}
+
+struct Status {
+    /// The device and the inode.
+    id: (u64, u64),
+    len: u64,
+}
+
+/// The status of a path, and that of a file.
+fn statuses(path: &Path, file: &File) -> [io::Result<Status>; 2] {
+    // If somebody has read the times of a file, Linux 6.13 and later give its next write a new
+    // time. Then each sync of the log has to write the inode too.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, makedev, statx};
+        let wanted = StatxFlags::INO | StatxFlags::SIZE;
+        if let Ok(there) = statx(CWD, path, AtFlags::empty(), wanted)
+            && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, wanted)
+        {
+            return [there, opened].map(|it: Statx| {
+                let id = (makedev(it.stx_dev_major, it.stx_dev_minor), it.stx_ino);
+                Ok(Status { id, len: it.stx_size })
+            });
+        }
+    }
+    let status = |found: fs::Metadata| Status { id: (found.dev(), found.ino()), len: found.len() };
+    [fs::metadata(path).map(status), file.metadata().map(status)]
+}
+
+/// Creates a directory and its missing parents, and syncs each one's parent.
+pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = path.ancestors().take_while(|above| !above.exists()).collect();
+    for part in missing.into_iter().rev().filter(|part| !part.as_os_str().is_empty()) {
+        DirBuilder::new().mode(0o700).create(part)?;
+        let parent = part.parent().filter(|parent| !parent.as_os_str().is_empty());
+        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
+    }
+    Ok(())
+}
+
+/// Refuses names with a path.
+fn flat(name: &str) -> Result<(), DiskError> {
+    if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
+        let text = "this is not a plain file name".to_owned();
+        return Err(DiskError::Io { call: "open", name: name.to_owned(), text });
+    }
+    Ok(())
+}
+
+fn translate(call: &'static str, name: &str, error: &io::Error) -> DiskError {
+    let name = name.to_owned();
+    match Errno::from_io_error(error) {
+        Some(Errno::NOSPC | Errno::DQUOT) => DiskError::Full,
+        Some(Errno::ROFS) => DiskError::ReadOnly,
+        Some(Errno::NOENT) => DiskError::NotFound { name },
+        Some(Errno::EXIST) => DiskError::Exists { name },
+        _ => DiskError::Io { call, name, text: error.to_string() },
+    }
+}
+
+/// Whatever the reason, a full disk included: the kernel may have dropped what it could not write.
+fn sync_failed(name: &str, error: &io::Error) -> DiskError {
+    DiskError::SyncFailed { name: name.to_owned(), text: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests;

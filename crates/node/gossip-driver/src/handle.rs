@@ -1,0 +1,107 @@
+//! What the parts of an agent that do not own a pool can do with it.
+
+use std::collections::BTreeSet;
+
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tribune_base::task::ask;
+use tribune_gossip::{Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent};
+use tribune_replica::datacenters::{Datacenter, stored_coordinate};
+use tribune_replica::name_conflicts::NameConflict;
+use tribune_state::coordinate::Coordinate;
+
+use super::driver::Request;
+use super::known_agents::KnownServer;
+
+/// A pool, as long as this agent is in it.
+#[derive(Clone, Debug)]
+pub struct PoolHandle {
+    /// The name of this agent in the pool.
+    pub(super) name: NodeName,
+    pub(super) requests: mpsc::Sender<Request>,
+    pub(super) members: watch::Receiver<Members>,
+    pub(super) events: broadcast::Sender<UserEvent>,
+    pub(super) join_failure: watch::Sender<Option<(String, String)>>,
+}
+
+impl PoolHandle {
+    /// The name of this agent in the pool.
+    pub fn name(&self) -> &NodeName {
+        &self.name
+    }
+
+    /// The measured coordinate of this agent.
+    pub async fn coordinate(&self) -> Option<Coordinate> {
+        let coordinates = self.send(|answer| Request::Coordinates(false, answer)).await?;
+        coordinates.get(&self.name).map(stored_coordinate)
+    }
+
+    /// For the pool of all servers: its datacenters, this agent's first and then the nearest.
+    pub async fn datacenters(&self) -> Vec<Datacenter> {
+        let coordinates = self.send(|answer| Request::Coordinates(true, answer)).await;
+        Datacenter::all(&self.members.borrow(), &coordinates.unwrap_or_default(), &self.name)
+    }
+
+    /// For the same pool: the servers of one datacenter, also those that have left.
+    pub fn members_in(&self, datacenter: &str) -> Vec<Member> {
+        let is_in = |it: &&Member| it.tags.get("dc") == Some(datacenter);
+        self.members.borrow().values().filter(is_in).cloned().collect()
+    }
+
+    /// For the same pool: the names of its datacenters, also of those whose servers have all left.
+    pub fn known_datacenters(&self) -> BTreeSet<String> {
+        let members = self.members.borrow();
+        members.values().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
+    }
+
+    /// For the same pool: the datacenter names that several clusters use.
+    pub fn name_conflicts(&self) -> Vec<NameConflict> {
+        NameConflict::all(&self.members.borrow())
+    }
+
+    /// The last agent that could not be joined, and why.
+    pub fn join_failure(&self) -> Option<(String, String)> {
+        self.join_failure.borrow().clone()
+    }
+
+    /// The servers of all other datacenters that have not left.
+    pub fn members_outside(&self, datacenter: &str) -> Vec<Member> {
+        let is_other = |member: &&Member| {
+            member.tags.get("dc").is_some_and(|name| name != datacenter)
+                && member.status != MemberStatus::Left
+        };
+        self.members.borrow().values().filter(is_other).cloned().collect()
+    }
+
+    pub fn watch(&self) -> watch::Receiver<Members> {
+        self.members.clone()
+    }
+
+    /// Lists a server from before a restart as failed, until it answers.
+    pub async fn recall(&self, server: &KnownServer) {
+        if let Ok(tags) = Tags::new(&server.tags) {
+            let input = Input::Recall(server.name.as_str().into(), server.address, tags);
+            self.send(|answer| Request::Step(input, answer)).await;
+        }
+    }
+
+    pub async fn force_leave(&self, name: &str, prune: bool) -> Option<()> {
+        let input = Input::ForceLeave { name: name.to_owned(), prune };
+        self.send(|answer| Request::Step(input, answer)).await
+    }
+
+    /// Sends an event to all agents, this one too.
+    pub async fn send_event(&self, name: String, payload: Vec<u8>) -> Option<()> {
+        let input = Input::SendEvent { name: name.clone(), payload: payload.clone() };
+        let time = self.send(|answer| Request::SendEvent(input, answer)).await?;
+        // Nobody may be interested.
+        let _ = self.events.send(UserEvent { time, name, payload });
+        Some(())
+    }
+
+    pub(super) async fn send<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request,
+    ) -> Option<T> {
+        ask(&self.requests, request).await
+    }
+}

@@ -1,0 +1,120 @@
+//! The log lines about the pool.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+use tribune_gossip::{Member, MemberEvent, MemberStatus, Notice};
+
+/// What other agents cause is logged once in this interval, and at DEBUG each time: it comes as
+/// often as they like.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The times of the last warnings.
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    name_conflict_at: Option<Instant>,
+    accused_at: Option<Instant>,
+    refused_at: Option<Instant>,
+    /// The addresses outside of the allowed networks that the log has named.
+    not_allowed: BTreeSet<IpAddr>,
+}
+
+/// Further addresses outside of the allowed networks are logged at DEBUG only.
+const NOT_ALLOWED_MAX: usize = 64;
+
+impl Log {
+    pub fn member(&self, event: MemberEvent, member: &Member) {
+        let (node, address) = (&*member.name, member.address);
+        match event {
+            MemberEvent::Joined => info!(node, %address, "node joined the gossip pool"),
+            MemberEvent::Failed => {
+                warn!(node, %address, "node failed: it no longer answers");
+            }
+            MemberEvent::Left => info!(node, %address, "node left the gossip pool"),
+            MemberEvent::Reaped => info!(node, %address, "node removed from the list of members"),
+            MemberEvent::Updated if member.status == MemberStatus::Leaving => {
+                debug!(node, %address, "node is leaving the gossip pool");
+            }
+            MemberEvent::Updated => debug!(node, %address, "node has new tags or a new address"),
+        }
+    }
+
+    pub fn notice(&mut self, notice: &Notice) {
+        if let Notice::NotAllowed { address, setting } = notice {
+            return self.not_allowed(*address, setting);
+        }
+        let last = match notice {
+            Notice::NameConflict { .. } => &mut self.name_conflict_at,
+            Notice::Accused { .. } => &mut self.accused_at,
+            Notice::Refused { .. } => &mut self.refused_at,
+            // Nobody else causes it.
+            Notice::Paused(_) | Notice::NotAllowed { .. } => &mut None,
+        };
+        if last.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {
+            debug!(?notice, "the last warning of this kind applies again");
+            return;
+        }
+        *last = Some(Instant::now());
+        match notice {
+            Notice::NameConflict { name, address, other } => warn!(
+                node = &**name, %address, %other,
+                "two agents have the same node name: the other one is ignored until the first one \
+                 fails or leaves. If both are meant to run, rename one"
+            ),
+            Notice::Accused { by } => warn!(
+                node = &**by,
+                "another agent got no answer from this one: the machine or its network is \
+                 overloaded"
+            ),
+            Notice::Paused(time) => warn!(
+                ?time,
+                "gossip did not run for some time: the machine is overloaded or was suspended"
+            ),
+            Notice::Refused { from, error } => {
+                warn!(%from, %error, "ignored a gossip message");
+            }
+            Notice::NotAllowed { .. } => {}
+        }
+    }
+
+    /// Such an agent goes on trying, so it is named only once.
+    fn not_allowed(&mut self, address: IpAddr, setting: &str) {
+        if self.not_allowed.len() >= NOT_ALLOWED_MAX || !self.not_allowed.insert(address) {
+            return debug!(%address, "ignored gossip from an address that is not allowed");
+        }
+        warn!(
+            %address,
+            "ignored an agent: its address is not in {setting}. If it belongs to this cluster, add \
+             its network there on each agent, and restart them"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_fixtures::log::TestLog;
+
+    use super::*;
+
+    #[test]
+    fn other_agents_cannot_fill_the_log() {
+        let (lines, _guard) = TestLog::start();
+        let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
+        let mut log = Log::default();
+        for number in 0..10 {
+            let by = format!("n{number}").as_str().into();
+            log.notice(&Notice::Accused { by });
+            let name = "n1".into();
+            log.notice(&Notice::NameConflict { name, address, other: address });
+        }
+        assert_eq!((lines.with("overloaded").len(), lines.with("same node name").len()), (1, 1));
+        for number in 0..200 {
+            let address = IpAddr::from([10, 0, 0, number / 2]);
+            log.notice(&Notice::NotAllowed { address, setting: "serf_lan_allowed_cidrs" });
+        }
+        assert_eq!(lines.with("serf_lan_allowed_cidrs").len(), NOT_ALLOWED_MAX);
+    }
+}

@@ -1,0 +1,279 @@
+//! The task that drives the agent's core: it waits for the next input, steps, and carries out the
+//! effects.
+//! It makes no decision, and a restart loses none of its state.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{error, warn};
+use tribune_agent_core::{
+    AgentCore, CatalogSnapshot, Effect, Input, Note, ProbeOutcome, ProbeRequest, ProbeResult,
+    RequestError, RequestId, Save, WriteResult,
+};
+use tribune_base::task::boxed;
+use tribune_cluster::{Cluster, ClusterError, Read, Write};
+use tribune_disk::FileDisk;
+use tribune_state::catalog::{CheckStatus, NodeInfo};
+use tribune_state::{Command, Outcome, Source, query};
+use tribune_storage::DiskError;
+
+use super::follow::NodeWatches;
+use super::{CatalogAccess, LocalRows, Message, Prober, RemovedService, log};
+
+/// The agent's core, and what its effects need.
+pub(super) struct Driver {
+    pub core: AgentCore,
+    pub cluster: Arc<dyn Cluster>,
+    pub prober: Arc<dyn Prober>,
+    /// The data directory; none if the agent saves nothing.
+    pub disk: Option<FileDisk>,
+    pub published: watch::Sender<LocalRows>,
+    pub began: Instant,
+    /// The probes, writes and saves under way. Each one ends with an input.
+    pub running: JoinSet<Input>,
+    pub watches: NodeWatches,
+    pub answers: BTreeMap<RequestId, oneshot::Sender<Result<(), RequestError>>>,
+    pub requests: u64,
+}
+
+/// A probe is cancelled this long after its own timeout.
+const PROBE_GRACE: Duration = Duration::from_secs(2);
+
+impl Driver {
+    /// Runs until `shutdown`, then saves what is not on disk yet.
+    pub async fn run(
+        mut self,
+        mut inbox: mpsc::Receiver<Message>,
+        CatalogAccess { mut tokens, mut name_holder }: CatalogAccess,
+        shutdown: CancellationToken,
+    ) {
+        self.core.set_tokens(tokens.borrow_and_update().clone());
+        self.step(Input::Tick);
+        loop {
+            let deadline = self.core.next_deadline().map(|at| self.began + at);
+            let far = self.began + Duration::from_secs(u64::from(u32::MAX));
+            tokio::select! {
+                () = shutdown.cancelled() => break,
+                () = tokio::time::sleep_until(deadline.unwrap_or(far)), if deadline.is_some() => {
+                    self.step(Input::Tick);
+                }
+                Some(done) = self.running.join_next(), if !self.running.is_empty() => match done {
+                    Ok(input) => {
+                        // The pool names the holder before it names a server that could answer.
+                        if matches!(input, Input::Catalog(_)) {
+                            self.follow_name(&mut name_holder);
+                        }
+                        self.step(input);
+                    }
+                    Err(error) => error!(
+                        %error,
+                        "a check or a write of this agent crashed because of a bug: restart the \
+                         agent"
+                    ),
+                },
+                followed = self.watches.next(), if !self.watches.is_empty() => {
+                    followed.into_iter().for_each(|input| self.step(input));
+                }
+                Ok(()) = tokens.changed() => {
+                    self.core.set_tokens(tokens.borrow_and_update().clone());
+                }
+                Ok(()) = name_holder.changed() => self.follow_name(&mut name_holder),
+                message = inbox.recv() => match message {
+                    Some(message) => self.accept(message),
+                    None => break,
+                },
+            }
+        }
+        self.finish().await;
+    }
+
+    fn follow_name(&mut self, holder: &mut watch::Receiver<Option<SocketAddr>>) {
+        let address = holder.borrow_and_update().map(|address| address.ip().to_string());
+        self.step(Input::NameHolder(address));
+    }
+
+    fn accept(&mut self, message: Message) {
+        match message {
+            Message::Request(request, rights, answer) => {
+                if let Err(why) = self.core.authorize(&request, rights) {
+                    return drop(answer.send(Err(RequestError::Denied(why))));
+                }
+                self.requests += 1;
+                let id = RequestId(self.requests);
+                self.answers.insert(id, answer);
+                self.step(Input::Request(id, Box::new(request)));
+            }
+            Message::Registrations(answer) => drop(answer.send(self.core.registrations())),
+            Message::ExposedPaths(service, answer) => {
+                _ = answer.send(self.core.exposed_paths(&service))
+            }
+            Message::Runs(service, answer) => {
+                // The caller may be gone.
+                let _ = answer.send(self.core.runs(self.began.elapsed(), &service));
+            }
+        }
+    }
+
+    fn step(&mut self, input: Input) {
+        for effect in self.core.step(self.began.elapsed(), input) {
+            self.perform(effect);
+        }
+    }
+
+    fn perform(&mut self, effect: Effect) {
+        match effect {
+            Effect::Publish(changes) => {
+                log::changes(&self.published.borrow(), &changes);
+                self.published.send_modify(|published| published.apply(changes));
+            }
+            Effect::Probe(request) => self.probe(*request),
+            Effect::Follow(follow) => {
+                let caller = self.core.caller_of_check(&follow.check);
+                self.watches.begin(&self.cluster, *follow, caller);
+            }
+            Effect::Propose(command) => self.propose(*command),
+            Effect::ReadCatalog => self.read_catalog(),
+            Effect::Persist(save) => self.persist(save),
+            Effect::Reply(request, result) => {
+                if let Some(answer) = self.answers.remove(&request) {
+                    // The caller may be gone.
+                    let _ = answer.send(result);
+                }
+            }
+            Effect::Note(note) => {
+                if let Note::ServiceRemoved { service, name, check } = &note {
+                    let (id, name, check) = (service.clone(), name.clone(), check.clone());
+                    let removed = RemovedService { id, name, check, at: Instant::now() };
+                    self.published.send_modify(|published| published.remember(removed));
+                }
+                log::note(note);
+            }
+        }
+    }
+
+    fn probe(&mut self, request: ProbeRequest) {
+        let limit = request.timeout + PROBE_GRACE;
+        let (check, generation) = (request.check.clone(), request.generation);
+        let requested = Instant::now();
+        let work = self.prober.probe(request);
+        self.running.spawn(boxed(async move {
+            let began = Instant::now();
+            let found = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| ProbeOutcome {
+                status: CheckStatus::Critical,
+                output: "probe did not finish in time".to_owned(),
+            });
+            Input::Probed(Box::new(ProbeResult {
+                check,
+                generation,
+                status: found.status,
+                output: found.output,
+                waited: began.saturating_duration_since(requested),
+                took: began.elapsed(),
+            }))
+        }));
+    }
+
+    fn propose(&mut self, command: Command) {
+        let (cluster, caller) = (self.cluster.clone(), self.core.caller_of_write());
+        self.running.spawn(boxed(async move {
+            let write = Write { caller, ..Source::Agent.into() };
+            let result = match cluster.propose(command, write).await {
+                Ok(Outcome::Refused(refusal)) => {
+                    warn!(%refusal, "the catalog refuses a service or check of this agent");
+                    WriteResult::Failed
+                }
+                Ok(_) => WriteResult::Written,
+                Err(ClusterError::Denied(why)) => {
+                    warn!(
+                        %why,
+                        "the servers refuse a token of this agent"
+                    );
+                    WriteResult::Denied
+                }
+                Err(error) => {
+                    warn!(
+                        %error,
+                        "cannot write services and checks to the catalog: the agent will retry"
+                    );
+                    WriteResult::Failed
+                }
+            };
+            Input::Proposed(result)
+        }));
+    }
+
+    fn persist(&mut self, save: Save) {
+        let Some(mut disk) = self.disk.clone() else { return };
+        self.running.spawn_blocking(move || {
+            let saved = save.write_to(&mut disk);
+            if let Err(error) = &saved
+                && *error != DiskError::Removed
+            {
+                // Without the directory, the agent says so once.
+                warn!(
+                    %error, data_dir = ?disk.root(),
+                    "cannot save the registered services and checks: the agent will retry"
+                );
+            }
+            Input::Persisted(saved.map_err(|error| error.to_string()))
+        });
+    }
+
+    /// Reads this node's rows. A stale read has the writes of this agent, which is sufficient.
+    fn read_catalog(&mut self) {
+        let cluster = self.cluster.clone();
+        let read = Read { source: Source::Agent, ..Read::stale(&self.core.caller_of_node()) };
+        let query = query::node_info(self.core.node_name().clone());
+        self.running.spawn(boxed(async move {
+            match cluster.read(query, read).await {
+                Ok(answer) => Input::Catalog(Box::new(snapshot(&answer))),
+                // Services may have tokens that work.
+                Err(ClusterError::Denied(_)) => Input::Catalog(Box::default()),
+                Err(error) => {
+                    warn!(
+                        %error,
+                        "cannot read the services and checks of this node from the catalog: the \
+                         agent will retry"
+                    );
+                    Input::CatalogUnavailable
+                }
+            }
+        }));
+    }
+
+    /// Saves what is not on disk yet. Cancels writes to the catalog: the next start compares with
+    /// it anyway.
+    async fn finish(mut self) {
+        // A save that has begun cannot be aborted: wait for it before the last save.
+        self.running.abort_all();
+        let mut saved = None;
+        while let Some(ended) = self.running.join_next().await {
+            if let Ok(Input::Persisted(result)) = ended {
+                saved = Some(result);
+            }
+        }
+        let (Some(mut disk), Some(save)) = (self.disk, self.core.stop(saved)) else { return };
+        if let Err(error) = save.write_to(&mut disk)
+            && error != DiskError::Removed
+        {
+            error!(
+                %error, data_dir = ?disk.root(),
+                "cannot save the registered services and checks: the last changes are lost"
+            );
+        }
+    }
+}
+
+fn snapshot(found: &[NodeInfo]) -> CatalogSnapshot {
+    found.first().cloned().map_or_else(CatalogSnapshot::default, |info| CatalogSnapshot {
+        node: Some(info.node),
+        services: info.services,
+        checks: info.checks,
+    })
+}

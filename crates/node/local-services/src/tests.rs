@@ -1,0 +1,290 @@
+//! The driver with a test cluster and a test prober, on tokio's paused clock.
+
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tribune_agent_core::{Declarations, DeclaredService, Follow, Input, SeenIndexes, TtlUpdate};
+use tribune_cluster::shared_answer::{CountedAnswer, SharedAnswer};
+use tribune_cluster::{
+    ClusterError, ClusterStatus, Consistency, Memory, Pending, Read, Signal, SignalOutcome, Status,
+    Upkeep, Write,
+};
+use tribune_fixtures::log::TestLog;
+use tribune_state::catalog::{CheckStatus, NodeRow};
+use tribune_state::ids::{Index, LogIndex};
+use tribune_state::{Caller, Command, Entry, Outcome, Query, Rights, Stamp, Store, View};
+
+use super::follow::NodeWatches;
+use super::*;
+
+#[derive(Default)]
+struct OneServer(Mutex<Store>);
+
+impl OneServer {
+    fn view(&self) -> View {
+        self.0.lock().unwrap().view()
+    }
+}
+
+impl Cluster for OneServer {
+    fn propose(&self, command: Command, _: Write) -> Pending<'_, Result<Outcome, ClusterError>> {
+        let mut store = self.0.lock().unwrap();
+        let at = LogIndex(store.at().0 + 1);
+        let applied = store.apply(&Entry { at, stamp: Stamp::default(), command });
+        Box::pin(async move { Ok(applied.outcome) })
+    }
+
+    fn ask(&self, query: Query, _: Read) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
+        let answer = self.view().answer(&query, &Rights::All);
+        Box::pin(async move { Ok(Arc::new(CountedAnswer::from(answer).into())) })
+    }
+
+    fn signal(&self, _: Signal, _: Caller) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+        Box::pin(async { Err(ClusterError::NoLeader) })
+    }
+
+    fn memory(&self, _: &Caller) -> Arc<dyn Memory> {
+        Arc::new((Arc::new(self.view()), Rights::All))
+    }
+
+    fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
+        Box::pin(async { Ok(Rights::All) })
+    }
+}
+
+impl ClusterStatus for OneServer {
+    fn status(&self) -> Status {
+        Status::default()
+    }
+}
+
+impl Upkeep for OneServer {}
+
+/// Every probe passes, or never ends.
+struct Fixed {
+    ends: bool,
+}
+
+impl Prober for Fixed {
+    fn probe(&self, _: ProbeRequest) -> BoxFuture<'static, ProbeOutcome> {
+        let ends = self.ends;
+        Box::pin(async move {
+            if !ends {
+                std::future::pending::<()>().await;
+            }
+            ProbeOutcome { status: CheckStatus::Passing, output: "well".into() }
+        })
+    }
+}
+
+fn settings() -> Settings {
+    let node = NodeRow {
+        node: "node1".into(),
+        address: "127.0.0.1".into(),
+        datacenter: "dc1".into(),
+        ..NodeRow::default()
+    };
+    Settings::for_node(node, [3; 32])
+}
+
+struct Agent {
+    local: Local,
+    cluster: Arc<OneServer>,
+    shutdown: CancellationToken,
+    tasks: JoinSet<()>,
+}
+
+impl Agent {
+    fn start(data_dir: Option<&Path>, ends: bool) -> Agent {
+        Agent::start_with(settings(), data_dir, ends)
+    }
+
+    fn start_with(settings: Settings, data_dir: Option<&Path>, ends: bool) -> Agent {
+        let cluster = Arc::new(OneServer::default());
+        let shutdown = CancellationToken::new();
+        let mut tasks = JoinSet::new();
+        let prober = Arc::new(Fixed { ends });
+        let stop = shutdown.clone();
+        let local = Local::start(
+            settings,
+            data_dir,
+            cluster.clone(),
+            CatalogAccess::default(),
+            prober,
+            stop,
+            &mut tasks,
+        )
+        .unwrap();
+        Agent { local, cluster, shutdown, tasks }
+    }
+
+    async fn register(&self, body: &str) {
+        let definition = serde_json::from_str(body).unwrap();
+        let request = Request::RegisterService { definition, replace_existing_checks: false };
+        self.local.request(request).await.unwrap();
+    }
+
+    /// Waits until readers see this status.
+    async fn until(&self, check: &str, status: &str) {
+        let mut changed = self.local.changed();
+        while self.local.checks().get(check).is_none_or(|row| row.status.as_str() != status) {
+            changed.changed().await.unwrap();
+        }
+    }
+
+    async fn stop(mut self) {
+        self.shutdown.cancel();
+        while self.tasks.join_next().await.is_some() {}
+    }
+}
+
+const BODY: &str = r#"{"Name":"s","Port":80,"Check":{"Interval":"10s"}}"#;
+
+#[tokio::test(start_paused = true)]
+async fn a_registered_service_is_in_the_catalog_and_its_check_runs() {
+    let agent = Agent::start(None, true);
+    agent.register(BODY).await;
+    let view = agent.cluster.view();
+    assert!(view.catalog().service(&"node1".into(), &"s".into()).is_some());
+    assert_eq!(agent.local.service("s").unwrap().port, 80);
+    agent.until("service:s", "passing").await;
+    assert_eq!(agent.local.checks_concerning("s").len(), 1);
+    agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
+    assert!(agent.local.services().is_empty() && agent.local.service("s").is_none());
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_leaves_the_catalog_alone_from_its_first_read_on() {
+    let first = Agent::start(None, true);
+    first.register(BODY).await;
+    let (holder, name_holder) = watch::channel(Some(([10, 0, 0, 9], 8301).into()));
+    let access = CatalogAccess { name_holder, ..CatalogAccess::default() };
+    let (cluster, prober) = (first.cluster.clone(), Arc::new(Fixed { ends: true }));
+    first.stop().await;
+    let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+    let _duplicate =
+        Local::start(settings(), None, cluster.clone(), access, prober, stop, &mut tasks).unwrap();
+    let has_service = async || {
+        let _ = tokio::time::timeout(Duration::from_secs(60), holder.closed()).await;
+        cluster.view().catalog().service(&"node1".into(), &"s".into()).is_some()
+    };
+    assert!(has_service().await);
+    holder.send_replace(None);
+    assert!(!has_service().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_logs_each_registration_once_and_many_as_their_number() {
+    let (log, _guard) = TestLog::start();
+    let start = async |services: usize| {
+        let service = |body: &str| DeclaredService {
+            definition: serde_json::from_str(body).unwrap(),
+            source: String::new(),
+        };
+        let body = |n| format!(r#"{{"Name":"web","ID":"web{n}","Check":{{"TTL":"1h"}}}}"#);
+        let services = (0..services).map(|n| service(&body(n))).collect();
+        let declared = Declarations { services, checks: Vec::new() };
+        let agent = Agent::start_with(Settings { declared, ..settings() }, None, true);
+        agent.local.request(Request::SyncNow).await.unwrap();
+        agent.stop().await;
+    };
+    start(1).await;
+    let one = [
+        r#"INFO message=service registered service="web0" name="web""#,
+        r#"INFO message=check registered service="web0" check="service:web0""#,
+    ];
+    assert_eq!(log.with("registered"), one);
+    start(3000).await;
+    let many =
+        ["INFO message=check registered count=3000", "INFO message=service registered count=3000"];
+    assert_eq!(log.with("registered")[one.len()..], many);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_that_never_ends_is_cancelled() {
+    let agent = Agent::start(None, false);
+    agent.register(BODY).await;
+    let probe_ends = async {
+        let mut changed = agent.local.changed();
+        while agent.local.checks()["service:s"].output.is_empty() {
+            changed.changed().await.unwrap();
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), probe_ends).await.unwrap();
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn alias_checks_with_the_same_indexes_share_one_read() {
+    let cluster: Arc<dyn Cluster> = Arc::new(OneServer::default());
+    let mut watches = NodeWatches::default();
+    let after = |index| SeenIndexes { node: Index(index), checks: Index(index) };
+    let at = [("a", "n", 0), ("b", "n", 0), ("c", "n", 7), ("d", "m", 0), ("e", "n", 0)];
+    for (check, node, index) in at {
+        let (check, node) = (check.into(), node.into());
+        watches.begin(
+            &cluster,
+            Follow { check, generation: 3, node, after: after(index) },
+            Caller::Anonymous,
+        );
+    }
+    let mut groups = Vec::new();
+    while !watches.is_empty() {
+        let mut group = Vec::new();
+        for input in watches.next().await {
+            let Input::Followed(followed) = input else { panic!("{input:?}") };
+            assert!(followed.generation == 3 && followed.found.is_ok());
+            group.push(followed.check.to_string());
+        }
+        groups.push(group.concat());
+    }
+    groups.sort();
+    assert_eq!(groups, ["abe", "c", "d"]);
+    // Each check can read again.
+    let again = Follow { check: "a".into(), generation: 4, node: "n".into(), after: after(0) };
+    watches.begin(&cluster, again, Caller::Anonymous);
+    assert_eq!(watches.next().await.len(), 1);
+}
+
+#[tokio::test]
+async fn registrations_survive_a_stop() {
+    let path = std::env::temp_dir().join(format!("registrations-{}", std::process::id()));
+    let agent = Agent::start(Some(&path), true);
+    agent.register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#).await;
+    let (check, status, output) = ("t".into(), CheckStatus::Warning, "so so".into());
+    let update = Request::UpdateTtl(TtlUpdate { check, status, output });
+    agent.local.request(update).await.unwrap();
+    agent.stop().await;
+    let again = Agent::start(Some(&path), true);
+    again.until("t", "warning").await;
+    assert_eq!(again.local.checks()["t"].output, "so so");
+    again.stop().await;
+    std::fs::remove_dir_all(&path).unwrap();
+}
+
+#[tokio::test]
+async fn requests_after_shutdown_return_an_error() {
+    let agent = Agent::start(None, true);
+    let local = agent.local.clone();
+    agent.stop().await;
+    assert_eq!(local.request(Request::SyncNow).await, Err(RequestError::Stopping));
+}
+
+#[test]
+fn the_oldest_removals_are_forgotten() {
+    let mut published = LocalRows::default();
+    for n in 0..100 {
+        let name = format!("{n}-{}", "x".repeat(1000));
+        published.remember(RemovedService {
+            id: name.as_str().into(),
+            name: name.as_str().into(),
+            check: "c".into(),
+            at: Instant::now(),
+        });
+    }
+    let kept = &published.removed;
+    assert!((20..33).contains(&kept.len()), "{}", kept.len());
+    assert!(kept.back().unwrap().id.as_str().starts_with("99-"));
+}

@@ -1,0 +1,261 @@
+//! Makes and signs certificates, for the commands and for the built-in CA. New keys are P-256.
+//!
+//! Source: the certificates that `tls ca create` and `tls cert create` of Consul 1.8.7 write.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints,
+    PublicKeyData, SanType, SerialNumber,
+};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, PrivateKeyDer, UnixTime, alg_id};
+use rustls::sign::Signer;
+use rustls::{RootCertStore, SignatureScheme};
+use time::OffsetDateTime;
+use tribune_base::entropy::random_u64;
+use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::{provider, reissue};
+use x509_parser::extensions::ParsedExtension;
+
+use super::keys::to_pem;
+use super::{CertificateInfo, TlsFault};
+
+/// A certificate is valid from this long ago, for machines whose clocks are behind.
+pub(super) const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+#[derive(Debug, thiserror::Error)]
+pub enum AuthorityError {
+    #[error("cannot create the certificate: {0}")]
+    Certificate(#[from] rcgen::Error),
+    #[error("the CA cannot sign: {0}")]
+    Unusable(&'static str),
+    #[error("the certificate would expire after the year 9999")]
+    TooLong,
+    #[error("no peer would accept it: {0}")]
+    Refused(String),
+}
+
+/// A certificate and its private key.
+pub struct PemPair {
+    pub certificate: String,
+    pub key: String,
+}
+
+/// A new CA.
+#[derive(Clone, Debug, Default)]
+pub struct RootSpec {
+    pub common_name: String,
+    pub uri: Option<String>,
+    /// If there are any, it is valid only for names in these domains.
+    pub domains: Vec<String>,
+    pub valid_for: Duration,
+}
+
+/// A new certificate.
+#[derive(Clone, Debug, Default)]
+pub struct LeafSpec {
+    pub common_name: String,
+    pub dns_names: Vec<String>,
+    pub addresses: Vec<IpAddr>,
+    pub uri: Option<String>,
+    pub used_by: LeafUse,
+    pub valid_for: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LeafUse {
+    /// It opens and accepts connections.
+    #[default]
+    Agent,
+    /// It only opens them.
+    Command,
+    /// It signs for the services of a secondary datacenter.
+    Intermediate,
+}
+
+/// A CA with its key.
+pub struct Authority {
+    certificate: CertificateDer<'static>,
+    key: CaKey,
+    not_after_s: i64,
+}
+
+impl RootSpec {
+    /// The certificate, for a new key or for the given one. With the same name and key, it can
+    /// replace an earlier one: what that has signed stays valid.
+    ///
+    /// # Errors
+    /// If a name or the key is invalid.
+    pub fn create(&self, key: Option<&str>) -> Result<PemPair, AuthorityError> {
+        let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem)?;
+        let mut params = params(&self.common_name, self.uri.as_deref(), self.valid_for)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+        params.name_constraints = (!self.domains.is_empty()).then(|| NameConstraints {
+            permitted_subtrees: self.domains.iter().cloned().map(GeneralSubtree::DnsName).collect(),
+            excluded_subtrees: Vec::new(),
+        });
+        Ok(PemPair { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+    }
+}
+
+impl Authority {
+    /// Reads PEM. Of several certificates, that of the key counts.
+    ///
+    /// # Errors
+    /// If there is no CA with this key, or it has expired.
+    pub fn load(certificates: &[u8], key: &[u8]) -> Result<Authority, AuthorityError> {
+        let key = CaKey::parse(key).ok_or(AuthorityError::Unusable(
+            "its key file has no RSA, P-256, P-384, P-521 or Ed25519 key in PEM form",
+        ))?;
+        let is_of_key = |der: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
+                certificate.is_ca()
+                    && *certificate.public_key().subject_public_key.data == *key.public
+            })
+        };
+        let der =
+            CertificateDer::pem_slice_iter(certificates).map_while(Result::ok).find(is_of_key);
+        let der =
+            der.ok_or(AuthorityError::Unusable("its file contains no CA that matches the key"))?;
+        let not_after_s = CertificateInfo::parse(&der).map_or(0, |info| info.not_after_s);
+        if not_after_s <= OffsetDateTime::now_utc().unix_timestamp() {
+            return Err(AuthorityError::Unusable("it has expired"));
+        }
+        Ok(Authority { certificate: der, key, not_after_s })
+    }
+
+    /// A certificate with a new key.
+    ///
+    /// # Errors
+    /// If a name is invalid.
+    pub fn create(&self, spec: &LeafSpec) -> Result<PemPair, AuthorityError> {
+        let key = KeyPair::generate()?;
+        Ok(PemPair { certificate: self.sign(spec, &key)?, key: key.serialize_pem() })
+    }
+
+    /// The certificate for a key. It does not outlast the CA.
+    pub fn sign(
+        &self,
+        spec: &LeafSpec,
+        key: &impl PublicKeyData,
+    ) -> Result<String, AuthorityError> {
+        let mut params = params(&spec.common_name, spec.uri.as_deref(), spec.valid_for)?;
+        if let Ok(end) = OffsetDateTime::from_unix_timestamp(self.not_after_s) {
+            params.not_after = params.not_after.min(end);
+        }
+        for name in &spec.dns_names {
+            params.subject_alt_names.push(SanType::DnsName(name.as_str().try_into()?));
+        }
+        params.subject_alt_names.extend(spec.addresses.iter().copied().map(SanType::IpAddress));
+        params.is_ca = IsCa::ExplicitNoCa;
+        let key_id = self.key_id();
+        params.use_authority_key_identifier_extension = key_id.is_some();
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if spec.used_by == LeafUse::Agent {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        if spec.used_by == LeafUse::Intermediate {
+            (params.is_ca, params.extended_key_usages) =
+                (IsCa::Ca(BasicConstraints::Constrained(0)), Vec::new());
+            params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+        }
+        // rcgen cannot write every name or sign with every key, so it makes only a draft.
+        let mut stand_in = CertificateParams::default();
+        stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
+        let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
+        let signed = reissue(draft.der(), &self.certificate, &self.key.algorithm, |body| {
+            self.key.signer.sign(body).ok()
+        });
+        let signed = signed.ok_or(AuthorityError::Unusable("the certificate is too large"))?;
+        let verified = if spec.used_by == LeafUse::Intermediate {
+            Ok(())
+        } else {
+            self.verify(&signed, params.not_after)
+        };
+        verified.map_err(|error| {
+            AuthorityError::Refused(
+                TlsFault::of(&error).unwrap_or(TlsFault::Unusable).explain(&spec.common_name, ""),
+            )
+        })?;
+        Ok(to_pem("CERTIFICATE", &signed))
+    }
+
+    /// Another CA's certificate with this one's signature, for those who trust only this one.
+    pub fn cross_sign(&self, pem: &str) -> Option<String> {
+        let other = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let signed = reissue(&other, &self.certificate, &self.key.algorithm, |body| {
+            self.key.signer.sign(body).ok()
+        })?;
+        Some(to_pem("CERTIFICATE", &signed))
+    }
+
+    fn key_id(&self) -> Option<Vec<u8>> {
+        let (_, ca) = x509_parser::parse_x509_certificate(&self.certificate).ok()?;
+        ca.iter_extensions().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+            _ => None,
+        })
+    }
+
+    fn verify(&self, leaf: &CertificateDer<'_>, at: OffsetDateTime) -> Result<(), rustls::Error> {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.certificate.clone())?;
+        let at =
+            UnixTime::since_unix_epoch(Duration::from_secs(at.unix_timestamp().unsigned_abs()));
+        chain::verify(leaf, &[], &roots, Role::Client, at)
+    }
+}
+
+/// What all certificates have.
+fn params(
+    common_name: &str,
+    uri: Option<&str>,
+    valid_for: Duration,
+) -> Result<CertificateParams, AuthorityError> {
+    let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
+    let end = valid_for.try_into().ok().and_then(|time| now.checked_add(time));
+    (params.not_before, params.not_after) = (now - CLOCK_SKEW, end.ok_or(AuthorityError::TooLong)?);
+    // Every JSON parser reads a number below 2^53 exactly.
+    params.serial_number = Some(SerialNumber::from(random_u64() >> 12));
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    if let Some(uri) = uri {
+        params.subject_alt_names.push(SanType::URI(uri.try_into()?));
+    }
+    Ok(params)
+}
+
+/// rcgen reads only PKCS #8, and Consul and OpenSSL write other forms too. rustls reads them all.
+struct CaKey {
+    signer: Box<dyn Signer>,
+    algorithm: AlgorithmIdentifier,
+    public: Vec<u8>,
+}
+
+impl CaKey {
+    fn parse(pem: &[u8]) -> Option<CaKey> {
+        use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
+        let key = provider()
+            .key_provider
+            .load_private_key(PrivateKeyDer::from_pem_slice(pem).ok()?)
+            .ok()?;
+        let info = key.public_key()?;
+        let public = SubjectPublicKeyInfo::from_der(&info).ok()?.1.subject_public_key.data.to_vec();
+        let algorithms = [
+            (SignatureScheme::ECDSA_NISTP256_SHA256, alg_id::ECDSA_SHA256),
+            (SignatureScheme::ECDSA_NISTP384_SHA384, alg_id::ECDSA_SHA384),
+            (SignatureScheme::ECDSA_NISTP521_SHA512, alg_id::ECDSA_SHA512),
+            (SignatureScheme::RSA_PKCS1_SHA256, alg_id::RSA_PKCS1_SHA256),
+            (SignatureScheme::ED25519, alg_id::ED25519),
+        ];
+        let (signer, algorithm) = algorithms
+            .into_iter()
+            .find_map(|(scheme, algorithm)| Some((key.choose_scheme(&[scheme])?, algorithm)))?;
+        Some(CaKey { signer, algorithm, public })
+    }
+}

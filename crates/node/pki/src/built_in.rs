@@ -1,0 +1,255 @@
+//! The built-in CA. Its roots are in the replicated state, so every server can sign. This file
+//! signs for client agents. No certificate of the CA makes a server.
+//!
+//! Invariant: of a request, only the key and the checked names enter the certificate.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
+use ring::digest;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, DnsName};
+use serde::{Deserialize, Serialize};
+use tribune_base::entropy::random_u64;
+use tribune_state::connect::CaRoot;
+use tribune_state::{Caller, Index, Secret};
+use uuid::Uuid;
+
+use super::authority::CLOCK_SKEW;
+use super::{Authority, AuthorityError, CertificateInfo, LeafSpec, LeafUse, RootSpec};
+
+/// The name of the built-in provider's root. Source: Consul 2.1 documentation, "Built-in CA".
+const ROOT_NAME: &str = "Consul CA Primary Cert";
+/// In the URI of an agent's certificate, the name of its node follows this.
+const NODE_MARK: &str = "/id/";
+/// The most further names of a certificate.
+const NAMES_MAX: usize = 64;
+
+/// How long the certificates of the CA are valid.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lifetimes {
+    pub root: Duration,
+    pub leaf: Duration,
+}
+
+/// A client agent asks for its certificate.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CertificateRequest {
+    pub node: String,
+    pub datacenter: String,
+    /// The token that must have `node:write`.
+    pub caller: Caller,
+    /// For a new node: a token that may add one, and the id of the node. If `caller` is not a token
+    /// yet, it becomes that of the node.
+    pub new_node: Option<(Caller, String)>,
+    /// PKCS #10, which proves that the agent has the key.
+    pub signing_request: Vec<u8>,
+    pub dns_names: Vec<String>,
+    pub addresses: Vec<IpAddr>,
+}
+
+/// A new key in PEM form, and the request to sign it.
+///
+/// # Errors
+/// If the operating system provides no entropy.
+pub fn new_key() -> Result<(String, Vec<u8>), AuthorityError> {
+    let key = KeyPair::generate()?;
+    Ok((key.serialize_pem(), CertificateParams::default().serialize_request(&key)?.der().to_vec()))
+}
+
+/// Creates a root for the trust domain of a cluster.
+///
+/// # Errors
+/// If the operating system provides no entropy.
+pub fn new_root(cluster_id: Uuid, valid_for: Duration) -> Result<CaRoot, AuthorityError> {
+    root_row(root_spec(cluster_id, valid_for).create(None)?)
+}
+
+pub fn root_spec(cluster_id: Uuid, valid_for: Duration) -> RootSpec {
+    let common_name = format!("pri-{:08x}.consul.ca", random_u64() >> 32);
+    let uri = Some(format!("spiffe://{cluster_id}.consul"));
+    RootSpec { common_name, uri, domains: Vec::new(), valid_for }
+}
+
+pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
+    let der = CertificateDer::from_pem_slice(root.certificate.as_bytes()).ok();
+    let read = der.and_then(|der| Some((CertificateInfo::parse(&der)?, der)));
+    let (info, der) = read.ok_or(rcgen::Error::CouldNotParseCertificate)?;
+    Ok(CaRoot {
+        id: colons(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()),
+        name: ROOT_NAME.to_owned(),
+        serial_number: u64::from_str_radix(&info.serial.replace(':', ""), 16).unwrap_or_default(),
+        signing_key_id: super::key_id(&root.certificate).unwrap_or_default(),
+        not_before_s: info.not_before_s,
+        not_after_s: info.not_after_s,
+        root_cert: root.certificate,
+        signing_key: Secret::new(root.key),
+        private_key_type: "ec".to_owned(),
+        private_key_bits: 256,
+        active: true,
+        create_index: Index(0),
+        modify_index: Index(0),
+    })
+}
+
+/// The cluster that made a root. After a restore it may be another one.
+pub fn cluster_of(root: &str) -> Option<Uuid> {
+    let uri = CertificateInfo::parse_pem(root.as_bytes()).pop()?.uris.pop()?;
+    uri.strip_prefix("spiffe://")?.split_once('.')?.0.parse().ok()
+}
+
+/// When a certificate of this CA was made, in seconds since 1970.
+pub fn made_at_s(not_before_s: i64) -> i64 {
+    not_before_s.saturating_add_unsigned(CLOCK_SKEW.as_secs())
+}
+
+/// The middle of its life.
+pub fn renew_at_s(not_before_s: i64, not_after_s: i64) -> i64 {
+    made_at_s(not_before_s).midpoint(not_after_s)
+}
+
+/// The certificate for a request whose permissions are checked.
+///
+/// # Errors
+/// The reason for the agent.
+pub fn sign(
+    root: &CaRoot,
+    request: &CertificateRequest,
+    valid_for: Duration,
+) -> Result<String, String> {
+    let CertificateRequest { node, datacenter, dns_names, addresses, .. } = request;
+    if dns_names.len() + addresses.len() > NAMES_MAX {
+        return Err(format!("auto_encrypt has more than {NAMES_MAX} names and addresses"));
+    }
+    if let Some(name) = dns_names.iter().find(|name| !may_be_of_client(name)) {
+        return Err(format!(
+            "{name:?} is the name of a server, or is not a plain DNS name: remove it from \
+             auto_encrypt.dns_san"
+        ));
+    }
+    let signed = CertificateSigningRequestParams::from_der(&request.signing_request[..].into());
+    let key =
+        signed.map_err(|error| format!("the signing request is invalid: {error}"))?.public_key;
+    let cluster = cluster_of(&root.root_cert).unwrap_or_default();
+    let id = uri_part(node);
+    let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+    let spec = LeafSpec {
+        // With a blank, no program takes it for the name of a host.
+        common_name: format!("client agent {node}"),
+        dns_names: [&["localhost".to_owned()], &dns_names[..]].concat(),
+        addresses: [&loopback, &addresses[..]].concat(),
+        uri: Some(format!("spiffe://{cluster}.consul/agent/client/dc/{datacenter}{NODE_MARK}{id}")),
+        used_by: LeafUse::Agent,
+        valid_for,
+    };
+    let authority =
+        Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes());
+    authority.and_then(|ca| ca.sign(&spec, &key)).map_err(|error| error.to_string())
+}
+
+/// False for the certificate of a service.
+pub(super) fn is_of_agent(certificate: &CertificateInfo) -> bool {
+    certificate.uris.iter().any(|uri| uri.split('/').nth(3) == Some("agent"))
+}
+
+/// True if a certificate of this CA is for this node.
+pub fn is_of_node(certificate: &CertificateInfo, node: &str) -> bool {
+    certificate.uris.iter().any(|uri| uri.ends_with(&format!("{NODE_MARK}{}", uri_part(node))))
+}
+
+/// False for a wildcard, and for the name of a server in any datacenter.
+fn may_be_of_client(name: &str) -> bool {
+    DnsName::try_from(name).is_ok()
+        && !name.split('.').any(|label| label.eq_ignore_ascii_case("server"))
+}
+
+fn uri_part(name: &str) -> String {
+    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    name.bytes().map(encoded).collect()
+}
+
+/// Bytes as hexadecimal pairs with colons between them.
+fn colons(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+
+    #[test]
+    fn a_root_names_its_trust_domain_and_hides_its_key() {
+        let root = new_root(Uuid::from_u128(7), DAY).unwrap();
+        assert_eq!(cluster_of(&root.root_cert), Some(Uuid::from_u128(7)));
+        assert_eq!(root.id.len(), 20 * 3 - 1);
+        let der = CertificateDer::from_pem_slice(root.root_cert.as_bytes()).unwrap();
+        // The extension 2.5.29.14 with twenty bytes.
+        let extension = format!("55:1d:0e:04:16:04:14:{}:", root.signing_key_id);
+        assert!(colons(&der).contains(&extension), "{}", colons(&der));
+        assert!(root.signing_key.expose().contains("PRIVATE KEY"));
+        assert!(!format!("{root:?}").contains("PRIVATE KEY"));
+        assert!((1..1 << 53).contains(&root.serial_number));
+    }
+
+    #[test]
+    fn a_service_is_no_agent_even_if_its_root_is_trusted() {
+        use crate::port;
+        let (root, mut roots) = (
+            new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(),
+            rustls::RootCertStore::empty(),
+        );
+        let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+        roots.add(der(&root.root_cert)).unwrap();
+        let signer =
+            Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes())
+                .unwrap();
+        let is_admitted = |path: &str| {
+            let spec = LeafSpec {
+                uri: Some(format!("spiffe://a.consul/{path}")),
+                valid_for: Duration::from_hours(1),
+                ..LeafSpec::default()
+            };
+            let leaf = der(&signer.sign(&spec, &KeyPair::generate().unwrap()).unwrap());
+            port::verify(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
+        };
+        assert_eq!(
+            ["agent/client/dc/dc1/id/a", "ns/default/dc/dc1/svc/a"].map(is_admitted),
+            [true, false]
+        );
+    }
+
+    #[test]
+    fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
+        let root = new_root(Uuid::from_u128(7), DAY).unwrap();
+        let mut wish = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
+        wish.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let signing_request = wish.serialize_request(&KeyPair::generate().unwrap()).unwrap();
+        let signed = |name: &str| {
+            let request = CertificateRequest {
+                node: "a/id/b".to_owned(),
+                signing_request: signing_request.der().to_vec(),
+                dns_names: vec![name.to_owned()],
+                ..CertificateRequest::default()
+            };
+            sign(&root, &request, 2 * DAY)
+        };
+        let der =
+            CertificateDer::from_pem_slice(signed("web.example").unwrap().as_bytes()).unwrap();
+        let (text, info) = (String::from_utf8_lossy(&der), CertificateInfo::parse(&der).unwrap());
+        assert!(text.contains("web.example") && !text.contains("server"));
+        assert!(!x509_parser::parse_x509_certificate(&der).unwrap().1.is_ca());
+        assert!(is_of_node(&info, "a/id/b") && !is_of_node(&info, "b"));
+        assert_eq!(info.not_after_s, root.not_after_s);
+        for name in
+            ["server.dc1.consul", "SERVER.dc2.corp.", "n1.server.dc1.consul", "*.dc1.consul"]
+        {
+            assert!(signed(name).unwrap_err().contains("name of a server"), "{name}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Why two agents cannot use a connection, in words for the logs of both.
+
+use rustls::{AlertDescription as Alert, CertificateError, Error};
+use tribune_client::tls::chain::ChainError;
+
+/// The numbers are sent, and never change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum TlsFault {
+    NoTls = 1,
+    NoCertificate = 2,
+    OtherCa = 3,
+    Expired = 4,
+    NotServer = 5,
+    Unusable = 6,
+    NoAutoEncrypt = 7,
+    NoCommonSettings = 8,
+    Usage = 9,
+    Constraints = 10,
+    Algorithm = 11,
+}
+
+impl TlsFault {
+    pub fn of_number(number: u8) -> TlsFault {
+        use TlsFault::*;
+        let all = [
+            NoTls,
+            NoCertificate,
+            OtherCa,
+            Expired,
+            NotServer,
+            NoAutoEncrypt,
+            Usage,
+            Constraints,
+            Algorithm,
+        ];
+        all.into_iter().find(|fault| *fault as u8 == number).unwrap_or(Unusable)
+    }
+
+    /// The fault in an error of rustls, whichever side has found it.
+    pub fn of(error: &Error) -> Option<TlsFault> {
+        use CertificateError::*;
+        Some(match error {
+            _ if ChainError::of(error) == Some(ChainError::Constraints) => TlsFault::Constraints,
+            _ if ChainError::of(error) == Some(ChainError::WeakKey) => TlsFault::Algorithm,
+            Error::InvalidCertificate(
+                UnsupportedSignatureAlgorithmContext { .. }
+                | UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+            ) => TlsFault::Algorithm,
+            Error::InvalidCertificate(InvalidPurpose)
+            | Error::AlertReceived(Alert::UnsupportedCertificate) => TlsFault::Usage,
+            Error::InvalidCertificate(UnknownIssuer | BadSignature)
+            | Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => TlsFault::OtherCa,
+            Error::InvalidCertificate(
+                Expired | ExpiredContext { .. } | NotValidYetContext { .. },
+            )
+            | Error::AlertReceived(Alert::CertificateExpired) => TlsFault::Expired,
+            Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })
+            | Error::AlertReceived(Alert::BadCertificate) => TlsFault::NotServer,
+            Error::NoCertificatesPresented | Error::AlertReceived(Alert::AccessDenied) => {
+                TlsFault::NoCertificate
+            }
+            Error::PeerIncompatible(_)
+            | Error::AlertReceived(Alert::ProtocolVersion | Alert::HandshakeFailure) => {
+                TlsFault::NoCommonSettings
+            }
+            Error::InvalidCertificate(_) | Error::AlertReceived(_) => TlsFault::Unusable,
+            _ => return None,
+        })
+    }
+
+    /// The cause and the remedy. `who` has the fault, and `server_name` is that of its datacenter.
+    pub fn explain(self, who: &str, server_name: &str) -> String {
+        let mut labels = server_name.splitn(3, '.').skip(1);
+        let (datacenter, domain) = (labels.next().unwrap_or(""), labels.next().unwrap_or(""));
+        match self {
+            TlsFault::NoTls => format!(
+                "{who} has no TLS and no certificate, and the server requires both; give it \
+                 ca_file, and a certificate or auto_encrypt"
+            ),
+            TlsFault::NoCertificate => format!(
+                "{who} has no certificate; set cert_file and key_file in tls.internal_rpc, or \
+                 auto_encrypt on a client agent"
+            ),
+            TlsFault::OtherCa => format!(
+                "the certificate of {who} is from an unknown CA; add that CA to ca_file on the \
+                 other side, or add intermediate CAs to cert_file, and reload"
+            ),
+            TlsFault::Expired => format!(
+                "the certificate of {who} has expired or is not valid yet; check the clocks, or \
+                 replace it and reload"
+            ),
+            TlsFault::NotServer => format!(
+                "the certificate of {who} lacks the name {server_name}, so it is not a server \
+                 certificate; create one with `tribune tls cert create -server -dc={datacenter} \
+                 -domain={domain}`"
+            ),
+            TlsFault::Usage => format!(
+                "the certificate of {who} is not meant for both clients and servers; it and its \
+                 CAs need the extended key usages serverAuth and clientAuth"
+            ),
+            TlsFault::Constraints => format!(
+                "the certificate of {who} violates the name constraints or basic constraints of \
+                 one of its CAs"
+            ),
+            TlsFault::Algorithm => format!(
+                "the certificate of {who} is signed with an algorithm that is weak or not \
+                 supported, such as SHA-1, Ed448, RSA below 2048 bits, or RSA-PSS with a salt that \
+                 is not as long as its hash"
+            ),
+            TlsFault::Unusable => format!(
+                "the certificate of {who} or one of its CAs has a field that is not accepted, such \
+                 as an unknown critical extension; run `tribune validate` on its machine"
+            ),
+            TlsFault::NoAutoEncrypt => {
+                format!("{who} asks for a certificate; set auto_encrypt.allow_tls on the servers")
+            }
+            TlsFault::NoCommonSettings => "the two agents have no TLS version, cipher suite or \
+                 curve in common; compare their tls.internal_rpc"
+                .to_owned(),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! What servers sign for agents, with the key of the built-in CA: the lists that keepers hold, and
+//! the notes that let agents take part.
+//!
+//! Invariant: each kind of statement begins with its own text, so none passes as another, or as a
+//! certificate.
+
+use bytes::Bytes;
+use ring::rand::SystemRandom;
+use ring::signature::{
+    ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _,
+    UnparsedPublicKey,
+};
+use serde::{Deserialize, Serialize};
+use tribune_state::codec::append;
+use tribune_state::connect::CaRoot;
+use tribune_state::feed::Seal;
+
+pub trait Statement: Serialize {
+    const KIND: &[u8];
+}
+
+impl Statement for Seal {
+    const KIND: &[u8] = b"tribune seal 1\0";
+}
+
+/// The agent with a certificate may be a keeper, and may ask keepers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// The SHA-256 of the certificate, which the agent has made itself.
+    pub certificate: [u8; 32],
+    pub until_ms: u64,
+    /// True if access control is on, and its token may read all services and nodes.
+    pub is_checked: bool,
+}
+
+impl Statement for Note {
+    const KIND: &[u8] = b"tribune note 1\0";
+}
+
+/// The public keys of the roots.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ServerKeys(Vec<Bytes>);
+
+impl ServerKeys {
+    pub fn of<'a>(roots: impl Iterator<Item = &'a CaRoot>) -> ServerKeys {
+        let public = |key: EcdsaKeyPair| Bytes::copy_from_slice(key.public_key().as_ref());
+        ServerKeys(roots.filter_map(key_of).map(public).collect())
+    }
+
+    pub fn have_signed<S: Statement>(&self, statement: &S, signature: &[u8]) -> bool {
+        let message = append(statement, S::KIND.to_vec());
+        let mut keys =
+            self.0.iter().map(|key| UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key));
+        keys.any(|key| key.verify(&message, signature).is_ok())
+    }
+}
+
+pub fn sign<S: Statement>(root: &CaRoot, statement: &S) -> Option<Bytes> {
+    let signed = key_of(root)?.sign(&SystemRandom::new(), &append(statement, S::KIND.to_vec()));
+    Some(Bytes::copy_from_slice(signed.ok()?.as_ref()))
+}
+
+fn key_of(root: &CaRoot) -> Option<EcdsaKeyPair> {
+    let der = super::keys::pkcs8(root.signing_key.expose())?;
+    let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
+    EcdsaKeyPair::from_pkcs8(algorithm, &der, &SystemRandom::new()).ok()
+}

@@ -1,0 +1,208 @@
+//! What rustls checks during a handshake between agents, or with a client of HTTPS.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::readable;
+
+/// The peer must prove that it has the key of its certificate.
+macro_rules! verify_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, &readable(certificate), signed, &self.algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, &readable(certificate), signed, &self.algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.algorithms.supported_schemes()
+        }
+    };
+}
+
+/// A service of the mesh is no agent, even if a CA file contains the root of the mesh.
+pub(super) fn refuse_service(certificate: &CertificateDer<'_>) -> Result<(), Error> {
+    let uris = super::CertificateInfo::parse(certificate).map(|it| it.uris).unwrap_or_default();
+    let mut services =
+        uris.iter().filter_map(|uri| tribune_mesh::identity::ServiceIdentity::parse(uri));
+    if services.any(|it| it.trust_domain.ends_with(".consul")) {
+        return Err(rustls::CertificateError::ApplicationVerificationFailure.into());
+    }
+    Ok(())
+}
+
+/// Verifies a server by the CA, and by its name only with `verify_server_hostname`.
+#[derive(Debug)]
+pub(super) struct ServerVerifier {
+    pub roots: Arc<RootCertStore>,
+    pub verifies_name: bool,
+    pub algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        chain::verify(certificate, others, &self.roots, Role::Server, now)?;
+        refuse_service(certificate)?;
+        if self.verifies_name {
+            verify_server_name(&ParsedCertificate::try_from(&readable(certificate))?, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+/// Demands a certificate from one of the CAs.
+#[derive(Debug)]
+pub struct ClientVerifier {
+    roots: RootCertStore,
+    subjects: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientVerifier {
+    pub fn new(roots: RootCertStore, algorithms: WebPkiSupportedAlgorithms) -> ClientVerifier {
+        ClientVerifier { subjects: roots.subjects(), roots, algorithms }
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        chain::verify(certificate, others, &self.roots, Role::Client, now)?;
+        refuse_service(certificate).map(|()| ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+/// Lets the handshake end with any certificate, or with none. What it is worth depends on the
+/// purpose of the connection, which comes later: `PortTls::admit` verifies it then, or a keeper
+/// its note.
+#[derive(Debug)]
+pub struct LaterVerifier {
+    pub algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientCertVerifier for LaterVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ServerCertVerifier for LaterVerifier {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+/// Decides on a certificate, with the rest of its chain.
+type Check =
+    dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), Error> + Send + Sync;
+
+/// Demands a certificate, and lets a function decide on it.
+#[derive(derive_more::Debug)]
+pub struct CheckVerifier {
+    #[debug(skip)]
+    check: Box<Check>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl CheckVerifier {
+    pub fn new(check: Box<Check>) -> Arc<CheckVerifier> {
+        Arc::new(CheckVerifier {
+            check,
+            algorithms: tribune_client::tls::provider().signature_verification_algorithms,
+        })
+    }
+}
+
+impl ClientCertVerifier for CheckVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        (self.check)(leaf, others, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ServerCertVerifier for CheckVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        (self.check)(leaf, others, now).map(|()| ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}

@@ -1,0 +1,66 @@
+//! Proofs that an agent knows a key of gossip. Each end of a connection chooses a random number,
+//! and sends an HMAC of both numbers and of the purpose of the connection. So no proof is valid
+//! twice, or for another purpose.
+//!
+//! An agent proves the key with which it gossips, and accepts the keys that its gossip accepts. For
+//! plain text that is the empty key, which everybody can prove.
+
+use ring::hmac;
+use tribune_gossip::{GossipKey, Keyring};
+
+/// The bytes of a random number, and those of a proof.
+pub(super) const NUMBER_BYTES: usize = 32;
+/// Separates this use of the gossip key from all others.
+const KEY_LABEL: &[u8] = b"tribune server port 1";
+
+/// What an agent proves: that it has the key, now, and for this connection.
+#[derive(Clone, Copy)]
+pub(super) struct Claim {
+    pub purpose: u8,
+    pub is_dialler: bool,
+    pub dialler: [u8; NUMBER_BYTES],
+    pub acceptor: [u8; NUMBER_BYTES],
+}
+
+impl Claim {
+    pub fn prove(&self, keyring: &Keyring) -> hmac::Tag {
+        hmac::sign(&derived(keyring.outgoing().map_or(&[], GossipKey::bytes)), &self.bytes())
+    }
+
+    pub fn is_proven(&self, keyring: &Keyring, proof: &[u8]) -> bool {
+        let empty = keyring.accepts_plain_text().then_some(&[][..]);
+        let mut keys = keyring.keys.iter().map(GossipKey::bytes).chain(empty);
+        keys.any(|key| hmac::verify(&derived(key), &self.bytes(), proof).is_ok())
+    }
+
+    fn bytes(&self) -> Vec<u8> {
+        let kind = [self.purpose, u8::from(self.is_dialler)];
+        [&kind[..], &self.dialler, &self.acceptor].concat()
+    }
+}
+
+fn derived(gossip_key: &[u8]) -> hmac::Key {
+    let gossip_key = hmac::Key::new(hmac::HMAC_SHA256, gossip_key);
+    hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&gossip_key, KEY_LABEL).as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_base::entropy::random_bytes;
+
+    use super::*;
+
+    #[test]
+    fn a_proof_is_valid_for_one_connection_and_one_purpose() {
+        let keyring = GossipKey::new(b"0123456789abcdef").into();
+        let claim =
+            Claim { purpose: 3, is_dialler: true, dialler: random_bytes(), acceptor: [7; 32] };
+        let proof = claim.prove(&keyring);
+        let is_valid = |claim: Claim| claim.is_proven(&keyring, proof.as_ref());
+        assert!(is_valid(claim));
+        assert!(!is_valid(Claim { purpose: 4, ..claim }));
+        assert!(!is_valid(Claim { is_dialler: false, ..claim }));
+        assert!(!is_valid(Claim { dialler: random_bytes(), ..claim }));
+        assert!(!is_valid(Claim { acceptor: random_bytes(), ..claim }));
+    }
+}

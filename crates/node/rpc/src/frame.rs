@@ -1,0 +1,182 @@
+//! Frames: the length of their content as a little-endian `u32`, then the content.
+//! Invariant: memory grows with the bytes that arrive, never with a length that a peer claims.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use bytes::BufMut;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+use tribune_replica::ENTRY_BYTES_MAX;
+
+/// The longest content of a frame: 1 MiB of Raft's entries, one entry more, and the fields around
+/// them.
+pub(crate) const FRAME_BYTES_MAX: usize = (1 << 20) + ENTRY_BYTES_MAX + (64 << 10);
+
+/// The most memory that a frame gets before its content arrives.
+const RESERVED_BYTES_MAX: usize = 1000;
+
+/// The bytes before the content.
+pub const HEAD_BYTES: usize = 4;
+
+/// A write that makes no progress for this long fails, and with it its connection.
+pub const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
+
+/// Appends a frame. False if the content is too long; `into` is unchanged then.
+pub fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
+    let length = u32::try_from(content.len()).ok().filter(|_| content.len() <= FRAME_BYTES_MAX);
+    if let Some(length) = length {
+        into.put_u32_le(length);
+        into.put_slice(content);
+    }
+    length.is_some()
+}
+
+/// One frame with a head and a part of an answer, which are far shorter than the limit.
+pub fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(head.len() + part.len()).unwrap_or(u32::MAX);
+    [&length.to_le_bytes(), head, part].concat()
+}
+
+/// Reads the length of the next frame; none if the connection ended before it.
+///
+/// # Errors
+/// If the length exceeds the limit, or the connection failed.
+pub async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<usize>> {
+    let mut head = [0; HEAD_BYTES];
+    if from.read(&mut head[..1]).await? == 0 {
+        return Ok(None);
+    }
+    from.read_exact(&mut head[1..]).await?;
+    let length = usize::try_from(u32::from_le_bytes(head)).unwrap_or(usize::MAX);
+    if length > FRAME_BYTES_MAX {
+        let text = format!("a frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}");
+        return Err(io::Error::new(ErrorKind::InvalidData, text));
+    }
+    Ok(Some(length))
+}
+
+/// Reads the content of a frame.
+///
+/// # Errors
+/// If the connection ended or failed.
+pub async fn read_content(
+    from: &mut (impl AsyncRead + Unpin),
+    length: usize,
+) -> io::Result<Vec<u8>> {
+    let mut content = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
+    let read = from.take(length as u64).read_to_end(&mut content).await?;
+    if read < length { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(content) }
+}
+
+/// Writes all bytes.
+///
+/// # Errors
+/// If the connection failed, or the peer accepts nothing for [`WRITE_STALL_MAX`].
+pub async fn write(into: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    let mut rest = bytes;
+    while !rest.is_empty() {
+        let written = timeout(WRITE_STALL_MAX, into.write(rest)).await??;
+        match rest.get(written..) {
+            Some(left) if written > 0 => rest = left,
+            _ => return Err(ErrorKind::WriteZero.into()),
+        }
+    }
+    timeout(WRITE_STALL_MAX, into.flush()).await?
+}
+
+/// Writes one frame.
+///
+/// # Errors
+/// As [`write()`].
+pub async fn write_frame(into: &mut (impl AsyncWrite + Unpin), content: &[u8]) -> io::Result<()> {
+    let mut frame = Vec::new();
+    put_frame(&mut frame, content);
+    write(into, &frame).await
+}
+
+/// Reads one frame that must come.
+///
+/// # Errors
+/// If the connection ended or failed.
+pub async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let length = read_length(from).await?.ok_or(ErrorKind::UnexpectedEof)?;
+    read_content(from, length).await
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn block_on<T>(future: impl Future<Output = T>) -> T {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .unwrap()
+            .block_on(future)
+    }
+
+    /// All frames of a connection with these bytes, and how it ended.
+    async fn read_all(mut bytes: &[u8]) -> (Vec<Vec<u8>>, io::Result<()>) {
+        let mut frames = Vec::new();
+        loop {
+            match read_length(&mut bytes).await {
+                Ok(None) => return (frames, Ok(())),
+                Err(error) => return (frames, Err(error)),
+                Ok(Some(length)) => match read_content(&mut bytes, length).await {
+                    Ok(frame) => frames.push(frame),
+                    Err(error) => return (frames, Err(error)),
+                },
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn frames_are_read_as_they_were_written_up_to_a_cut(
+            frames in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 0..9),
+            cut: prop::sample::Index,
+        ) {
+            let (mut bytes, mut ends) = (Vec::new(), vec![0]);
+            for frame in &frames {
+                prop_assert!(put_frame(&mut bytes, frame));
+                ends.push(bytes.len());
+            }
+            let cut = cut.index(bytes.len() + 1);
+            let (read, end) = block_on(read_all(&bytes[..cut]));
+            let whole = ends.iter().filter(|end| **end <= cut).count() - 1;
+            prop_assert_eq!(&read, &frames[..whole]);
+            prop_assert_eq!(end.is_ok(), ends.contains(&cut));
+        }
+
+        #[test]
+        fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            let (frames, _) = block_on(read_all(&bytes));
+            let read: usize = frames.iter().map(|frame| HEAD_BYTES + frame.len()).sum();
+            prop_assert!(read <= bytes.len());
+        }
+    }
+
+    #[test]
+    fn a_length_above_the_limit_is_refused_and_one_below_reserves_no_memory() {
+        let frame = |length: usize| u32::try_from(length).unwrap().to_le_bytes().to_vec();
+        let (_, end) = block_on(read_all(&frame(FRAME_BYTES_MAX + 1)));
+        assert_eq!(end.unwrap_err().kind(), ErrorKind::InvalidData);
+        let (_, end) = block_on(read_all(&frame(FRAME_BYTES_MAX)));
+        assert_eq!(end.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        let mut bytes = Vec::new();
+        assert!(!put_frame(&mut bytes, &vec![0; FRAME_BYTES_MAX + 1]));
+        assert!(bytes.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_nobody_reads_fails_in_time() {
+        let (mut ours, theirs) = tokio::io::duplex(10);
+        let began = tokio::time::Instant::now();
+        let error = write(&mut ours, &[0; 11]).await.unwrap_err();
+        assert_eq!((error.kind(), began.elapsed()), (ErrorKind::TimedOut, WRITE_STALL_MAX));
+        drop(theirs);
+    }
+}

@@ -1,0 +1,19 @@
+//! The protocol of the server port, for both ends of a connection: who may connect, the frames, and
+//! the messages between client agents and servers.
+//!
+//! It keeps no connection open: `server` and `client-agent` do.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod access;
+pub mod agent_message;
+pub mod dial;
+pub mod frame;
+pub mod stream;
+
+pub use self::access::{
+    CERTIFICATES, CLIENT_AGENTS, OpenConnection, OtherKey, PROTOCOL, PortAccess, ReportedAddresses,
+    Session,
+};
+pub use self::dial::{ask_once, greet};
+pub use self::stream::Stream;

@@ -1,0 +1,356 @@
+//! Carries out the calls of operators, and signs the certificates of client agents.
+//!
+//! A machine that is set up from a shared folder has a token that may only add a node. Its agent
+//! chooses a secret, and the first request makes that the token of its node. The accessor follows
+//! from the name of the node, so that a name is given only once.
+
+mod execute;
+mod settings;
+mod trends;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::digest;
+use tokio::sync::oneshot;
+use tribune_base::clock::wall_ms;
+use tribune_base::task::BoxFuture;
+use tribune_cluster::server_call::{CallOutcome, KeyringRequest, ServerCall};
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
+use tribune_gossip::{EVENT_BYTES_MAX, KeyAction};
+use tribune_gossip_driver::keys;
+use tribune_metrics::Trends;
+use tribune_pki::built_in::CertificateRequest;
+use tribune_pki::signatures::{Note, ServerKeys};
+use tribune_pki::{built_in, signatures};
+use tribune_state::acl::{
+    Access, AclCommand, AclKind, AclQuery, AclRow, Details, Grant, Resource, TokenDetails, is_uuid,
+};
+use tribune_state::backup::tokens::{NEW_NODE_POLICY, is_new_node_policy};
+use tribune_state::connect::{ConnectCommand, ROOTS_MAX};
+use tribune_state::ids::is_same_datacenter;
+use tribune_state::level::LEVEL_MESH;
+use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
+
+pub use self::settings::{BackupRequest, CallSettings};
+use super::copies::{self, SiteNow};
+use super::datacenters::{self, Home, links};
+use super::{Server, access, mesh};
+
+/// Why a server refuses a client agent, for the logs of both.
+#[derive(Debug, PartialEq, thiserror::Error, derive_more::From)]
+pub(super) enum AgentRefusal {
+    /// Usual in the first moment of a new agent.
+    #[error("its node is not in the catalog yet")]
+    NotRegistered,
+    #[error("{0}")]
+    #[from(String, &str)]
+    Other(String),
+}
+
+/// How long a note for keepers lasts: with access control, and without.
+const CHECKED_NOTE_MS: u64 = 3_600_000;
+const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
+
+/// Shorter than the time after which a client agent doubts its server.
+const BACKUP_WAIT: Duration = Duration::from_millis(400);
+
+pub(super) async fn call(
+    server: &Server,
+    call: ServerCall,
+    caller: Caller,
+) -> Result<CallOutcome, ClusterError> {
+    let (settings, home) = (&server.profile.calls, home(server));
+    let rights = access::rights(server, caller.clone(), Consistency::Stale);
+    match call {
+        ServerCall::Execute(..)
+        | ServerCall::ExecuteForWatch(..)
+        | ServerCall::ExecuteForDns(..) => execute::call(&home, call, &caller).await,
+        ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(
+            settings.wan.iter().flat_map(|(pool, _)| pool.name_conflicts()).collect(),
+        )),
+        ServerCall::Report(prefix) => {
+            let rights = rights.await.ok();
+            Ok(CallOutcome::Report(copies::status::report(server, &prefix, rights.as_ref())))
+        }
+        ServerCall::WhyDatacenter(name) => {
+            rights.await?.require(Resource::Operator.read(""))?;
+            Ok(CallOutcome::Links(Box::pin(links::test_all(&home, &name, &caller)).await))
+        }
+        ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&home, &name).await)),
+        ServerCall::RemoveDatacenter(name) => {
+            rights.await?.require(Resource::Operator.write(""))?;
+            let error = datacenters::remove(&home, &name).await.err();
+            Ok(error.map_or(CallOutcome::Done, |why| CallOutcome::Failed(why.to_string())))
+        }
+        ServerCall::Replication => {
+            let status = copies::status::of_tokens(server, rights.await.ok().as_ref());
+            Ok(CallOutcome::Replication(status))
+        }
+        ServerCall::Copies(call) => Box::pin(copies::calls::call(server, *call, caller)).await,
+        ServerCall::Datacenters => Ok(CallOutcome::Datacenters(match &settings.wan {
+            Some((pool, _)) => pool.datacenters().await,
+            None => Vec::new(),
+        })),
+        ServerCall::SendEvent { name, payload } => {
+            rights.await?.require(Resource::Event.write(&name))?;
+            send_event(settings, name, payload).await
+        }
+        ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
+        ServerCall::SaveBackup(id) => {
+            rights.await?.require(Resource::Acl.write(""))?;
+            let Some(backups) = &settings.backups else { return Ok(CallOutcome::Done) };
+            let (reply, outcome) = oneshot::channel();
+            // While the task is busy, the request is dropped and the caller repeats it.
+            let _ = backups.try_send((id, server.clone(), reply));
+            let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
+            Ok(outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending))
+        }
+        ServerCall::Mesh(call) => Box::pin(mesh::call(server, *call, caller, false)).await,
+        ServerCall::MeshOfPrimary(call) => Box::pin(mesh::call(server, *call, caller, true)).await,
+        ServerCall::ClusterTrend => {
+            let name = server.view().server(server.profile.raft_id).map(|row| row.name.to_string());
+            let name = name.unwrap_or_else(|| server.profile.rpc_address.clone());
+            trends::cluster(trends_of(server), name, &rights.await?)
+        }
+        ServerCall::ServiceTrend(name) => trends::service(trends_of(server), &name, &rights.await?),
+        ServerCall::RotateRoot => {
+            rights.await?.require(Resource::Operator.write(""))?;
+            rotate_root(server).await
+        }
+        ServerCall::KeeperNote(certificate) => {
+            let rights = rights.await?;
+            rights.require(Resource::Service.read("").and_below())?;
+            rights.require(Resource::Node.read("").and_below())?;
+            keeper_note(server, certificate, rights != Rights::All).ok_or(ClusterError::NoLeader)
+        }
+    }
+}
+
+impl mesh::MeshHost for Server {
+    fn state(&self) -> tribune_state::View {
+        self.view()
+    }
+
+    fn mesh(&self) -> &mesh::MeshState {
+        &self.profile.calls.mesh
+    }
+
+    fn await_upgrade(&self) -> BoxFuture<'_, bool> {
+        Box::pin(access::await_level(self, LEVEL_MESH))
+    }
+
+    fn site(&self) -> SiteNow {
+        SiteNow::of(self)
+    }
+
+    fn is_own(&self, id: &tribune_state::copies::RowId) -> bool {
+        copies::state(self).is_own(&self.view(), id)
+    }
+
+    fn is_source(&self) -> bool {
+        copies::is_source(self)
+    }
+
+    fn await_owner(&self, until: tokio::time::Instant) -> BoxFuture<'_, ()> {
+        Box::pin(copies::await_owner(self, until))
+    }
+
+    fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>> {
+        Box::pin(async { Ok(copies::link(self, name).await? as Arc<dyn Cluster>) })
+    }
+}
+
+fn home(server: &Server) -> Home<'_> {
+    let (settings, datacenter) = (&server.profile.calls, server.profile.datacenter.as_str());
+    Home {
+        cluster: server,
+        datacenter,
+        primary: copies::status::primary(&SiteNow::of(server)),
+        raft_id: server.profile.raft_id,
+        view: server.view(),
+        wan: settings.wan.as_ref(),
+        federation: settings.federation(),
+        state: &settings.datacenters,
+    }
+}
+
+async fn send_event(
+    settings: &CallSettings,
+    name: String,
+    payload: Vec<u8>,
+) -> Result<CallOutcome, ClusterError> {
+    let (have, limit) = (name.len() + payload.len(), EVENT_BYTES_MAX);
+    if have > limit {
+        return Err(ClusterError::TooLarge { have, limit });
+    }
+    let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
+    pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
+    Ok(CallOutcome::Done)
+}
+
+async fn change_keys(
+    settings: &CallSettings,
+    request: &KeyringRequest,
+    rights: &Rights,
+) -> Result<CallOutcome, ClusterError> {
+    let access = if request.action == KeyAction::List { Access::Read } else { Access::Write };
+    rights.require(Resource::Keyring.need(access, ""))?;
+    let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
+    let pools = wan.map(|keys| (true, keys)).chain(settings.lan_keys.iter().map(|it| (false, it)));
+    Ok(CallOutcome::Keyring(keys::carry_out(&Vec::from_iter(pools), request).await))
+}
+
+fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {
+    let life_ms = if is_checked { CHECKED_NOTE_MS } else { OPEN_NOTE_MS };
+    let (note, view) =
+        (Note { certificate, until_ms: wall_ms() + life_ms, is_checked }, server.view());
+    // A server without a leader may not know that a token has lost its permissions.
+    let root = view.connect().active().filter(|_| server.contact().known_leader)?;
+    let signature = signatures::sign(root, &note)?;
+    let keys = ServerKeys::of(view.connect().roots().iter().map(|root| &**root));
+    Some(CallOutcome::KeeperNote(note, signature, keys))
+}
+
+async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
+    // Read first: the state of a new cluster has no level until it has a leader.
+    let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
+    if server.view().system().level >= LEVEL_MESH {
+        return mesh::ca::rotate(server)
+            .await
+            .map(|()| CallOutcome::Done)
+            .or_else(|why| why.into_outcome());
+    }
+    let active = roots.iter().find(|root| root.active).ok_or(ClusterError::NoLeader)?;
+    if roots.len() >= ROOTS_MAX {
+        return Ok(CallOutcome::Failed(format!(
+            "the CA has {ROOTS_MAX} roots: wait until one is removed"
+        )));
+    }
+    let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
+    let root = match built_in::new_root(cluster, server.profile.calls.lifetimes.root) {
+        Ok(root) => Box::new(root),
+        Err(error) => return Ok(CallOutcome::Failed(error.to_string())),
+    };
+    let command = Command::Connect(ConnectCommand::Rotate { root, replaces: active.id.clone() });
+    if let Outcome::Refused(why) = server.propose(command, Write::of_server()).await? {
+        return Ok(CallOutcome::Failed(format!("all servers need this version: {why}")));
+    }
+    tracing::info!(replaced = active.id, "the built-in CA has a new root");
+    Ok(CallOutcome::Done)
+}
+
+/// The certificate of a client agent.
+pub(super) async fn sign(
+    server: &Server,
+    request: &CertificateRequest,
+) -> Result<String, AgentRefusal> {
+    let CertificateRequest { node, datacenter, caller, new_node, .. } = request;
+    let own_datacenter = &server.profile.datacenter;
+    if !is_same_datacenter(datacenter, own_datacenter) {
+        let why =
+            format!("its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}");
+        return Err(why.into());
+    }
+    let caller = caller.clone().of_client_agent();
+    let rights = || access::rights(server, caller.clone(), Consistency::Default);
+    let rights = match (rights().await, new_node) {
+        (Err(ClusterError::Denied(_)), Some((token, id))) => {
+            add_node(server, request, &token.clone().of_client_agent(), id).await?;
+            rights().await
+        }
+        (rights, _) => rights,
+    };
+    let allowed = rights.and_then(|rights| Ok(rights.require(Resource::Node.write(node))?));
+    allowed.map_err(|why| match why {
+        ClusterError::Denied(_) => format!("{why}; acl.tokens.agent needs node:write for {node:?}"),
+        _ => why.to_string(),
+    })?;
+    check_is_no_server(server, node)?;
+    let view = server.view();
+    let root = view.connect().active().ok_or("the built-in CA has no root yet")?;
+    // After a rotation, the chain lets clients that know only the old root reach the agent.
+    Ok(built_in::sign(root, request, server.profile.calls.lifetimes.leaf)?
+        + &view.trust().chain.concat())
+}
+
+/// Where the agent records the last hour.
+pub fn trends_of(server: &Server) -> &Arc<Trends> {
+    &server.profile.calls.trends
+}
+
+fn check_is_no_server(server: &Server, node: &str) -> Result<(), String> {
+    if server.view().servers().any(|row| row.name.folded() == NodeName::from(node).folded()) {
+        return Err(format!("{node:?} is the name of a server; give the agent another node_name"));
+    }
+    Ok(())
+}
+
+/// Makes the secret of a request the token of its node, if the name is new.
+async fn add_node(
+    server: &Server,
+    CertificateRequest { node, caller, .. }: &CertificateRequest,
+    token: &Caller,
+    node_id: &str,
+) -> Result<(), AgentRefusal> {
+    let (cluster, datacenter): (&dyn Cluster, _) = (server, server.profile.datacenter.clone());
+    let own = cluster.read(query::acl(AclQuery::OwnToken), Read::of(token)).await;
+    let own = own.map_err(|why| format!("auto_encrypt.token: {why}"))?;
+    let may_add = own.iter().flat_map(AclRow::grants).any(|grant| {
+        matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
+    });
+    if !may_add || !is_uuid(caller.expose()) {
+        return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
+    }
+    check_is_no_server(server, node)?;
+    let found = cluster.read(query::node(NodeName::from(&**node)), Read::of(&Caller::Server)).await;
+    // The leader registers an agent that joins the pool. Only the agent adds metadata.
+    let is_new = match &*found.map_err(|why| why.to_string())? {
+        None => return Err(AgentRefusal::NotRegistered),
+        Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
+    };
+    let own_grant = Grant::Node { name: node.clone(), datacenter: datacenter.clone() };
+    let mut accessor = node_accessor(node, None);
+    // An earlier version has used the accessor of the primary datacenter in all of them.
+    let earlier = server.view().acl().get(AclKind::Token, &accessor).cloned();
+    if (server.view().has_acl_copies() || !copies::is_primary(server))
+        && !earlier.is_some_and(|row| row.grants().contains(&own_grant))
+    {
+        accessor = node_accessor(node, Some(&datacenter));
+    }
+    let grants = vec![
+        own_grant,
+        Grant::Template { template: "builtin/dns".to_owned(), name: None, datacenters: Vec::new() },
+    ];
+    let details =
+        TokenDetails { secret: caller.expose().into(), grants, ..TokenDetails::default() };
+    let description = format!("Agent token of the node {node}");
+    let row = AclRow { description, ..AclRow::new(&accessor, Details::Token(details)) };
+    if is_new && is_uuid(node_id) {
+        let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
+        match cluster.propose(command, Write::of_server()).await.map_err(|why| why.to_string())? {
+            Outcome::Acl(_) => {
+                tracing::info!(node, accessor, "created a token for a new node");
+                return Ok(());
+            }
+            Outcome::Refused(why) => return Err(why.to_string().into()),
+            _ => {}
+        }
+    }
+    Err(format!(
+        "the node name {node:?} is already taken; choose another one, or set acl.tokens.agent to a \
+         token with node:write for it. If this machine replaces one that was set up in the same \
+         way, run `tribune operator readmit {node}`"
+    )
+    .into())
+}
+
+/// The accessor of the token that a node gets when it is added. A secondary datacenter adds its
+/// name, since it has copies of the primary's tokens.
+pub fn node_accessor(node: &str, secondary: Option<&str>) -> String {
+    let place = secondary.map(|name| format!("{name} ")).unwrap_or_default();
+    let name = format!("tribune {place}node {node}").to_lowercase();
+    let hash = digest::digest(&digest::SHA256, name.as_bytes());
+    let bytes = hash.as_ref().first_chunk().copied().unwrap_or_default();
+    uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string()
+}

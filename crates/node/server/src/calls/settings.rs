@@ -1,0 +1,45 @@
+//! What a server is given for calls when it starts.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use tokio::sync::{mpsc, oneshot};
+use tribune_client_agent::federation::Federation;
+use tribune_cluster::server_call::CallOutcome;
+use tribune_gossip_driver::PoolHandle;
+use tribune_gossip_driver::keys::PoolKeys;
+use tribune_metrics::Trends;
+use tribune_pki::built_in::Lifetimes;
+use tribune_rpc::PortAccess;
+
+use crate::Server;
+use crate::copies::CopiesState;
+use crate::datacenters::DatacenterState;
+use crate::mesh::MeshState;
+
+#[derive(Clone, Debug, Default)]
+pub struct CallSettings {
+    pub lan_keys: Option<PoolKeys>,
+    pub wan_keys: Option<PoolKeys>,
+    pub lan: Option<PoolHandle>,
+    /// The pool of all servers, and the way to their ports.
+    pub wan: Option<(PoolHandle, Arc<PortAccess>)>,
+    /// The way to other datacenters. It is made after the server, and holds it.
+    pub federation: OnceLock<Weak<Federation>>,
+    pub lifetimes: Lifetimes,
+    pub copies: Arc<CopiesState>,
+    pub datacenters: Arc<DatacenterState>,
+    pub mesh: Arc<MeshState>,
+    pub trends: Arc<Trends>,
+    /// None if the server stores nothing.
+    pub backups: Option<mpsc::Sender<BackupRequest>>,
+}
+
+impl CallSettings {
+    /// None until the agent has started, and once it stops.
+    pub(crate) fn federation(&self) -> Option<Arc<Federation>> {
+        self.federation.get()?.upgrade()
+    }
+}
+
+/// A request to save a backup, for the task that writes the file.
+pub type BackupRequest = (u64, Server, oneshot::Sender<CallOutcome>);

@@ -1,0 +1,35 @@
+//! Answers the calls for the last hour from this server's memory. They need no leader.
+
+use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
+use tribune_base::clock::wall_ms;
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::CallOutcome;
+use tribune_metrics::Trends;
+use tribune_state::Rights;
+use tribune_state::acl::Resource;
+
+pub(super) fn cluster(
+    trends: &Trends,
+    server: String,
+    rights: &Rights,
+) -> Result<CallOutcome, ClusterError> {
+    rights.require(Resource::Operator.read(""))?;
+    Ok(CallOutcome::ClusterTrend(ClusterTrend {
+        server,
+        points: trends.cluster(),
+        now: wall_ms() / 1000,
+    }))
+}
+
+pub(super) fn service(
+    trends: &Trends,
+    name: &str,
+    rights: &Rights,
+) -> Result<CallOutcome, ClusterError> {
+    rights.require(Resource::Service.read(name))?;
+    // The history does not say on which nodes the instances were.
+    let is_filtered = !rights.allows(Resource::Node.read("").and_below());
+    let now = wall_ms() / 1000;
+    let points = if is_filtered { Vec::new() } else { trends.service(name, now) };
+    Ok(CallOutcome::ServiceTrend { trend: ServiceTrend { now, points }, is_filtered })
+}

@@ -1,0 +1,484 @@
+//! Serves the client agents: their requests are those of clients of this server.
+//!
+//! One connection carries many requests at a time. A long answer is sent in parts, so that others
+//! pass in between.
+//! Invariant: too many requests are refused, never left unread. So an agent always learns the
+//! status, whatever it and the others do.
+
+pub(super) mod accepted;
+mod frames;
+mod memory;
+mod streams;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{BufReader, ReadHalf, WriteHalf};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
+use tribune_replica::requests::{Priority, ServerAccess};
+use tribune_rpc::agent_message::{
+    AgentRead, AgentRequest, AgentWork, AnswerHead, Content, PART_BYTES, Reply,
+};
+use tribune_rpc::{Stream, agent_message, frame};
+use tribune_state::codec::decode_query;
+use tribune_state::stamp::Origin;
+use tribune_state::{Caller, Command, Index, Outcome, Query, Source};
+
+use self::frames::Frames;
+pub(super) use self::memory::AgentsMemory;
+use super::Server;
+use super::access::known_rights;
+use super::copies::writes::WriteSender;
+use super::exports::AgentExports;
+
+/// The maximum number of client agents of one server. Others must use another one.
+pub(super) const AGENTS_MAX: usize = 8192;
+
+/// The maximum bytes of the requests of an agent that have no answer. Those of a low priority are
+/// refused earlier.
+const AGENT_BYTES_MAX: usize = 16 << 20;
+
+/// The memory of a request besides its bytes. It bounds the number of short ones.
+const REQUEST_FIXED_BYTES: usize = 1 << 10;
+
+/// The same for a waiting query. An agent shares identical ones.
+const WAIT_FIXED_BYTES: usize = 4 << 10;
+
+/// A request must arrive in this time after its first byte.
+const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Less than half of the interval at which an agent would ask for the status.
+const REPORT_INTERVAL_S: u64 = 2;
+
+/// An agent, for its requests.
+struct Agent {
+    server: Server,
+    process: u64,
+    address: IpAddr,
+    memory: AgentsMemory,
+    /// The memory for its requests without an answer, in bytes.
+    requests: Arc<Semaphore>,
+    /// The same for its streams.
+    streams: Arc<Semaphore>,
+    /// It gets one long answer after the other, since it may read slowly.
+    long_answer: Semaphore,
+    exports: AgentExports,
+    /// False for an agent of a version without access control.
+    knows_tokens: AtomicBool,
+    /// Notified when it asks for the status.
+    asked_status: Notify,
+    /// When a message last carried the status, in seconds since the server started.
+    reported_s: AtomicU64,
+    frames: Frames<WriteHalf<Stream>>,
+    /// Cancelled when this server cannot carry out requests any more. Another one can.
+    stopping: CancellationToken,
+}
+
+/// The memory of a request: a part of that of its agent, and of that of all agents.
+type RequestMemory = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+impl Agent {
+    /// Reserves memory for a request; none if there is too little.
+    fn reserve(&self, work: &AgentWork, bytes: usize) -> Option<RequestMemory> {
+        let waits =
+            matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after > 0);
+        let fixed = if waits { WAIT_FIXED_BYTES } else { REQUEST_FIXED_BYTES };
+        let bytes = u32::try_from(bytes + fixed).ok()?;
+        let own_permit = self.requests.clone().try_acquire_many_owned(bytes).ok()?;
+        if waits {
+            return Some((own_permit, None));
+        }
+        let of_all = self.memory.requests.clone().try_acquire_many_owned(bytes).ok()?;
+        Some((own_permit, Some(of_all)))
+    }
+
+    fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
+        let used = AGENT_BYTES_MAX - self.requests.available_permits();
+        let has_room = priority.has_room(used, AGENT_BYTES_MAX);
+        if has_room { Ok(()) } else { Err(ClusterError::Overloaded) }
+    }
+}
+
+/// One connection.
+struct AgentConnection {
+    agent: Arc<Agent>,
+    /// The tasks of the requests, which return their numbers.
+    tasks: JoinSet<u64>,
+    running: BTreeMap<u64, AbortHandle>,
+}
+
+/// Serves an agent that was welcomed until its connection ends. `process` is from its greeting.
+pub(super) async fn serve_agent(
+    server: Server,
+    memory: AgentsMemory,
+    stream: Stream,
+    process: u64,
+) -> io::Result<()> {
+    let address = stream.socket().peer_addr()?.ip();
+    let (reader, writer) = tokio::io::split(stream);
+    let (frames, outgoing) = Frames::new(writer);
+    let stopping = CancellationToken::new();
+    let agent = Agent {
+        server,
+        process,
+        address,
+        memory,
+        requests: Arc::new(Semaphore::new(AGENT_BYTES_MAX)),
+        streams: Arc::new(Semaphore::new(streams::AGENT_STREAMS_BYTES_MAX)),
+        long_answer: Semaphore::new(1),
+        knows_tokens: AtomicBool::new(false),
+        asked_status: Notify::new(),
+        reported_s: AtomicU64::new(0),
+        exports: AgentExports::default(),
+        frames,
+        stopping: stopping.clone(),
+    };
+    let (tasks, running) = (JoinSet::new(), BTreeMap::new());
+    let agent = Arc::new(agent);
+    let mut connection = AgentConnection { agent: agent.clone(), tasks, running };
+    tokio::select! {
+        received = connection.receive(reader) => received,
+        sent = agent.frames.write(outgoing) => sent,
+        () = report_news(agent.clone()) => Ok(()),
+        () = stopping.cancelled() => Ok(()),
+    }
+}
+
+/// Sends the status whenever the leader changes, so that an idle agent names no dead one. It begins
+/// after the agent's first question: a connection for a single call expects only its answer.
+async fn report_news(agent: Arc<Agent>) {
+    let mut news = agent.server.shared.agents.news.subscribe();
+    agent.asked_status.notified().await;
+    let answering = Answering { agent, number: agent_message::UNSOLICITED };
+    while news.changed().await.is_ok() {
+        answering.reply_status().await;
+    }
+}
+
+impl AgentConnection {
+    /// Starts the requests until the connection ends.
+    async fn receive(&mut self, reader: ReadHalf<Stream>) -> io::Result<()> {
+        let mut reader = BufReader::new(reader);
+        while let Some(length) = frame::read_length(&mut reader).await? {
+            let content = self.agent.memory.read(&mut reader, length);
+            let content = timeout(ARRIVAL_TIME_MAX, content).await??;
+            let request = agent_message::decode(&content).map_err(io::Error::other)?;
+            while let Some(ended) = self.tasks.try_join_next() {
+                ended.ok().and_then(|number| self.running.remove(&number));
+            }
+            self.start(request).await;
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, request: AgentRequest) {
+        let AgentRequest { number, answered, remaining_ms, work } = request;
+        let answering = Answering { agent: self.agent.clone(), number };
+        let bytes = work.len();
+        let work = agent_message::decode(&work);
+        let sender = match work {
+            Ok(AgentWork::WriteOf(..)) => WriteSender::EarlierSecondary,
+            Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,
+            _ => WriteSender::Client,
+        };
+        let work = match work {
+            Err(_) => return answering.fail(ClusterError::UnknownRequest).await,
+            Ok(AgentWork::Cancel) => {
+                self.running.remove(&number).into_iter().for_each(|task| task.abort());
+                return;
+            }
+            Ok(AgentWork::Status) => {
+                self.agent.asked_status.notify_one();
+                return answering.reply_status().await;
+            }
+            Ok(AgentWork::WhyNoLeader) => {
+                let cause = answering.agent.server.why_no_leader().await;
+                return answering.reply(&Reply::NoLeader(cause)).await;
+            }
+            Ok(AgentWork::KnowsTokens) => {
+                return self.agent.knows_tokens.store(true, Ordering::Relaxed);
+            }
+            Ok(AgentWork::Follow { query, wants_seals }) => {
+                let task = self.tasks.spawn(streams::run(answering, query, wants_seals));
+                return drop(self.running.insert(number, task));
+            }
+            Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
+            Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
+            Ok(AgentWork::WriteIfOwner(Some(origin), command, write)) => {
+                AgentWork::WriteOf(origin, command, write)
+            }
+            Ok(
+                AgentWork::Write(command, write) | AgentWork::WriteIfOwner(None, command, write),
+            ) => {
+                let origin = Origin { process: self.agent.process, sequence: number, answered };
+                AgentWork::WriteOf(origin, command, write)
+            }
+            Ok(work) => work,
+        };
+        let Some(memory) = self.agent.reserve(&work, bytes) else {
+            return answering.fail(ClusterError::Overloaded).await;
+        };
+        let remaining = Duration::from_millis(remaining_ms);
+        let task = self.tasks.spawn(async move {
+            answering.run(work, sender, remaining, memory).await;
+            number
+        });
+        self.running.insert(number, task);
+    }
+}
+
+/// A request that is carried out.
+#[derive(Clone)]
+struct Answering {
+    agent: Arc<Agent>,
+    number: u64,
+}
+
+impl Answering {
+    async fn run(
+        self,
+        work: AgentWork,
+        sender: WriteSender,
+        remaining: Duration,
+        memory: RequestMemory,
+    ) {
+        match work {
+            AgentWork::Cancel
+            | AgentWork::Status
+            | AgentWork::WhyNoLeader
+            | AgentWork::KnowsTokens
+            | AgentWork::Follow { .. }
+            | AgentWork::Write(..)
+            | AgentWork::WriteIfOwner(..)
+            | AgentWork::Signal(_)
+            | AgentWork::Export(..) => {}
+            AgentWork::Login(login) => {
+                let outcome = timeout(remaining, self.agent.server.login(*login)).await;
+                self.finish(outcome, Reply::Login).await;
+            }
+            AgentWork::Call(caller, call) => {
+                let call = self.agent.server.call(call, caller.of_client_agent());
+                self.finish(timeout(remaining, call).await, Reply::Called).await;
+            }
+            AgentWork::Read(read) => self.read(read, Source::Http, remaining, memory).await,
+            AgentWork::OwnRead(read) => self.read(read, Source::Agent, remaining, memory).await,
+            AgentWork::WriteOf(origin, command, mut write) => {
+                write.caller = write.caller.of_client_agent();
+                write.client = Some(self.agent.address);
+                let write = self.write(command, write, origin, sender, memory);
+                self.finish(timeout(remaining, write).await, Reply::Written).await;
+            }
+            AgentWork::ExportOf(caller, id, step) => {
+                let caller = caller.of_client_agent();
+                let answer = self.agent.exports.answer(&self.agent.server, id, step, &caller);
+                self.finish(timeout(remaining, answer).await, |reply| reply).await;
+            }
+            AgentWork::SignalOf(caller, signal) => {
+                let (server, caller) = (self.agent.server.clone(), caller.of_client_agent());
+                let change = until_done(async move { server.signal(signal, caller).await }, memory);
+                self.finish(timeout(remaining, change).await, Reply::Signalled).await;
+            }
+        }
+    }
+
+    async fn read(
+        &self,
+        read: AgentRead,
+        source: Source,
+        remaining: Duration,
+        memory: RequestMemory,
+    ) {
+        let AgentRead { query, consistency, after, seen_at } = read;
+        let Ok((query, caller)) = decode_query(&query) else {
+            return self.fail(ClusterError::UnknownRequest).await;
+        };
+        let (after, caller) = (Index(after), caller.of_client_agent());
+        let wait = (after.0 > 0).then_some(Wait { index: after, max: remaining });
+        let client = Some(self.agent.address);
+        let read = Read { consistency, wait, source, client, ..Read::of(&caller) };
+        // Other permissions give another answer at the same index.
+        let rights = || wait.and_then(|_| known_rights(&self.agent.server, &caller));
+        let before = rights();
+        let limit = if after.0 > 0 { Duration::MAX } else { remaining };
+        match timeout(limit, self.ask(query, read, seen_at)).await {
+            Err(_) => {}
+            Ok(Err(error)) => self.fail(error).await,
+            Ok(Ok(answer)) if answer.answer().index <= after && rights() == before => {
+                self.reply(&Reply::Unchanged).await;
+            }
+            Ok(Ok(answer)) => self.send_rows(answer).await,
+        }
+        drop(memory);
+    }
+
+    async fn write(
+        &self,
+        command: Command,
+        write: Write,
+        origin: Origin,
+        sender: WriteSender,
+        memory: RequestMemory,
+    ) -> Result<Outcome, ClusterError> {
+        self.agent.admit(Priority::of_write(&command, write.source))?;
+        let server = self.agent.server.clone();
+        let write = async move {
+            super::requests::write(&server, command, write, Some(origin), sender).await
+        };
+        until_done(write, memory).await
+    }
+
+    async fn ask(
+        &self,
+        query: Query,
+        read: Read,
+        seen_at: u64,
+    ) -> Result<Arc<SharedAnswer>, ClusterError> {
+        self.agent.admit(Priority::of_read(&query, &read))?;
+        let server = &self.agent.server;
+        let is_behind = server.shared.view().at().0 < seen_at;
+        if read.consistency == Consistency::Stale && is_behind && server.shared.role().leader != 0 {
+            // The agent has seen a newer state on another server. The leader has at least that.
+            let newest = Read { consistency: Consistency::Default, ..read.clone() };
+            let answer = server.ask(query.clone(), newest).await;
+            if !matches!(answer, Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) {
+                return answer;
+            }
+        }
+        server.ask(query, read).await
+    }
+
+    async fn send_rows(&self, answer: Arc<SharedAnswer>) {
+        if answer.is_short() {
+            return self.send_encoded(answer.encoded_for_agents(None)).await;
+        }
+        // The semaphore is never closed.
+        let _turn = self.agent.long_answer.acquire().await;
+        let memory = self.agent.memory.answers.clone();
+        let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&memory))).await;
+        self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong))).await;
+    }
+
+    async fn send_encoded(&self, rows: Result<Bytes, ClusterError>) {
+        match rows {
+            Ok(rows) => self.send(Content::Rows, &rows).await,
+            Err(error) => self.fail(error).await,
+        }
+    }
+
+    /// Sends the result of a write or signal. The agent does not wait any more if the time is over.
+    async fn finish<T>(
+        &self,
+        result: Result<Result<T, ClusterError>, Elapsed>,
+        reply: impl FnOnce(T) -> Reply,
+    ) {
+        match result {
+            Ok(Ok(outcome)) => self.reply(&reply(outcome)).await,
+            Ok(Err(error)) => self.fail(error).await,
+            Err(_) => {}
+        }
+    }
+
+    async fn fail(&self, error: ClusterError) {
+        if error == ClusterError::Stopping {
+            // The agent sends its requests to another server.
+            return self.agent.stopping.cancel();
+        }
+        let error = match error {
+            ClusterError::RateLimited => ClusterError::Overloaded,
+            ClusterError::Unsaved => ClusterError::LeadershipLost,
+            ClusterError::Denied(_) if !self.agent.knows_tokens.load(Ordering::Relaxed) => {
+                ClusterError::UnknownRequest
+            }
+            error => error,
+        };
+        self.reply(&Reply::Failed(error)).await;
+    }
+
+    fn status_frame(&self) -> Vec<u8> {
+        // The head must not name a newer leader than the status: the agent would not ask again.
+        let head = self.head(Content::Reply);
+        let reply = Reply::Status(Box::new(self.agent.server.status()));
+        frame::of_parts(&head, &agent_message::encode(&reply))
+    }
+
+    async fn reply_status(&self) {
+        let frame = self.status_frame();
+        if !self.agent.frames.send_now(&frame) {
+            self.agent.frames.send(frame).await;
+        }
+    }
+
+    async fn reply(&self, reply: &Reply) {
+        self.send(Content::Reply, &agent_message::encode(reply)).await;
+    }
+
+    /// Sends an answer, a long one in parts.
+    async fn send(&self, content: Content, bytes: &[u8]) {
+        let mut rest = bytes;
+        while let Some((part, more)) = rest.split_at_checked(PART_BYTES)
+            && !more.is_empty()
+        {
+            self.agent.frames.send(self.frame(Content::Part, part)).await;
+            rest = more;
+        }
+        self.agent.frames.send(self.frame(content, rest)).await;
+    }
+
+    /// Sends rows if that needs no wait. From time to time, the packet also carries the status.
+    /// The agent then need not ask for it, which would cost two packets and a wake-up.
+    fn send_now(&self, rows: &[u8]) -> bool {
+        if rows.len() > PART_BYTES {
+            return false;
+        }
+        let (mut frames, now_s) =
+            (self.frame(Content::Rows, rows), self.agent.server.shared.now().as_secs());
+        if now_s >= self.agent.reported_s.load(Ordering::Relaxed) + REPORT_INTERVAL_S {
+            self.agent.reported_s.store(now_s, Ordering::Relaxed);
+            frames.extend(
+                Answering { number: agent_message::UNSOLICITED, ..self.clone() }.status_frame(),
+            );
+        }
+        self.agent.frames.send_now(&frames)
+    }
+
+    fn frame(&self, content: Content, bytes: &[u8]) -> Vec<u8> {
+        frame::of_parts(&self.head(content), bytes)
+    }
+
+    fn head(&self, content: Content) -> Vec<u8> {
+        let server = &self.agent.server;
+        agent_message::encode(&AnswerHead {
+            number: self.number,
+            content,
+            at: server.shared.view().at().0,
+            leader: server.shared.role().leader,
+            last_contact_ms: server.contact().last_contact_ms,
+        })
+    }
+}
+
+/// Waits for the replica. It works on a request even if the agent has gone, and the request needs
+/// its memory until then.
+async fn until_done<T: Send + 'static>(
+    work: impl Future<Output = Result<T, ClusterError>> + Send + 'static,
+    memory: RequestMemory,
+) -> Result<T, ClusterError> {
+    let done = tokio::spawn(async move {
+        let result = work.await;
+        drop(memory);
+        result
+    });
+    done.await.unwrap_or(Err(ClusterError::Stopping))
+}

@@ -1,0 +1,191 @@
+//! The connections between servers, on the server port. They only move messages: every decision
+//! about the cluster is made in the core.
+//!
+//! A server sends on the connections that it dialled and receives on those that it accepted. Each
+//! pair has one for consensus and one for everything else, so that a large request does not delay a
+//! heartbeat. A connection begins with TLS or without, `PROTOCOL`, its channel, the proofs of
+//! both ends ([`PortAccess`]) and an introduction, which the acceptor answers with its own.
+//! Invariant: no call of [`Connections`] waits for another server.
+
+mod inbox;
+mod listen;
+mod outbox;
+mod peers;
+mod pool;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tribune_base::task::{boxed, spawn_blocking};
+use tribune_gossip::Members;
+use tribune_metrics::Registry;
+use tribune_replica::ServerMessage;
+use tribune_rpc::PortAccess;
+use tribune_storage::Disk;
+
+use self::inbox::{Inbox, MESSAGE_FIXED_BYTES};
+use self::listen::ServerPort;
+pub(crate) use self::listen::{ClientConnection, FirstMessage};
+use self::peers::Peers;
+use self::snapshot::SnapshotCopies;
+pub(crate) use self::snapshot::{FetchError, FetchedSnapshot, RemoteSnapshot};
+use crate::jobs::JobSender;
+
+/// The maximum bytes of the queries of other servers that wait for their answers.
+const QUERIES_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum number of threads that answer the queries of other servers. The clients of this
+/// server need the others.
+const QUERY_THREADS_MAX: usize = 2;
+
+/// The connections that the system holds until they are accepted. After a restart, all client
+/// agents come at once.
+const BACKLOG: i32 = 4096;
+
+/// How long the end of the connections waits for blocking work, such as a look-up of a name.
+const STOP_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The maximum number of client agents that wait until this server has time for them. Others must
+/// try another server.
+pub(crate) const AGENTS_WAITING_MAX: usize = 1024;
+
+/// How a server reaches others.
+#[derive(Debug)]
+pub struct RpcConfig {
+    /// Listens for other servers. Their connections wait until this server has read its log.
+    pub listener: TcpListener,
+    /// The members of the gossip pool. This server connects to the servers among them.
+    pub members: watch::Receiver<Members>,
+    /// True once these are all members.
+    pub knows_pool: watch::Receiver<bool>,
+    /// The datacenter of this server.
+    pub datacenter: String,
+    /// Decides who may use the port.
+    pub access: Arc<PortAccess>,
+}
+
+/// The connections of a server. They end when this is dropped.
+pub(crate) struct Connections {
+    peers: Arc<Peers>,
+    snapshots: Arc<SnapshotCopies>,
+    /// Limits the bytes of the queries of other servers that wait for their answers.
+    queries: Arc<Semaphore>,
+    /// Limits the threads that answer them.
+    query_threads: Arc<Semaphore>,
+    stop: Option<DropGuard>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Connections {
+    /// Serves the listener and connects to other servers, on a thread of its own.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn start(
+        id: u64,
+        config: RpcConfig,
+        replica: JobSender,
+        agents: mpsc::Sender<ClientConnection>,
+        registry: &Registry,
+        disk: Option<Box<dyn Disk>>,
+    ) -> std::io::Result<Connections> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let RpcConfig { listener, members, knows_pool, datacenter, access } = config;
+        listener.set_nonblocking(true)?;
+        rustix::net::listen(&listener, BACKLOG)?;
+        let listener = {
+            let _context = runtime.enter();
+            tokio::net::TcpListener::from_std(listener)?
+        };
+        let snapshots = Arc::new(SnapshotCopies::new(id, access.clone(), disk));
+        let (handle, inbox) = (runtime.handle().clone(), Inbox::new(replica));
+        let peers = Arc::new(Peers::new(id, access, handle, inbox, registry));
+        let port = Arc::new(ServerPort::new(peers.clone(), snapshots.clone(), agents, registry));
+        let receiver = peers.clone();
+        runtime.spawn(boxed(async move { receiver.inbox.process().await }));
+        let (served, stop) = (peers.clone(), CancellationToken::new());
+        let stopped = stop.clone();
+        let thread = std::thread::Builder::new().name("rpc".to_owned()).spawn(move || {
+            let work = async {
+                tokio::join!(
+                    port.serve(&listener),
+                    pool::follow_pool(&served, members, knows_pool, &datacenter)
+                );
+            };
+            runtime.block_on(stopped.run_until_cancelled(work));
+            runtime.shutdown_timeout(STOP_TIME_MAX);
+        })?;
+        Ok(Connections {
+            peers,
+            snapshots,
+            queries: Arc::new(Semaphore::new(QUERIES_BYTES_MAX)),
+            query_threads: Arc::new(Semaphore::new(QUERY_THREADS_MAX)),
+            stop: Some(stop.drop_guard()),
+            thread: Some(thread),
+        })
+    }
+
+    /// Sends messages to the servers with the Raft ids that they name. Those that cannot be sent at
+    /// once or queued are dropped.
+    pub fn send(&self, messages: &[ServerMessage]) {
+        self.peers.send(messages);
+    }
+
+    /// Answers the query of another server on a thread for blocking work. If too many wait, drops
+    /// it: the other server asks again. `bytes` is the size of the query.
+    pub fn answer_query(
+        &self,
+        bytes: usize,
+        answer: impl FnOnce() -> ServerMessage + Send + 'static,
+    ) {
+        let bytes = u32::try_from(bytes + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
+        let Ok(queued) = self.queries.clone().try_acquire_many_owned(bytes) else { return };
+        let (peers, threads) = (self.peers.clone(), self.query_threads.clone());
+        self.peers.runtime.spawn(boxed(async move {
+            let _turn = threads.acquire().await;
+            let _ = spawn_blocking(move || peers.send(&[answer()])).await;
+            drop(queued);
+        }));
+    }
+
+    /// Introduces this server with this message on every new connection.
+    pub fn introduce(&self, message: &ServerMessage) {
+        self.peers.set_introduction(message);
+    }
+
+    /// Copies a snapshot from another server, and passes it or an error to `done`, on a thread for
+    /// blocking work. Copies one at a time. `done` is not called if this server stops before.
+    pub fn fetch_snapshot(
+        &self,
+        snapshot: RemoteSnapshot,
+        done: impl FnOnce(Result<FetchedSnapshot, FetchError>) + Send + 'static,
+    ) {
+        let (peers, snapshots) = (self.peers.clone(), self.snapshots.clone());
+        self.peers.runtime.spawn(boxed(async move {
+            let fetched = snapshots.fetch(snapshot, || peers.address_of(snapshot.from)).await;
+            let _ = spawn_blocking(move || done(fetched)).await;
+        }));
+    }
+
+    /// Keeps connections to these servers, and to those in the gossip pool. Ends all others.
+    pub fn connect(&self, servers: &[(u64, String)]) {
+        self.peers.keep_listed(servers);
+    }
+}
+
+impl Drop for Connections {
+    /// Waits for the end of the thread, after which the port is free.
+    fn drop(&mut self) {
+        self.stop.take();
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}

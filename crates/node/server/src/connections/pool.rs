@@ -1,0 +1,69 @@
+//! Follows the gossip pool: connects to the servers there, also before they are members of the
+//! cluster, and passes the agents to the replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use tribune_base::task::boxed;
+use tribune_gossip::Members;
+use tribune_replica::{Input, agents};
+use tribune_rpc::dial::{RETRY_DELAY_MAX, Retry};
+
+use super::inbox::Channel;
+use super::peers::Peers;
+use crate::jobs::ReplicaJob;
+
+/// The shortest time between two updates. In a large pool, many members may change at a time.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs until this agent has left the pool.
+pub(super) async fn follow_pool(
+    peers: &Arc<Peers>,
+    mut members: watch::Receiver<Members>,
+    mut knows_pool: watch::Receiver<bool>,
+    datacenter: &str,
+) {
+    let mut introductions = BTreeMap::new();
+    loop {
+        // The members are complete before this is true.
+        let is_complete = *knows_pool.borrow_and_update();
+        let (servers, agents) = {
+            let members = members.borrow_and_update();
+            (agents::servers(&members, datacenter), agents::agents(&members, datacenter))
+        };
+        peers.inbox.replica.send(ReplicaJob::Input(Input::Pool { agents, is_complete }));
+        // A single server needs no certificate that other servers would accept.
+        let is_single = servers.len() == 1 && peers.access.needs_tls();
+        let servers = if is_single { BTreeSet::new() } else { servers };
+        peers.keep_found(&servers);
+        introductions.retain(|address, _| servers.contains(address));
+        for address in servers {
+            let begin =
+                || AbortOnDropHandle::new(tokio::spawn(boxed(meet(peers.clone(), address))));
+            introductions.entry(address).or_insert_with(begin);
+        }
+        sleep(UPDATE_INTERVAL).await;
+        tokio::select! {
+            changed = members.changed() => if changed.is_err() { return },
+            // An agent without gossip never knows others.
+            Ok(()) = knows_pool.changed() => {}
+        }
+    }
+}
+
+/// Introduces this server at an address until a server there has answered. From then on this server
+/// keeps connections to it, like those that the core lists.
+async fn meet(peers: Arc<Peers>, address: SocketAddr) {
+    let (address, mut retry) = (address.to_string(), Retry::new(RETRY_DELAY_MAX));
+    loop {
+        match peers.introduce(&address, Channel::Requests).await {
+            Ok((id, _)) => return peers.add_found(id, &address),
+            Err(error) => sleep(retry.failed(&address, &error, true)).await,
+        }
+    }
+}

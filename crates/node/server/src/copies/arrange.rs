@@ -1,0 +1,269 @@
+//! Runs the arranger, and one follower for each scope that this server copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_base::task::boxed;
+use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
+use tribune_cluster::{Cluster as _, ClusterError};
+use tribune_federation::{ArrangeStep, CopyError, Peer, Silence, Site, Standing, promotion};
+use tribune_gossip::{Member, MemberStatus, NodeName};
+use tribune_replica::agents::{BAD_TOKEN, PROMOTION};
+use tribune_state::Caller;
+use tribune_state::copies::CopyScope;
+
+use super::{Announcement, POLL_INTERVAL, SiteNow, follow, link, lock, state, store};
+use crate::Server;
+
+/// A server without other datacenters sleeps this long, unless its settings or the pool change.
+const ALONE_INTERVAL: Duration = Duration::from_secs(5);
+/// So often, a plan is made again after another write has come between.
+pub(super) const ATTEMPTS_MAX: usize = 8;
+
+pub(super) async fn run(server: Server) {
+    let (mut followers, mut log) = (Followers::default(), Log::default());
+    let (mut living, mut pool) = (BTreeSet::new(), wan(&server).map(|pool| pool.watch()));
+    loop {
+        let now = SiteNow::of(&server);
+        followers.update(&server, now.site());
+        announce(&server, now.site());
+        let others = other_members(&server);
+        let alive = others.iter().filter(|member| member.status == MemberStatus::Alive);
+        let names = BTreeSet::<NodeName>::from_iter(alive.clone().map(|it| it.name.clone()));
+        let is_pool_new = !names.is_subset(&std::mem::replace(&mut living, names.clone()));
+        let announced = alive.filter_map(|member| {
+            let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
+            Some((term.parse().ok()?, primary))
+        });
+        let step = lock(&state(&server).arranger).step(now.site(), announced.max(), is_pool_new);
+        log.report(&server, now.site());
+        let is_quiet = now.view.copies().has_begun() && is_alone(&server, now.site());
+        drop(now);
+        if carry_out(&server, step).await {
+            continue;
+        }
+        let pool_change = async {
+            match &mut pool {
+                Some(pool) if is_quiet => pool.changed().await.is_ok(),
+                _ => false,
+            }
+        };
+        tokio::select! {
+            () = sleep(if is_quiet { ALONE_INTERVAL } else { POLL_INTERVAL }) => {}
+            () = state(&server).changed.notified() => {}
+            true = pool_change => {}
+        }
+    }
+}
+
+/// True if it has changed the state.
+async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
+    let arranger = &state(server).arranger;
+    loop {
+        step = match step {
+            ArrangeStep::Idle => return false,
+            ArrangeStep::Write(command) => {
+                let stored = store(server, "", vec![command]).await;
+                if let Err(why) = &stored {
+                    tracing::debug!(%why, "cannot record what this datacenter copies");
+                }
+                return stored == Ok(true);
+            }
+            ArrangeStep::Survey => {
+                let peers = survey(server).await;
+                lock(arranger).surveyed(SiteNow::of(server).site(), &peers)
+            }
+            ArrangeStep::CatchUp(names) => {
+                let (mut is_complete, token) = (true, SiteNow::of(server).site().token());
+                for name in &names {
+                    is_complete &= catch_up(server, name, &token).await;
+                }
+                lock(arranger).caught_up(SiteNow::of(server).site(), is_complete)
+            }
+        };
+    }
+}
+
+/// Stores what another datacenter has of the primary's rows. False if that fails.
+pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
+    let scopes = SiteNow::of(server).site().owned_scopes();
+    let all = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
+    for why in all.iter().filter_map(|result| result.as_ref().err()) {
+        tracing::warn!(
+            source = peer,
+            %why,
+            "cannot fetch the last changes before taking over. If that stays so, the source keeps \
+             them, and `tribune operator copies` lists them after the move"
+        );
+    }
+    // Without the roots, it would begin another trust domain.
+    let now = SiteNow::of(server);
+    let site = now.site();
+    let has_roots =
+        !site.settings.has_mesh || site.was_primary() || site.view.mesh_ca().primary.is_some();
+    has_roots && all.iter().all(Result::is_ok)
+}
+
+async fn catch_up_scope(
+    server: &Server,
+    peer: &str,
+    scope: CopyScope,
+    token: &Caller,
+) -> Result<(), CatchUpError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let query = promotion::query(SiteNow::of(server).site(), &scope, peer);
+        let answer = follow::changes(server, peer, query.clone(), token, None).await;
+        let answer = answer.map_err(super::source_error)?.ok_or(CatchUpError::EarlierVersion)?;
+        let commands = promotion::catch_up(SiteNow::of(server).site(), (peer, &query), &answer)?;
+        if store(server, peer, commands).await? {
+            return Ok(());
+        }
+    }
+    Err(CatchUpError::Overtaken)
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CatchUpError {
+    #[error(transparent)]
+    Copy(#[from] CopyError),
+    #[error("it runs an earlier version")]
+    EarlierVersion,
+    #[error("the copies were changed at the same time")]
+    Overtaken,
+}
+
+/// Asks all other datacenters for their standing.
+pub(super) async fn survey(server: &Server) -> Vec<Peer> {
+    let ask = |name: String| async { Peer { standing: standing(server, &name).await, name } };
+    join_all(other_datacenters(server).into_iter().map(ask)).await
+}
+
+pub(super) async fn standing(server: &Server, name: &str) -> Result<Standing, Silence> {
+    let call = ServerCall::Copies(Box::new(CopyCall::Standing));
+    let ask = async { link(server, name).await?.call(call, Caller::Anonymous).await };
+    match timeout(DIAL_LONGEST, ask).await {
+        Ok(Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing))))) => Ok(*standing),
+        Ok(Ok(_) | Err(ClusterError::UnknownRequest)) => Err(Silence::EarlierVersion),
+        _ => Err(Silence::Unanswered),
+    }
+}
+
+fn wan(server: &Server) -> Option<&tribune_gossip_driver::PoolHandle> {
+    server.profile.calls.wan.as_ref().map(|(pool, _)| pool)
+}
+
+pub(super) fn other_members(server: &Server) -> Vec<Member> {
+    wan(server).map(|pool| pool.members_outside(&server.profile.datacenter)).unwrap_or_default()
+}
+
+/// The other running servers of this datacenter that cannot copy with their own token.
+pub(super) fn servers_with_bad_token(server: &Server) -> Vec<String> {
+    let Some(pool) = wan(server) else { return Vec::new() };
+    let has_it = |member: &&Member| {
+        member.status == MemberStatus::Alive
+            && member.name != *pool.name()
+            && member.tags.get(BAD_TOKEN).is_some()
+    };
+    let members = pool.members_in(&server.profile.datacenter);
+    members.iter().filter(has_it).map(|member| member.name.to_string()).collect()
+}
+
+/// The others, with those that have left and may come back.
+pub(super) fn known_datacenters(server: &Server) -> BTreeSet<String> {
+    let mut names = wan(server).map(|pool| pool.known_datacenters()).unwrap_or_default();
+    names.remove(&server.profile.datacenter);
+    names
+}
+
+pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
+    let members = other_members(server);
+    members.iter().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
+}
+
+/// True for a primary that has nothing to do with any other datacenter.
+pub(super) fn is_alone(server: &Server, site: Site<'_>) -> bool {
+    site.settings.primary == site.name()
+        && site.view.copies().ownership().is_none()
+        && site.sources().is_empty()
+        && other_members(server).is_empty()
+}
+
+fn announce(server: &Server, site: Site<'_>) {
+    let statuses = lock(&state(server).statuses);
+    let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
+    let has_bad_token = errors.any(CopyError::is_about_token);
+    drop(statuses);
+    let shares_entries = site.settings.has_mesh && site.view.copies().ownership().is_some();
+    let announcement = Announcement {
+        has_bad_token,
+        primary: (site.settings.has_acl || shares_entries).then(|| site.primary().to_owned()),
+        promotion: site.claim().map(|claim| format!("{}/{}", claim.term, claim.primary)),
+    };
+    state(server).announcement.send_if_modified(|known| {
+        let is_new = *known != announcement;
+        *known = announcement;
+        is_new
+    });
+}
+
+/// The task of each scope, with its source.
+#[derive(Default)]
+struct Followers(BTreeMap<CopyScope, (String, AbortOnDropHandle<()>)>);
+
+impl Followers {
+    fn update(&mut self, server: &Server, site: Site<'_>) {
+        let sources = site.sources();
+        self.0.retain(|scope, (source, _)| sources.get(scope) == Some(source));
+        let mut statuses = lock(&state(server).statuses);
+        statuses.retain(|scope, status| sources.get(scope) == Some(&status.source));
+        for (scope, source) in sources {
+            self.0.entry(scope.clone()).or_insert_with(|| {
+                let task = boxed(follow::run(server.clone(), scope, source.clone()));
+                (source, AbortOnDropHandle::new(tokio::spawn(task)))
+            });
+        }
+    }
+}
+
+/// What the log has said of the primary.
+#[derive(Default)]
+struct Log {
+    primary: Option<String>,
+    obstacle: Option<String>,
+}
+
+impl Log {
+    fn report(&mut self, server: &Server, site: Site<'_>) {
+        let (primary, configured) = (site.primary(), &site.settings.primary);
+        if self.primary.as_deref() != Some(primary) {
+            if site.claim().is_some() && primary != configured {
+                tracing::info!(
+                    primary,
+                    configured,
+                    "a promotion has moved the primary datacenter: update primary_datacenter when \
+                     it suits you"
+                );
+                if site.is_primary() && !site.settings.initial_management.is_anonymous() {
+                    tracing::warn!(
+                        "acl.tokens.initial_management becomes a management token of all \
+                         datacenters once primary_datacenter names this one: remove it unless you \
+                         want that"
+                    );
+                }
+            } else if self.primary.is_some() {
+                tracing::info!(primary, "the primary datacenter has changed");
+            }
+            self.primary = Some(primary.to_owned());
+        }
+        let obstacle = lock(&state(server).arranger).obstacle().map(str::to_owned);
+        let obstacle = obstacle.or_else(|| site.ignored_setting());
+        if let Some(why) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+            tracing::error!(why, "this datacenter does not become the primary");
+        }
+        self.obstacle = obstacle;
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads all rows of a source with the queries that every version knows, during a rolling upgrade.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_cluster::{Cluster, ClusterError, Read, Wait};
+use tribune_federation::{CopyError, EarlierRows};
+use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclQuery};
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::copies::{CopiedRow, CopyScope};
+use tribune_state::{Caller, Index, Key, query};
+
+use super::source_error;
+
+/// After this time without a change, the follower checks whether the upgrade is over.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Waits until the source's rows have an index above this one, or for a while.
+pub(super) async fn change(
+    source: &dyn Cluster,
+    scope: &CopyScope,
+    token: &Caller,
+    index: Index,
+) -> Result<(), ClusterError> {
+    let query = match scope {
+        // Its index moves with every row of access control.
+        CopyScope::Access | CopyScope::Policies => query::own_rules().query,
+        CopyScope::Entries => query::entries(EntryQuery::Copies).query,
+        CopyScope::Keys(prefix) => query::kv_list(prefix.clone()).query,
+    };
+    let wait = Some(Wait { index: index.max(Index(1)), max: QUIET_TIME_MAX });
+    source.ask(query, Read { wait, ..Read::of(token) }).await.map(drop)
+}
+
+pub(super) async fn rows(
+    source: &dyn Cluster,
+    scope: &CopyScope,
+    token: &Caller,
+) -> Result<EarlierRows, CopyError> {
+    match scope {
+        CopyScope::Access | CopyScope::Policies => {
+            access(source, token).await.map_err(source_error)
+        }
+        CopyScope::Entries => entries(source, token).await.map_err(source_error),
+        CopyScope::Keys(prefix) => keys(source, prefix, token).await,
+    }
+}
+
+async fn access(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
+    let index = source.read(query::own_rules(), Read::of(token)).await?.shared().answer().index;
+    let mut all = EarlierRows { index, ..EarlierRows::default() };
+    // In this order, no row links to one that is newer than its list.
+    for kind in [AclKind::Token, AclKind::Role, AclKind::Policy] {
+        let rows = source.read(query::acl(AclQuery::List(kind)), Read::of(token)).await?;
+        let anonymous = rows.iter().filter(|row| row.id == ANONYMOUS_ID);
+        all.origins.extend(anonymous.filter_map(|row| Some(row.token()?.created_ms.to_string())));
+        all.rows.extend(rows.iter().map(|row| CopiedRow::Acl(Arc::new(row.clone()))));
+    }
+    Ok(all)
+}
+
+async fn entries(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
+    let rows = source.read(query::entries(EntryQuery::Copies), Read::of(token)).await?;
+    let trust = source.read(query::trust(), Read::of(token)).await?;
+    Ok(EarlierRows {
+        rows: rows.iter().cloned().map(CopiedRow::Entry).collect(),
+        origins: trust.roots.iter().map(|root| root.id.clone()).collect(),
+        is_restored: false,
+        index: rows.shared().answer().index,
+    })
+}
+
+async fn keys(
+    source: &dyn Cluster,
+    prefix: &Key,
+    token: &Caller,
+) -> Result<EarlierRows, CopyError> {
+    let rows = source.read(query::kv_list(prefix.clone()), Read::of(token)).await;
+    let rows = rows.map_err(source_error)?;
+    // This needs permission to read the whole prefix. A list leaves keys out silently.
+    let origin = source.read(query::keys_origin(prefix.clone()), Read::of(token)).await;
+    let origin = origin.map_err(source_error)?.of(&rows);
+    if rows.shared().answer().is_filtered {
+        return Err(CopyError::Denied("it cannot read all keys of the prefix".to_owned()));
+    }
+    if origin.cluster.is_empty() {
+        return Err(CopyError::Request("the source changed while it was read".to_owned()));
+    }
+    Ok(EarlierRows {
+        rows: rows.iter().cloned().map(CopiedRow::Key).collect(),
+        origins: vec![origin.cluster],
+        is_restored: origin.start_index > 1,
+        index: rows.shared().answer().index,
+    })
+}

@@ -1,0 +1,521 @@
+//! Opens the data directory, and checks that it belongs to Tribune and that no file is missing. A
+//! server that starts without a part of its files would have lost data without an error.
+//! Invariant: it writes nothing before it knows that the directory is complete or new.
+
+use std::path::{Path, PathBuf};
+
+use tribune_agent_core::REGISTRATIONS_FILE;
+use tribune_disk::{DirLock, FileDisk, LockError};
+use tribune_state::NodeName;
+use tribune_storage::{DiskError, newest_log_file, snapshot_file};
+use uuid::Uuid;
+
+use super::identity::{IDENTITY_FILE, Identity, IdentityError};
+use super::log_mark;
+use super::recovery::{self, RecoverError};
+use super::start::{ServerError, recover_identity};
+
+/// The directory of the log within the data directory.
+pub(super) const LOG_DIR: &str = "log";
+
+/// Files that only a server or client of Consul has in its data directory.
+///
+/// Source: Consul 2.1 documentation of `data_dir`, and directories that its agents have made.
+const CONSUL_FILES: [&str; 6] =
+    ["raft/raft.db", "raft/wal", "raft/peers.info", "serf", "node-id", "server_metadata.json"];
+
+/// With this file, an operator tells Consul the servers that remain.
+///
+/// Source: Consul 2.1 documentation, "Disaster recovery".
+const PEERS_FILE: &str = "raft/peers.json";
+
+/// A locked data directory that is ready for an agent.
+#[derive(Debug)]
+pub struct DataDir {
+    /// The identity of the node.
+    pub identity: Identity,
+    /// The directory of the log.
+    pub disk: FileDisk,
+    root: FileDisk,
+    is_client: bool,
+    /// Locks the directory until the agent ends.
+    _lock: DirLock,
+}
+
+/// The options for opening a data directory.
+#[derive(Clone, Debug, Default)]
+pub struct DataDirOptions {
+    pub node: NodeName,
+    /// The node id in the configuration, if it has one.
+    pub node_id: Option<Uuid>,
+    /// The names of the files that may be missing, from -accept-missing.
+    pub accepted: Vec<String>,
+    /// True for a client agent, which has no log.
+    pub is_client: bool,
+}
+
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DataDirError {
+    /// Another agent uses it.
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    /// The disk fails.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// The identity cannot be read or written.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// It belongs to Consul.
+    #[error(
+        "data directory {path:?} belongs to Consul ({file} is in it), whose data Tribune cannot \
+         read: use an empty directory. To migrate the data, run `consul snapshot save` while \
+         Consul runs, and `tribune snapshot restore` afterwards"
+    )]
+    Consul {
+        /// The directory.
+        path: PathBuf,
+        /// The file that shows this.
+        file: &'static str,
+    },
+    /// It has a file that Consul reads to recover a cluster.
+    #[error(
+        "{file:?} has no effect in Tribune: to continue with this server after most others were \
+         lost, run `tribune recover -data-dir={path}`, which says what to do. Delete the file \
+         afterwards",
+        path = path.display()
+    )]
+    PeersFile {
+        /// The directory.
+        path: PathBuf,
+        file: PathBuf,
+    },
+    /// A file is missing.
+    #[error(
+        "{file:?} is missing, {holds}: restore it from a copy, or start once with \
+         -accept-missing={name} {instead}"
+    )]
+    Missing {
+        /// The file or directory.
+        file: PathBuf,
+        /// Its name for -accept-missing.
+        name: &'static str,
+        /// What it contains.
+        holds: &'static str,
+        /// What the agent does without it.
+        instead: &'static str,
+    },
+    /// The file of registrations is shorter or longer than when the agent ended.
+    #[error(
+        "{file:?} is damaged: it has {found} bytes, but had {expected} when the agent stopped. \
+         Restore it from a copy, or start once with -accept-missing={REGISTRATIONS_FILE} to \
+         continue with the rest"
+    )]
+    Truncated {
+        file: PathBuf,
+        /// Its current length.
+        found: u64,
+        /// The expected length.
+        expected: u64,
+    },
+    /// Somebody removed it while the agent ran.
+    #[error(
+        "{path:?} was removed or truncated while the agent ran: put it back before the next \
+         start, or its data will be missing"
+    )]
+    Removed {
+        /// The directory, or the part that is missing.
+        path: PathBuf,
+    },
+    /// A recovery of the cluster was interrupted, and cannot be completed.
+    #[error(transparent)]
+    Recovery(#[from] RecoverError),
+    /// The identity is missing and cannot be restored from the log.
+    #[error("the server's identity cannot be restored from its log: {0}")]
+    Recover(#[from] Box<ServerError>),
+}
+
+impl DataDir {
+    /// Opens a data directory. Creates it if it does not exist.
+    ///
+    /// # Errors
+    /// If it is in use, belongs to Consul, or lacks a file that the options do not accept as
+    /// missing.
+    pub fn open(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirError> {
+        refuse_consul(path)?;
+        let lock = DirLock::acquire(path)?;
+        let mut root = FileDisk::open(path)?;
+        let saved = Identity::read(&root)?;
+        let missing = match &saved {
+            Some(identity) => missing_files(path, identity, options)?,
+            None => missing_identity(path, options)?,
+        };
+        let disk = FileDisk::open(&path.join(LOG_DIR))?;
+        let saved =
+            saved.map(|identity| recovery::finish(identity, &mut root, &disk)).transpose()?;
+        let mut identity = match (saved, missing) {
+            (None, Some(_)) if has_log(path) => {
+                recover_identity(&disk, &options.node).map_err(Box::new)?
+            }
+            (None, Some(_)) => Identity::fresh(None),
+            (Some(saved), None) if saved.is_complete || options.is_client || has_log(path) => saved,
+            // A new log needs a new Raft id, also after an interruption of `leave_log`.
+            (Some(saved), _) => Identity::fresh(Some(saved.node_id)),
+            (None, None) => Identity::fresh(None),
+        };
+        if let Some(accepted) = missing {
+            tracing::warn!(missing = accepted, "continuing without a part of the data directory");
+        }
+        identity.node_id = options.node_id.unwrap_or(identity.node_id);
+        identity.had_no_log = options.is_client && !has_log(path);
+        if options.has_accepted(LOG_DIR) {
+            log_mark::remove(path);
+        }
+        identity.log_mark = log_mark::read(path, identity.raft_id());
+        identity.begin(&mut root)?;
+        Ok(DataDir { identity, disk, root, is_client: options.is_client, _lock: lock })
+    }
+
+    /// Notices when somebody removes a part of the directory.
+    pub fn monitor(&self) -> DirMonitor {
+        let log = (!self.is_client).then(|| self.disk.clone());
+        DirMonitor { root: self.root.clone(), log, has_registrations: false }
+    }
+
+    /// Records that all files exist. From then on, a start fails if one is missing.
+    ///
+    /// # Errors
+    /// If the identity cannot be written.
+    pub fn record_complete(&mut self) -> Result<(), DataDirError> {
+        if !self.identity.is_complete && registrations_bytes(self.root.root()).is_some() {
+            self.identity.is_complete = true;
+            self.identity.save(&mut self.root)?;
+        }
+        Ok(())
+    }
+
+    /// Records the state of the files after the last write to them.
+    ///
+    /// # Errors
+    /// If the identity cannot be written.
+    pub fn record_stop(mut self) -> Result<(), DataDirError> {
+        if !self.root.is_directory_in_place() {
+            return Err(DataDirError::Removed { path: self.root.root().to_owned() });
+        }
+        self.identity.registrations_bytes = registrations_bytes(self.root.root());
+        let removed = if self.is_client { None } else { self.disk.removed() };
+        if removed.is_none() {
+            self.identity.newest_log_file = newest_log_file(&self.disk)?;
+        }
+        // Without its log, the next start will refuse to begin with no data.
+        self.identity.save(&mut self.root)?;
+        removed.map_or(Ok(()), |path| Err(DataDirError::Removed { path }))
+    }
+}
+
+/// Notices when somebody removes a part of a data directory in use.
+#[derive(Debug)]
+pub struct DirMonitor {
+    root: FileDisk,
+    /// None on a client agent.
+    log: Option<FileDisk>,
+    has_registrations: bool,
+}
+
+impl DirMonitor {
+    /// What is missing now, though the agent uses it; none if the directory is complete.
+    pub fn removed(&mut self) -> Option<PathBuf> {
+        if !self.root.is_directory_in_place() {
+            return Some(self.root.root().to_owned());
+        }
+        let has_registrations = registrations_bytes(self.root.root()).is_some();
+        self.has_registrations |= has_registrations;
+        if self.has_registrations && !has_registrations {
+            return Some(self.root.root().join(REGISTRATIONS_FILE));
+        }
+        self.log.as_ref().and_then(FileDisk::removed)
+    }
+}
+
+fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
+    let found = CONSUL_FILES.into_iter().find(|file| path.join(file).exists());
+    if let Some(file) = found.filter(|_| !path.join(IDENTITY_FILE).exists()) {
+        return Err(DataDirError::Consul { path: path.to_owned(), file });
+    }
+    let file = path.join(PEERS_FILE);
+    if file.exists() {
+        Err(DataDirError::PeersFile { path: path.to_owned(), file })
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks a directory without an identity: none if the directory is new. Otherwise returns the
+/// missing file, if the options accept that.
+fn missing_identity(
+    path: &Path,
+    options: &DataDirOptions,
+) -> Result<Option<&'static str>, DataDirError> {
+    let has_log = has_log(path);
+    if !has_log && registrations_bytes(path).is_none() {
+        return Ok(None);
+    }
+    let instead = if has_log { "to restore it from the log" } else { "to get a new one" };
+    let accepted = options.accepts(path, IDENTITY_FILE, "which identifies the agent", instead)?;
+    if !has_log && !options.is_client {
+        options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any")?;
+    }
+    Ok(accepted)
+}
+
+const LOG_HOLDS: &str = "or has no wal- file: it contains all keys, sessions and services";
+
+/// Checks the files of a directory with an identity. Returns a missing one that the options accept.
+fn missing_files(
+    path: &Path,
+    identity: &Identity,
+    options: &DataDirOptions,
+) -> Result<Option<&'static str>, DataDirError> {
+    if !identity.is_complete {
+        return Ok(None);
+    }
+    match registrations_bytes(path) {
+        None => {
+            let holds =
+                "which contains the services and checks that were registered with this agent";
+            options.accepts(path, REGISTRATIONS_FILE, holds, "to continue without them")?;
+        }
+        // The file is never empty, and does not change after a clean stop.
+        Some(found) if identity.registrations_bytes.map_or(found == 0, |bytes| bytes != found) => {
+            let expected = identity.registrations_bytes.unwrap_or(1);
+            if !options.has_accepted(REGISTRATIONS_FILE) {
+                let file = path.join(REGISTRATIONS_FILE);
+                return Err(DataDirError::Truncated { file, found, expected });
+            }
+        }
+        Some(_) => {}
+    }
+    if options.is_client || identity.had_no_log {
+        return Ok(None);
+    }
+    if !has_log(path) {
+        return options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any");
+    }
+    // The log itself refuses to open if it has snapshots but no segment.
+    let is_newest = |name: &str| newest_log(path).is_none_or(|found| found == name);
+    match &identity.newest_log_file {
+        Some(newest) if !is_newest(newest) && !options.has_accepted(LOG_DIR) => {
+            Err(DataDirError::Missing {
+                file: path.join(LOG_DIR).join(newest),
+                name: LOG_DIR,
+                holds: "which contains the newest writes",
+                instead: "to continue without them",
+            })
+        }
+        _ => Ok(None),
+    }
+}
+
+impl DataDirOptions {
+    fn has_accepted(&self, name: &str) -> bool {
+        self.accepted.iter().any(|accepted| accepted == name)
+    }
+
+    fn accepts(
+        &self,
+        path: &Path,
+        name: &'static str,
+        holds: &'static str,
+        instead: &'static str,
+    ) -> Result<Option<&'static str>, DataDirError> {
+        if self.has_accepted(name) {
+            return Ok(Some(name));
+        }
+        Err(DataDirError::Missing { file: path.join(name), name, holds, instead })
+    }
+}
+
+/// The current length of the file of registrations.
+fn registrations_bytes(path: &Path) -> Option<u64> {
+    std::fs::metadata(path.join(REGISTRATIONS_FILE)).ok().map(|found| found.len())
+}
+
+/// True if the log has a segment or a snapshot. The ballast and temporary files do not count.
+fn has_log(path: &Path) -> bool {
+    let has_snapshot = |disk| snapshot_file::list(&disk).is_ok_and(|found| !found.is_empty());
+    newest_log(path).is_some() || log_disk(path).is_some_and(has_snapshot)
+}
+
+fn newest_log(path: &Path) -> Option<String> {
+    log_disk(path).and_then(|disk| newest_log_file(&disk).ok()?)
+}
+
+fn log_disk(path: &Path) -> Option<FileDisk> {
+    let folder = path.join(LOG_DIR);
+    folder.is_dir().then(|| FileDisk::open(&folder).ok())?
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_storage::Disk as _;
+
+    use super::*;
+
+    const OLDER_LOG: &str = "wal-000000000000000f";
+    const NEWEST_LOG: &str = "wal-0000000000000010";
+
+    /// A directory in which a server has run and ended.
+    fn used(name: &str) -> PathBuf {
+        let path = std::env::temp_dir().join(format!("tribune-dir-{name}-{}", std::process::id()));
+        let _ = std::fs::remove_dir_all(&path);
+        let mut dir = DataDir::open(&path, &DataDirOptions::default()).unwrap();
+        for name in [OLDER_LOG, NEWEST_LOG, "ballast"] {
+            std::fs::write(path.join(LOG_DIR).join(name), "x").unwrap();
+        }
+        std::fs::write(path.join(REGISTRATIONS_FILE), "one\ntwo\n").unwrap();
+        dir.record_complete().unwrap();
+        dir.record_stop().unwrap();
+        path
+    }
+
+    fn open(path: &Path, accepted: &[&str]) -> Result<(), String> {
+        let accepted = accepted.iter().map(|name| (*name).to_owned()).collect();
+        let options = DataDirOptions { accepted, ..DataDirOptions::default() };
+        DataDir::open(path, &options).map(drop).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_part_that_is_removed_during_the_run_is_named() {
+        let path = used("removed");
+        let dir = DataDir::open(&path, &DataDirOptions::default()).unwrap();
+        let mut monitor = dir.monitor();
+        dir.disk.len(NEWEST_LOG).unwrap();
+        assert_eq!(monitor.removed(), None);
+        let aside = path.with_extension("aside");
+        for part in ["", "log", &format!("log/{NEWEST_LOG}"), REGISTRATIONS_FILE] {
+            let part = if part.is_empty() { path.clone() } else { path.join(part) };
+            std::fs::rename(&part, &aside).unwrap();
+            assert_eq!(monitor.removed(), Some(part.clone()));
+            // Another one at its place is not the one in use.
+            if part != path.join(REGISTRATIONS_FILE) {
+                std::fs::create_dir(&part).unwrap();
+                assert_eq!(monitor.removed(), Some(part.clone()));
+                std::fs::remove_dir(&part).unwrap();
+            }
+            std::fs::rename(&aside, &part).unwrap();
+            assert_eq!(monitor.removed(), None);
+        }
+        std::fs::remove_dir_all(&path).unwrap();
+        assert!(dir.record_stop().unwrap_err().to_string().contains("was removed"));
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_missing_part_is_named_with_the_flag_that_accepts_it() {
+        for name in ["log", "registrations", "identity.json"] {
+            let path = used(name);
+            let part = path.join(name);
+            let _ = std::fs::remove_file(&part);
+            let _ = std::fs::remove_dir_all(&part);
+            let refused = open(&path, &[]).unwrap_err();
+            assert!(refused.contains(&format!("{part:?} is missing")), "{refused}");
+            assert!(refused.contains(&format!("-accept-missing={name} ")), "{refused}");
+            if name != "identity.json" {
+                open(&path, &[name]).unwrap();
+            }
+            std::fs::remove_dir_all(&path).unwrap();
+        }
+    }
+
+    #[test]
+    fn an_agent_without_a_log_gets_a_new_identity() {
+        for is_client in [true, false] {
+            let path = used("no-log");
+            std::fs::remove_dir_all(path.join(LOG_DIR)).unwrap();
+            std::fs::remove_file(path.join(IDENTITY_FILE)).unwrap();
+            let open = |accepted: &[&str]| {
+                let accepted = accepted.iter().map(|name| (*name).to_owned()).collect();
+                let options = DataDirOptions { accepted, is_client, ..DataDirOptions::default() };
+                DataDir::open(&path, &options).map(drop).map_err(|error| error.to_string())
+            };
+            let refused = open(&[]).unwrap_err();
+            assert!(refused.ends_with("-accept-missing=identity.json to get a new one"));
+            assert_eq!(open(&[IDENTITY_FILE]).is_ok(), is_client, "a server has lost its log");
+            open(&[IDENTITY_FILE, LOG_DIR]).unwrap();
+            std::fs::remove_dir_all(&path).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_truncated_file_of_registrations_is_refused_after_a_clean_stop() {
+        let path = used("truncated");
+        std::fs::write(path.join(REGISTRATIONS_FILE), "one\n").unwrap();
+        let refused = open(&path, &[]).unwrap_err();
+        assert!(refused.contains("it has 4 bytes, but had 8"), "{refused}");
+        open(&path, &["registrations"]).unwrap();
+        // That start had no clean stop: the file may have any length except 0.
+        open(&path, &[]).unwrap();
+        std::fs::write(path.join(REGISTRATIONS_FILE), "").unwrap();
+        assert!(open(&path, &[]).unwrap_err().contains("it has 0 bytes"));
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+
+    #[test]
+    fn a_missing_file_of_the_log_is_named() {
+        let path = used("log-file");
+        let log = path.join(LOG_DIR);
+        std::fs::remove_file(log.join(NEWEST_LOG)).unwrap();
+        let refused = open(&path, &[]).unwrap_err();
+        assert!(refused.contains(&format!("{:?} is missing", log.join(NEWEST_LOG))), "{refused}");
+        std::fs::remove_file(log.join(OLDER_LOG)).unwrap();
+        let refused = open(&path, &[]).unwrap_err();
+        assert!(refused.contains(&format!("{log:?} is missing, or has no wal- file")), "{refused}");
+        assert!(log.join("ballast").exists());
+        open(&path, &["log"]).unwrap();
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+
+    #[test]
+    fn a_client_agent_needs_no_log_and_may_become_a_server() {
+        let path = used("client");
+        std::fs::remove_dir_all(path.join(LOG_DIR)).unwrap();
+        let client = DataDirOptions { is_client: true, ..DataDirOptions::default() };
+        assert!(open(&path, &[]).is_err(), "a server has lost its log");
+        for _ in 0..2 {
+            DataDir::open(&path, &client).unwrap().record_stop().unwrap();
+        }
+        open(&path, &[]).unwrap();
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+
+    #[test]
+    fn an_interrupted_start_may_be_repeated() {
+        let path = std::env::temp_dir().join(format!("tribune-dir-cut-{}", std::process::id()));
+        open(&path, &[]).unwrap();
+        open(&path, &[]).unwrap();
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+
+    #[test]
+    fn the_file_that_recovers_consul_is_refused_with_the_command_that_recovers_tribune() {
+        let path = used("peers");
+        std::fs::create_dir(path.join("raft")).unwrap();
+        std::fs::write(path.join(PEERS_FILE), "[]").unwrap();
+        let refused = open(&path, &[]).unwrap_err();
+        let command = format!("`tribune recover -data-dir={}`", path.display());
+        assert!(refused.contains(&command), "{refused}");
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+
+    #[test]
+    fn a_data_directory_of_consul_is_refused_and_left_alone() {
+        let path = std::env::temp_dir().join(format!("tribune-dir-consul-{}", std::process::id()));
+        std::fs::create_dir_all(path.join("raft")).unwrap();
+        std::fs::write(path.join("raft/raft.db"), "x").unwrap();
+        let refused = open(&path, &[]).unwrap_err();
+        assert!(refused.contains("belongs to Consul (raft/raft.db is in it)"), "{refused}");
+        assert!(refused.contains("`tribune snapshot restore`"), "{refused}");
+        assert_eq!(std::fs::read_dir(&path).unwrap().count(), 1, "nothing is written");
+        std::fs::remove_dir_all(&path).unwrap();
+    }
+}

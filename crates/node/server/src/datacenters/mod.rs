@@ -1,0 +1,83 @@
+//! What a server does for operators of several datacenters: it tests the links to others, and
+//! removes one that is dead.
+
+pub(super) mod links;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use tribune_client_agent::federation::Federation;
+use tribune_cluster::Cluster;
+use tribune_gossip::MemberStatus;
+use tribune_gossip_driver::PoolHandle;
+use tribune_rpc::PortAccess;
+use tribune_state::View;
+
+/// So many tests of links run at once. Any agent may ask for one.
+const LINK_TESTS_MAX: usize = 32;
+
+/// A server, for the work that concerns other datacenters.
+pub(super) struct Home<'a> {
+    pub cluster: &'a dyn Cluster,
+    pub datacenter: &'a str,
+    /// None without access control.
+    pub primary: Option<String>,
+    pub raft_id: u64,
+    pub view: View,
+    /// The pool of all servers, and the way to their ports.
+    pub wan: Option<&'a (PoolHandle, Arc<PortAccess>)>,
+    pub federation: Option<Arc<Federation>>,
+    pub state: &'a DatacenterState,
+}
+
+#[derive(Debug)]
+pub struct DatacenterState {
+    link_tests: Semaphore,
+}
+
+impl Default for DatacenterState {
+    fn default() -> DatacenterState {
+        DatacenterState { link_tests: Semaphore::new(LINK_TESTS_MAX) }
+    }
+}
+
+/// Why a datacenter stays.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RemovalError {
+    #[error("it is this agent's own datacenter")]
+    Own,
+    #[error("it is the primary datacenter: make another one the primary first")]
+    Primary,
+    #[error("there is no such datacenter")]
+    Unknown,
+    #[error(
+        "its server {0} is alive. Stop its servers, and wait until `tribune operator \
+         datacenters` counts none as alive"
+    )]
+    Alive(String),
+    #[error("this server is stopping")]
+    Stopping,
+}
+
+/// Removes all servers of a dead datacenter from the WAN pool, in every datacenter.
+pub(super) async fn remove(home: &Home<'_>, name: &str) -> Result<(), RemovalError> {
+    if name == home.datacenter {
+        return Err(RemovalError::Own);
+    }
+    if home.primary.as_deref() == Some(name) {
+        return Err(RemovalError::Primary);
+    }
+    let (pool, _) = home.wan.ok_or(RemovalError::Unknown)?;
+    let members = pool.members_in(name);
+    if members.is_empty() {
+        return Err(RemovalError::Unknown);
+    }
+    if let Some(member) = members.iter().find(|member| member.status == MemberStatus::Alive) {
+        return Err(RemovalError::Alive(member.name.to_string()));
+    }
+    for member in members {
+        pool.force_leave(&member.name, true).await.ok_or(RemovalError::Stopping)?;
+    }
+    tracing::info!(datacenter = name, "removed a datacenter");
+    Ok(())
+}

@@ -1,0 +1,154 @@
+//! The thread that owns the log, so that no other thread waits for the disk. Between its jobs, it
+//! takes turns at running the replica.
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tribune_base::clock::Clock;
+use tribune_replica::Input;
+use tribune_storage::{
+    AppendError, Disk, DiskError, LogEvent, LogJob, LogOutput, LogWriter, Obstacle, SegmentPlan,
+};
+
+use super::jobs::{JobSender, ReplicaJob};
+
+/// A job for the disk's thread.
+pub(crate) enum DiskJob {
+    Log(LogJob),
+    /// The result of a prefill on another thread.
+    Prefilled(Result<(), DiskError>),
+    /// Run the replica, which has new writes.
+    Turn,
+    /// Close the log and end the thread.
+    Stop,
+}
+
+/// How often an idle log checks that its files are still there.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The disk's thread.
+pub(crate) struct DiskThread<D: Disk> {
+    writer: LogWriter<D>,
+    /// A second handle of the directory, for prefill threads.
+    disk: D,
+    jobs: Receiver<DiskJob>,
+    /// For the results of prefill threads.
+    pub own_jobs: Sender<DiskJob>,
+    replica: JobSender,
+    clock: Clock,
+}
+
+impl<D: Disk + Clone + 'static> DiskThread<D> {
+    pub fn new(writer: LogWriter<D>, disk: D, replica: JobSender, clock: Clock) -> Self {
+        let (own_jobs, jobs) = channel();
+        let waker = own_jobs.clone();
+        replica.turns.set_disk(move || drop(waker.send(DiskJob::Turn)));
+        DiskThread { writer, disk, jobs, own_jobs, replica, clock }
+    }
+
+    /// Runs until [`DiskJob::Stop`] or a fatal error.
+    pub fn run(mut self) {
+        let mut prefill = None;
+        if let Err(error) = self.run_until_stopped(&mut prefill) {
+            self.replica.send(ReplicaJob::Failed(error.into()));
+        }
+        // The directory must not be opened again while a thread still writes to it.
+        if let Some(thread) = prefill {
+            let _ = thread.join();
+        }
+        if let Err(error) = self.writer.close() {
+            tracing::warn!(%error, "could not close the log; no data is lost");
+        }
+    }
+
+    /// Takes turns until there is a job for the log. They must not postpone the log's timeout.
+    fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
+        let until = self.clock.now() + wait;
+        while let Some(left) = until.checked_sub(self.clock.now()) {
+            match self.jobs.recv_timeout(left)? {
+                DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
+                job => return Ok(job),
+            }
+        }
+        Err(RecvTimeoutError::Timeout)
+    }
+
+    fn run_until_stopped(
+        &mut self,
+        prefill: &mut Option<JoinHandle<()>>,
+    ) -> Result<(), AppendError> {
+        loop {
+            self.replica.turns.set_disk_busy(false);
+            let job = self.next_job(self.writer.wait_max().unwrap_or(IDLE_INTERVAL));
+            self.replica.turns.set_disk_busy(true);
+            let DiskThread { writer, disk, own_jobs, replica, clock, .. } = self;
+            let mut emit = |output| match output {
+                LogOutput::Event(event) => {
+                    log_event(event);
+                    replica.push(ReplicaJob::Input(Input::Log(event)));
+                    replica.turns.take();
+                }
+                LogOutput::Prefill(plan) => *prefill = start_prefill(plan, disk, own_jobs),
+                LogOutput::Failed { task, error } => {
+                    tracing::warn!(%error, "could not {task}; trying again later");
+                }
+            };
+            match job {
+                Ok(DiskJob::Turn) => {}
+                Ok(DiskJob::Log(job)) => writer.run(job, clock.now(), &mut emit)?,
+                Ok(DiskJob::Prefilled(filled)) => {
+                    writer.prefilled(filled, clock.now(), &mut emit)?;
+                }
+                Err(RecvTimeoutError::Timeout) => writer.time_out(clock.now(), &mut emit)?,
+                Ok(DiskJob::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            }
+        }
+    }
+}
+
+fn log_event(event: LogEvent) {
+    match event {
+        LogEvent::Appended { .. } => {}
+        // The agent says what is missing, and what to do.
+        LogEvent::AppendWaits(Obstacle::Removed) => {}
+        LogEvent::AppendWaits(Obstacle::ReadOnly) => tracing::error!(
+            "the disk of the data directory is read-only: no writes are accepted. Check the disk, \
+             and mount it writable again"
+        ),
+        LogEvent::AppendWaits(Obstacle::Full) => {
+            tracing::error!(
+                "disk is full: no writes are accepted until there is space; free some space"
+            );
+        }
+        LogEvent::Space { is_low: true } => {
+            tracing::error!(
+                "disk is almost full: only deletes are accepted; free some space, delete \
+                     keys, or drop old values with `tribune kv purge`"
+            );
+        }
+        LogEvent::Space { is_low: false } => {
+            tracing::info!("disk has space again: all writes are accepted");
+        }
+    }
+}
+
+/// Prefills a segment on a new thread.
+fn start_prefill<D: Disk + Clone + 'static>(
+    plan: SegmentPlan,
+    disk: &D,
+    jobs: &Sender<DiskJob>,
+) -> Option<JoinHandle<()>> {
+    let (mut disk, done) = (disk.clone(), jobs.clone());
+    let spawned = std::thread::Builder::new().name("prefill".to_owned()).spawn(move || {
+        let _ = done.send(DiskJob::Prefilled(plan.run(&mut disk)));
+    });
+    spawned
+        .inspect_err(|error| {
+            // The log then creates the segment itself.
+            let (call, name) = ("starting a thread to fill", "the next log file".to_owned());
+            let error = DiskError::Io { call, name, text: error.to_string() };
+            let _ = jobs.send(DiskJob::Prefilled(Err(error)));
+        })
+        .ok()
+}

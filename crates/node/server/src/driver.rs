@@ -1,0 +1,391 @@
+//! Drives the replica: collects inputs, calls `step` and carries out the effects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tribune_base::background;
+use tribune_base::clock::{Clock, wall_ms};
+use tribune_base::task::boxed;
+use tribune_cluster::ClusterError;
+use tribune_replica::disk_health::DiskHealth;
+use tribune_replica::requests::{Priority, ServerAccess as _};
+use tribune_replica::{
+    ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
+    Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
+};
+use tribune_state::{Event, Outcome, View};
+use tribune_storage::{Batch, Disk, LogEvent, LogJob};
+
+use super::disk_thread::DiskJob;
+use super::failure::ServerFailure;
+use super::jobs::{JobQueue, JobSender, ReplicaJob, Responder};
+use super::meter::Meter;
+use super::shared::Shared;
+use super::turns::Drive;
+use crate::connections::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
+
+/// The replica, and what its effects need.
+pub(crate) struct Driver<D> {
+    pub replica: Replica,
+    pub connections: Connections,
+    /// The disk and its thread; none if the server keeps everything in memory.
+    pub disk: Option<(D, Sender<DiskJob>)>,
+    pub clock: Clock,
+    pub shared: Arc<Shared>,
+    pub jobs: JobQueue,
+    /// For the threads that write snapshots. As long as it exists, the queue stays open.
+    pub sender: JobSender,
+    /// Wakes the thread that notifies waiting queries of changes.
+    pub notifier: Sender<()>,
+    pub requests: Requests,
+    pub meter: Meter,
+    /// Where the clients of writes wait.
+    pub runtime: Handle,
+}
+
+/// The requests that wait for an answer.
+#[derive(Default)]
+pub(crate) struct Requests {
+    next: u64,
+    writes: BTreeMap<RequestId, Responder<Outcome>>,
+    /// The writes that this step has answered.
+    answers: Vec<(Responder<Outcome>, Result<Outcome, ClusterError>)>,
+    reads: BTreeMap<RequestId, Responder<ConfirmedRead>>,
+    signals: BTreeMap<RequestId, Responder<SignalOutcome>>,
+}
+
+impl Requests {
+    fn next_id(&mut self) -> RequestId {
+        self.next += 1;
+        RequestId(self.next)
+    }
+
+    /// One task answers many writes, so that this thread wakes the runtime only once.
+    fn answer_writes(&mut self, runtime: &Handle) {
+        let answers = std::mem::take(&mut self.answers);
+        let are_many = answers.len() > 1;
+        let send = || answers.into_iter().for_each(|(client, result)| _ = client.send(result));
+        if are_many { drop(runtime.spawn(boxed(async { send() }))) } else { send() }
+    }
+}
+
+fn respond<T>(
+    requests: &mut BTreeMap<RequestId, Responder<T>>,
+    request: RequestId,
+    result: Result<T, ClusterError>,
+) {
+    if let Some(responder) = requests.remove(&request) {
+        // The client may have disconnected.
+        let _ = responder.send(result);
+    }
+}
+
+impl<D> Drop for Driver<D> {
+    /// Ends the disk's thread.
+    fn drop(&mut self) {
+        if let Some((_, disk)) = &self.disk {
+            let _ = disk.send(DiskJob::Stop);
+        }
+    }
+}
+
+impl<D: Disk + Clone + 'static> Drive for Driver<D> {
+    fn turn(&mut self) -> Result<Option<Duration>, ServerFailure> {
+        let (began, mut inputs) = (self.clock.now(), Vec::new());
+        while inputs.len() < INPUTS_PER_STEP_MAX
+            && let Some(job) = self.jobs.try_recv()
+        {
+            let Some(input) = self.take(job)? else { return Ok(None) };
+            inputs.push(input);
+        }
+        let has_more = inputs.len() == INPUTS_PER_STEP_MAX;
+        self.step(inputs)?;
+        let now = self.clock.now();
+        self.meter.worked(began, now);
+        Ok(Some(if has_more { Duration::ZERO } else { self.replica.wait_max(now) }))
+    }
+}
+
+impl<D: Disk + Clone + 'static> Driver<D> {
+    /// Turns a job into an input; none for [`ReplicaJob::Stop`].
+    fn take(&mut self, job: ReplicaJob) -> Result<Option<Input>, ServerFailure> {
+        let requests = &mut self.requests;
+        Ok(Some(match job {
+            ReplicaJob::Write(command, write, origin, responder) => {
+                let request = requests.next_id();
+                requests.writes.insert(request, responder);
+                Input::Propose(Proposal { request, command, write, origin })
+            }
+            ReplicaJob::Read(query, responder) => {
+                let request = requests.next_id();
+                requests.reads.insert(request, responder);
+                self.meter.raft().verify_leader.incr();
+                Input::Read { request, query }
+            }
+            ReplicaJob::Signal(signal, responder) => {
+                let request = requests.next_id();
+                requests.signals.insert(request, responder);
+                Input::Signal { request, signal }
+            }
+            ReplicaJob::Received(received) => Input::Message(received.into_message()),
+            ReplicaJob::Input(input) => {
+                if matches!(input, Input::Log(LogEvent::Appended { .. })) {
+                    self.meter.appended(self.clock.now());
+                }
+                input
+            }
+            ReplicaJob::Failed(failure) => return Err(failure),
+            ReplicaJob::Stop => return Ok(None),
+        }))
+    }
+
+    fn step(&mut self, mut inputs: Vec<Input>) -> Result<(), ServerFailure> {
+        loop {
+            let now = self.clock.now();
+            let effects = self.replica.step(now, wall_ms(), std::mem::take(&mut inputs));
+            self.meter.stepped(self.clock.now().saturating_sub(now));
+            for effect in effects {
+                inputs.extend(self.carry_out(effect)?);
+            }
+            self.requests.answer_writes(&self.runtime);
+            if inputs.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Carries out an effect. Returns the next input if the effect is complete at once, as without
+    /// a disk.
+    fn carry_out(&mut self, effect: Effect) -> Result<Option<Input>, ServerFailure> {
+        match effect {
+            Effect::Append(batch) => return Ok(self.append(batch)),
+            Effect::Send(messages) => self.connections.send(&messages),
+            Effect::Introduce(message) => self.connections.introduce(&message),
+            Effect::Connect(members) => self.connections.connect(&members),
+            Effect::Members(MemberNames { voters, learners }) => {
+                let voters = voters.join(", ");
+                let learners = (!learners.is_empty()).then(|| learners.join(", "));
+                tracing::info!(voters, learners, "the members of the cluster changed");
+            }
+            Effect::Cluster(cluster) => self.shared.set_cluster(cluster),
+            Effect::NoLeader(cause) => self.shared.set_no_leader(cause),
+            Effect::Notice(notice) => report(notice),
+            Effect::Publish(published) => self.publish(published),
+            Effect::Reply { request, result } => {
+                let client = self.requests.writes.remove(&request);
+                self.requests.answers.extend(client.map(|client| (client, result)));
+            }
+            Effect::ReadReady { request, result } => {
+                respond(&mut self.requests.reads, request, result);
+            }
+            // The other server asks again, or its own state becomes current.
+            Effect::AnswerQuery(_) if self.sender.admit(Priority::Read).is_err() => {}
+            Effect::AnswerQuery(query) => {
+                let shared = self.shared.clone();
+                let bytes = query.request.query.len();
+                self.connections
+                    .answer_query(bytes, move || requests::answer_query(&*shared, query));
+            }
+            Effect::Signalled { request, result } => {
+                respond(&mut self.requests.signals, request, result);
+            }
+            Effect::Snapshot(order) => return Ok(self.snapshot(order)),
+            Effect::FetchSnapshot { from, index, term } => {
+                self.fetch_snapshot(RemoteSnapshot { from, index, term });
+            }
+            Effect::Compact { through } => {
+                if let Some((_, disk)) = &self.disk {
+                    let _ = disk.send(DiskJob::Log(LogJob::Compact(through)));
+                }
+            }
+            Effect::Role(role) => {
+                let before = self.shared.set_role(role);
+                match (before.is_leader, role.is_leader) {
+                    (false, true) => {
+                        tracing::info!(term = role.term, "this server is now the leader")
+                    }
+                    (true, false) => {
+                        tracing::warn!(
+                            term = role.term,
+                            "another server is now the leader, or there is none"
+                        );
+                    }
+                    _ => {}
+                }
+                requests::role_changed(&*self.shared, &before, |waker, woken| {
+                    // The client may have disconnected.
+                    let _ = waker.send(woken);
+                });
+                self.meter.role(&before, &role);
+            }
+            Effect::Stop(fatal) => return Err(fatal.into()),
+        }
+        Ok(None)
+    }
+
+    fn publish(&mut self, published: StateUpdate) {
+        let previous = self.shared.view();
+        let restore = |view: &View| view.restore_progress().map(|progress| progress.id);
+        let is_replaced = published.events.contains(&Event::Reset)
+            || restore(&previous) != restore(&published.view);
+        if published.events.contains(&Event::Restored) {
+            tracing::info!("restored a backup");
+        }
+        if requests::publish(&*self.shared, published) {
+            let _ = self.notifier.send(());
+        }
+        self.meter.published(self.clock.now());
+        if is_replaced {
+            // To free a whole state may take longer than followers wait for a heartbeat.
+            let _ = background::spawn("free", move || drop(previous));
+        }
+    }
+
+    fn append(&mut self, batch: Batch) -> Option<Input> {
+        self.meter.dispatched(&batch, self.disk.is_some(), self.clock.now());
+        match &self.disk {
+            // If the disk's thread has ended, it has sent the reason.
+            Some((_, disk)) => {
+                let _ = disk.send(DiskJob::Log(LogJob::Append(batch)));
+                None
+            }
+            None => {
+                self.meter.appended(self.clock.now());
+                Some(Input::Log(LogEvent::Appended { is_space_low: false }))
+            }
+        }
+    }
+
+    /// Copies a snapshot of the leader and loads it, on other threads.
+    fn fetch_snapshot(&self, snapshot: RemoteSnapshot) {
+        let Some((disk, _)) = &self.disk else {
+            return self.sender.send(ReplicaJob::Input(Input::SnapshotFetched(None)));
+        };
+        tracing::info!(
+            index = snapshot.index,
+            "this server is far behind: copying the snapshot of the leader"
+        );
+        let (disk, replica) = (disk.clone(), self.sender.clone());
+        self.connections
+            .fetch_snapshot(snapshot, move |fetched| replica.send(load_fetched(&disk, fetched)));
+    }
+
+    /// Writes a snapshot on a new thread.
+    fn snapshot(&self, order: SnapshotOrder) -> Option<Input> {
+        let index = order.index;
+        let Some((disk, _)) = &self.disk else {
+            return Some(Input::SnapshotSaved { index, bytes: 0 });
+        };
+        let (mut disk, done) = (disk.clone(), self.sender.clone());
+        let (clock, metrics) = (self.clock, self.meter.raft().clone());
+        let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
+            let began = clock.now();
+            let job = match boot::write_snapshot(&mut disk, &order) {
+                Ok((input, None)) => {
+                    tracing::info!(index, "wrote a snapshot");
+                    ReplicaJob::Input(input)
+                }
+                Ok((input, Some(error))) => {
+                    tracing::warn!(%error, index, "could not write a snapshot; trying again later");
+                    ReplicaJob::Input(input)
+                }
+                Err(error) => ReplicaJob::Failed(error.into()),
+            };
+            let took = clock.now().saturating_sub(began);
+            metrics.snapshot_persist.record_time(took);
+            metrics.fsm_persist.record_time(took);
+            done.send(job);
+        });
+        let error = spawned.err()?;
+        tracing::warn!(%error, index, "could not start a snapshot; trying again later");
+        Some(Input::SnapshotFailed { is_disk_full: false })
+    }
+}
+
+fn report(notice: Notice) {
+    match notice {
+        Notice::Refused { server, why } => {
+            let (name, address) = (&server.name, &server.address);
+            tracing::warn!(%name, address, "refused a server: {why}");
+        }
+        Notice::CannotJoin(why) => tracing::error!("the cluster refuses this server: {why}"),
+        Notice::NoLeader(cause) => tracing::warn!("no cluster leader: {cause}"),
+        Notice::Failed(server) => tracing::warn!(
+            name = %server.name,
+            address = server.address,
+            "a server has failed: it does not answer any more. Check the machine and its network"
+        ),
+        Notice::BadDisk(server, disk) => tracing::warn!(
+            name = %server.name,
+            address = server.address,
+            "{}",
+            match disk {
+                DiskHealth::Stalled => "the disk of a server does not finish writes: check it",
+                DiskHealth::Unwritable => {
+                    "a server cannot write its data directory: see its log"
+                }
+                _ => "the disk of a server is full or almost full: free some space there",
+            }
+        ),
+        Notice::HandsOver(why) => report_hand_over(why),
+        Notice::Returned(server) => {
+            tracing::info!(name = %server.name, address = server.address, "a server is back");
+        }
+    }
+}
+
+fn report_hand_over(why: HandOver) {
+    match why {
+        HandOver::Requested => {
+            tracing::info!("transferring leadership: an operator asked for it")
+        }
+        HandOver::Leaves => {
+            tracing::info!("transferring leadership: this server is stopping or leaving")
+        }
+        HandOver::StalledDisk => tracing::warn!(
+            "transferring leadership: this server's disk has not finished a write for two \
+             seconds. Check the disk"
+        ),
+        HandOver::FullDisk => {
+            tracing::warn!("transferring leadership: this server's disk is full");
+        }
+        HandOver::UnwritableDisk => {
+            tracing::warn!("transferring leadership: this server cannot write its data directory");
+        }
+    }
+}
+
+/// Loads a snapshot that was copied from the leader.
+fn load_fetched(disk: &dyn Disk, fetched: Result<FetchedSnapshot, FetchError>) -> ReplicaJob {
+    match fetched {
+        Ok((meta, reader)) => match boot::load_snapshot(disk, &meta, reader) {
+            Ok(restored) => ReplicaJob::Input(Input::SnapshotFetched(Some(Box::new(restored)))),
+            Err(error) => ReplicaJob::Failed(error.into()),
+        },
+        Err(FetchError::Snapshot(error)) if error.is_fatal() => ReplicaJob::Failed(error.into()),
+        Err(error) => {
+            tracing::warn!(%error, "could not copy the snapshot of the leader; trying again later");
+            ReplicaJob::Input(Input::SnapshotFetched(None))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_storage::{DiskError, SnapshotError};
+
+    use super::*;
+
+    #[test]
+    fn only_a_failed_sync_of_a_copied_snapshot_stops_the_server() {
+        let disk = tribune_disk::FileDisk::open(&std::env::temp_dir()).unwrap();
+        let job = |error: DiskError| load_fetched(&disk, Err(SnapshotError::from(error).into()));
+        let failed = DiskError::SyncFailed { name: "a".to_owned(), text: "EIO".to_owned() };
+        assert!(matches!(job(failed), ReplicaJob::Failed(ServerFailure::Snapshot(_))));
+        let retried = job(DiskError::Full);
+        assert!(matches!(retried, ReplicaJob::Input(Input::SnapshotFetched(None))));
+    }
+}

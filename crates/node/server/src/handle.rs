@@ -1,0 +1,420 @@
+//! The handle of a server for the HTTP API and DNS. It never blocks a thread.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tribune_base::clock::whole_ms;
+use tribune_base::entropy::random_u64;
+use tribune_client_agent::federation::Federation;
+use tribune_cluster::login::Authenticator;
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{
+    Cluster as _, ClusterError, ClusterLimits, ClusterStatus, Contact, MemoryUse, Pending, Read,
+    Signal, SignalOutcome, Status, Upkeep, Write,
+};
+use tribune_replica::clusters::ClusterTag;
+use tribune_replica::disk_health::DiskHealth;
+use tribune_replica::requests::{
+    Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
+    Wakeup, check_datacenter,
+};
+use tribune_replica::{Input, Role};
+use tribune_state::stamp::Origin;
+use tribune_state::system::{LeaveReason, SystemCommand};
+use tribune_state::{Caller, Command, Outcome, Query, Source, View};
+
+use super::access;
+use super::jobs::{JobSender, ReplicaJob, Responder};
+use super::shared::Shared;
+use crate::metrics::RequestMetrics;
+
+/// A server that stops waits no longer than this for another one to lead.
+const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+
+/// A server that leaves waits no longer than this until the others have removed it.
+///
+/// Source: Consul 2.1 documentation, "Leave a datacenter".
+const LEAVE_MAX: Duration = Duration::from_secs(5);
+
+/// A running server.
+#[derive(Clone)]
+pub struct Server {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) jobs: JobSender,
+    pub(crate) profile: Arc<Profile>,
+    pub(crate) metrics: RequestMetrics,
+}
+
+/// The address and other properties of a server.
+#[derive(Clone, Debug)]
+pub(crate) struct Profile {
+    pub datacenter: String,
+    pub rpc_address: String,
+    pub raft_id: u64,
+    /// Identifies this start of the server.
+    pub process: u64,
+    pub calls: super::CallSettings,
+}
+
+/// A read that stops waiting when its client disconnects.
+struct ActiveRead<'a> {
+    shared: &'a Shared,
+    request: ReadRequest,
+}
+
+impl Drop for ActiveRead<'_> {
+    fn drop(&mut self) {
+        self.request.leave(self.shared);
+    }
+}
+
+impl Server {
+    /// Counts a request against the limits of the configuration.
+    fn check_rate(
+        &self,
+        is_write: bool,
+        caller: &Caller,
+        address: Option<IpAddr>,
+    ) -> Result<(), ClusterError> {
+        let Some(limits) = &*self.shared.limits.load() else { return Ok(()) };
+        let now = self.shared.now();
+        let rights = access::known_rights(self, caller);
+        let rights = rights.filter(|rights| rights.caller().is_some_and(|it| !it.is_anonymous()));
+        let accessor = rights.map(|rights| rights.accessor().to_owned());
+        let sender = RequestSender { accessor, address };
+        let verdict =
+            limits.lock().unwrap_or_else(PoisonError::into_inner).check(is_write, sender, now);
+        if verdict == RateVerdict::Within {
+            return Ok(());
+        }
+        let limit = if is_write { "global/write" } else { "global/read" };
+        self.metrics.exceeded.incr(limit);
+        let is_refused = verdict == RateVerdict::Refused;
+        tracing::debug!(limit, is_refused, "a request exceeds limits.request_limits");
+        if is_refused { Err(ClusterError::RateLimited) } else { Ok(()) }
+    }
+
+    /// The same for a write. What keeps services and locks correct has no limit.
+    fn check_write_rate(&self, command: &Command, write: &Write) -> Result<(), ClusterError> {
+        match Priority::of_write(command, write.source) {
+            Priority::Essential => Ok(()),
+            _ => self.check_rate(true, &write.caller, write.client),
+        }
+    }
+
+    /// The most connections of client agents with one address.
+    pub(super) fn agents_per_address_max(&self) -> usize {
+        match self.shared.agents.per_address_max.load(Ordering::Relaxed) {
+            0 => usize::MAX,
+            max => max,
+        }
+    }
+
+    /// Waits for a condition of the role; false if the time is over.
+    async fn await_role(
+        &self,
+        until: Duration,
+        condition: impl FnMut(&Role) -> bool,
+    ) -> Result<bool, ClusterError> {
+        let mut role = self.shared.role.subscribe();
+        let met = role.wait_for(condition);
+        match tokio::time::timeout(until.saturating_sub(self.shared.now()), met).await {
+            Ok(Ok(_)) => Ok(true),
+            Ok(Err(_)) => Err(ClusterError::Stopping),
+            Err(_) => Ok(false),
+        }
+    }
+
+    async fn send<T>(
+        &self,
+        priority: Priority,
+        job: impl FnOnce(Responder<T>) -> ReplicaJob,
+    ) -> Result<T, ClusterError> {
+        let (responder, answer) = oneshot::channel();
+        self.jobs.request(job(responder), priority)?;
+        answer.await.unwrap_or(Err(ClusterError::Stopping))
+    }
+
+    /// Refuses a read for another datacenter, or above the limits of the configuration.
+    pub(super) fn admit_read(&self, read: &Read) -> Result<(), ClusterError> {
+        check_datacenter(read.datacenter.as_deref(), &self.profile.datacenter)?;
+        match read.source {
+            Source::Agent => Ok(()),
+            _ => self.check_rate(false, &read.caller, read.client),
+        }
+    }
+
+    pub(super) async fn ask_here(
+        &self,
+        query: Query,
+        read: Read,
+    ) -> Result<Arc<SharedAnswer>, ClusterError> {
+        let shared = &*self.shared;
+        let priority = Priority::of_read(&query, &read);
+        self.jobs.admit(priority)?;
+        let request = ReadRequest::new(query, read);
+        let mut reading = ActiveRead { shared, request };
+        let mut wakeup = None;
+        let mut step = reading.request.begin(shared);
+        loop {
+            step = match step {
+                ReadStep::Done(result) => return result,
+                ReadStep::AwaitCaughtUp(until) => {
+                    self.await_role(until, |role| role.caught_up).await?;
+                    reading.request.caught_up(shared)
+                }
+                ReadStep::Confirm(query) => {
+                    let job = |responder| ReplicaJob::Read(query, responder);
+                    let result = self.send(priority, job).await;
+                    reading.request.confirmed(shared, result)
+                }
+                ReadStep::Park => {
+                    let (waker, woken) = oneshot::channel();
+                    wakeup = Some(woken);
+                    reading.request.park(shared, waker, random_u64())
+                }
+                ReadStep::Wait(until) => {
+                    let woken = self.await_wakeup(wakeup.take(), until).await?;
+                    reading.request.woken(shared, woken)
+                }
+            };
+        }
+    }
+
+    /// Waits for a change; none if the time is over or the server is about to stop.
+    async fn await_wakeup(
+        &self,
+        wakeup: Option<oneshot::Receiver<Wakeup<SharedAnswer>>>,
+        until: Duration,
+    ) -> Result<Option<Wakeup<SharedAnswer>>, ClusterError> {
+        let Some(wakeup) = wakeup else { return Ok(None) };
+        tokio::select! {
+            woken = wakeup => woken.map(Some).map_err(|_| ClusterError::Stopping),
+            () = tokio::time::sleep(until.saturating_sub(self.shared.now())) => Ok(None),
+            () = self.shared.ending.cancelled() => {
+                // A caller that asks again at once must not keep its thread from stopping it.
+                tokio::task::yield_now().await;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Queues a write at once, so that the future is small: it does not hold the command.
+    pub(super) fn write_here(
+        &self,
+        command: Command,
+        write: Write,
+        origin: Option<Origin>,
+    ) -> impl Future<Output = Result<Outcome, ClusterError>> {
+        let (began, sample) = (self.shared.now(), self.metrics.write(&command));
+        let reader = matches!(command, Command::Txn(_)).then(|| write.caller.clone());
+        let (priority, (responder, answer)) =
+            (Priority::of_write(&command, write.source), oneshot::channel());
+        let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
+            .and_then(|()| self.check_write_rate(&command, &write))
+            .and_then(|()| {
+                self.jobs.request(ReplicaJob::Write(command, write, origin, responder), priority)
+            });
+        self.count(async move {
+            queued?;
+            let outcome = answer.await.unwrap_or(Err(ClusterError::Stopping));
+            if let Some(sample) = sample {
+                sample.record_time(self.shared.now().saturating_sub(began));
+            }
+            if matches!(outcome, Ok(Outcome::Refused(_))) {
+                self.metrics.request_error.incr();
+            }
+            match (outcome?, reader) {
+                (Outcome::Txn(outcome), Some(caller)) => {
+                    Ok(Box::pin(access::filtered(self, caller, outcome)).await)
+                }
+                (outcome, _) => Ok(outcome),
+            }
+        })
+    }
+
+    pub(super) async fn signal_here(
+        &self,
+        signal: Signal,
+        caller: Caller,
+    ) -> Result<SignalOutcome, ClusterError> {
+        if !access::check_signal(self, &signal, caller.clone()).await? {
+            return Ok(SignalOutcome::NotFound);
+        }
+        let began = self.shared.now();
+        let is_renewal = matches!(signal, Signal::SessionRenew(_));
+        let priority = Priority::of_signal(&signal);
+        let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
+        if let Ok(reports @ (SignalOutcome::Reports(..) | SignalOutcome::Traffic(_))) = &mut outcome
+        {
+            access::filter_reports(self, caller, reports).await?;
+        }
+        if is_renewal {
+            self.metrics.session_renew.record_time(self.shared.now().saturating_sub(began));
+        }
+        outcome
+    }
+
+    /// Counts a request, and its error if it fails.
+    pub(super) async fn count<T>(
+        &self,
+        request: impl Future<Output = Result<T, ClusterError>>,
+    ) -> Result<T, ClusterError> {
+        self.metrics.request.incr();
+        let result = request.await;
+        if result.is_err() {
+            self.metrics.request_error.incr();
+        }
+        result
+    }
+
+    /// Ends all blocking queries, which then return the current answer, and lets no other wait. To
+    /// be called before the server stops.
+    pub fn end_blocking_queries(&self) {
+        self.shared.ending.cancel();
+    }
+
+    /// Lets another server lead, if there is one, so that clients need not wait for an election. To
+    /// be called before this server stops.
+    pub async fn hand_over(&self) {
+        if self.shared.view().servers().nth(1).is_some() {
+            self.jobs.send(ReplicaJob::Input(Input::HandOver));
+            let until = self.shared.now() + HAND_OVER_MAX;
+            let _ = self.await_role(until, |role| !role.is_leader).await;
+        }
+    }
+
+    async fn leave_inner(&self) {
+        if self.shared.view().servers().nth(1).is_none() {
+            return;
+        }
+        access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
+        let Profile { raft_id, process, .. } = *self.profile;
+        let reason = LeaveReason::Stopped { process };
+        let command = Command::System(SystemCommand::Leave { raft_id, reason });
+        let why = match self.propose(command, Write::of_server()).await {
+            Ok(Outcome::Refused(why)) => why.to_string(),
+            Err(error) => error.to_string(),
+            Ok(_) => {
+                let until = self.shared.now() + LEAVE_MAX;
+                let _ = self.await_role(until, |role| !role.is_member).await;
+                tracing::info!(
+                    "this server is leaving the cluster; it will rejoin at its next start"
+                );
+                return;
+            }
+        };
+        tracing::warn!(
+            why,
+            "this server is stopping but remains a member of its cluster: start it again, or run \
+             force-leave on another server"
+        );
+    }
+
+    /// The cluster of this server, and each change of it.
+    pub fn watch_cluster(&self) -> watch::Receiver<ClusterTag> {
+        self.shared.cluster.subscribe()
+    }
+
+    /// The health of this server's disk, and each change of it.
+    pub fn watch_disk(&self) -> watch::Receiver<DiskHealth> {
+        self.shared.disk.subscribe()
+    }
+
+    /// The newest state of this server.
+    pub fn view(&self) -> View {
+        View::clone(&self.shared.view())
+    }
+
+    /// Accepts logins from now on.
+    pub fn set_authenticator(&self, authenticator: impl Authenticator) {
+        let _ = self.shared.authenticator.set(Box::new(authenticator));
+    }
+
+    /// Lets prepared queries fail over to other datacenters.
+    pub fn set_federation(&self, federation: &Arc<Federation>) {
+        let _ = self.profile.calls.federation.set(Arc::downgrade(federation));
+    }
+
+    /// The number of waiting queries.
+    pub fn waiting(&self) -> usize {
+        self.shared.with_waiters(|waiters| waiters.count())
+    }
+
+    /// Waits until the cluster has a leader, which accepts writes.
+    ///
+    /// # Errors
+    /// If it has none in time, or this server is stopping.
+    pub async fn await_writable(&self) -> Result<(), ClusterError> {
+        let until = self.shared.now() + self.shared.leader_wait;
+        let has_leader = self.await_role(until, |role| role.leader != 0).await?;
+        if has_leader { Ok(()) } else { Err(ClusterError::NoLeader) }
+    }
+}
+
+impl ClusterStatus for Server {
+    fn position(&self) -> u64 {
+        self.shared.view().at().0
+    }
+
+    fn why_no_leader(&self) -> Pending<'_, Option<String>> {
+        Box::pin(async { self.shared.no_leader() })
+    }
+
+    fn contact(&self) -> Contact {
+        let role = self.shared.role();
+        let silence = self.shared.now().saturating_sub(role.heard_at);
+        let last_contact_ms = if role.is_leader { 0 } else { whole_ms(silence) };
+        Contact { known_leader: role.leader != 0, last_contact_ms }
+    }
+
+    fn status(&self) -> Status {
+        let (role, view) = (self.shared.role(), self.shared.view());
+        let own_address = &self.profile.rpc_address;
+        let address = |id| view.server(id).map(|row| row.address.clone());
+        let peers: Vec<String> = view.current_servers().map(|row| row.address.clone()).collect();
+        Status {
+            leader: if role.is_leader { Some(own_address.clone()) } else { address(role.leader) },
+            peers: if peers.is_empty() { vec![own_address.clone()] } else { peers },
+            is_leader: role.is_leader,
+            term: role.term,
+            applied: view.at().0,
+            committed: role.committed,
+            last: role.last,
+            last_contact_ms: self.contact().last_contact_ms,
+            newest_snapshot: (role.snapshot_index, role.snapshot_term),
+        }
+    }
+}
+
+impl Upkeep for Server {
+    fn leave(&self) -> Pending<'_, ()> {
+        Box::pin(self.leave_inner())
+    }
+
+    fn memory_use(&self) -> Vec<MemoryUse> {
+        let mut tables = BTreeMap::new();
+        for row in self.view().backup_rows() {
+            *tables.entry(row.table()).or_default() += row.bytes();
+        }
+        let others = [
+            ("answers", "caches", self.shared.with_answers(|cache| cache.bytes())),
+            ("journal of the feed", "caches", self.view().journal_bytes()),
+            ("blocking queries", "queues", self.shared.with_waiters(|all| all.query_bytes())),
+            ("writes", "queues", self.jobs.bytes()),
+        ];
+        tables.into_iter().map(|(name, bytes)| (name, "tables", bytes)).chain(others).collect()
+    }
+
+    fn set_limits(&self, limits: &ClusterLimits) {
+        let requests = RequestLimits::new(limits.mode, limits.reads_per_s, limits.writes_per_s);
+        let requests = requests.is_enabled().then(|| Arc::new(Mutex::new(requests)));
+        self.shared.limits.store(requests);
+        let agents = limits.agents_per_address_max;
+        self.shared.agents.per_address_max.store(agents, Ordering::Relaxed);
+    }
+}

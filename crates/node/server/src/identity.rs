@@ -1,0 +1,143 @@
+//! The identity of a data directory: the node id, its Raft id, and the number of starts.
+//!
+//! It is stored in the file `identity.json`. Every new log gets a new Raft id, because a server
+//! that has lost its log must not vote as the one that it was before.
+
+use serde::{Deserialize, Serialize};
+use tribune_base::entropy::random_uuid;
+use tribune_disk::FileDisk;
+use tribune_storage::{DiskError, read_file, replace_file};
+use uuid::Uuid;
+
+/// The identity of a data directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Identity {
+    /// The format of this file.
+    format: u32,
+    /// The node id, which clients see.
+    pub node_id: Uuid,
+    /// Identifies this log. The Raft id is a part of it.
+    pub incarnation: Uuid,
+    /// The incarnation after a recovery of the cluster from this directory. It takes effect once
+    /// the log says so too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered: Option<Uuid>,
+    /// The number of starts.
+    pub boot_count: u64,
+    /// True after all other files were created. From then on none may be missing.
+    #[serde(default)]
+    pub is_complete: bool,
+    /// True if the last start was that of a client agent, and the directory had no log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_no_log: bool,
+    /// The length of the file of registrations at the last clean stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registrations_bytes: Option<u64>,
+    /// The newest segment of the log at the last clean stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_log_file: Option<String>,
+    /// The log must reach this position: see `log_mark`.
+    #[serde(skip)]
+    pub log_mark: Option<u64>,
+}
+
+/// The format that this program writes.
+const FORMAT: u32 = 1;
+
+/// The name of the file.
+pub const IDENTITY_FILE: &str = "identity.json";
+
+/// Why an identity could not be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    /// The file cannot be read or written.
+    #[error("cannot access the identity of the data directory: {0}")]
+    Disk(#[from] DiskError),
+    /// The file is damaged.
+    #[error(
+        "file {IDENTITY_FILE:?} of the data directory is damaged: {0}. Restore it from a copy, or \
+         delete it and start once with -accept-missing={IDENTITY_FILE}"
+    )]
+    Damaged(String),
+    /// A newer version wrote the file.
+    #[error(
+        "file {IDENTITY_FILE:?} of the data directory has format {0}, which this version does not \
+         know: run the later version that wrote it"
+    )]
+    Newer(u32),
+}
+
+impl Identity {
+    /// A new identity.
+    pub fn fresh(node_id: Option<Uuid>) -> Identity {
+        Identity {
+            format: FORMAT,
+            node_id: node_id.unwrap_or_else(random_uuid),
+            incarnation: random_uuid(),
+            recovered: None,
+            boot_count: 0,
+            is_complete: false,
+            had_no_log: false,
+            registrations_bytes: None,
+            newest_log_file: None,
+            log_mark: None,
+        }
+    }
+
+    /// A replacement for the lost identity of the server with this Raft id.
+    pub(crate) fn of_raft_id(raft_id: u64, node_id: Option<Uuid>) -> Identity {
+        let (_, low) = random_uuid().as_u64_pair();
+        Identity { incarnation: Uuid::from_u64_pair(raft_id, low), ..Identity::fresh(node_id) }
+    }
+
+    /// Reads the identity of a directory; none if the file does not exist.
+    ///
+    /// # Errors
+    /// If the file cannot be read or understood.
+    pub fn read(data_dir: &FileDisk) -> Result<Option<Identity>, IdentityError> {
+        let Some(bytes) = read_file(data_dir, IDENTITY_FILE)? else { return Ok(None) };
+        match serde_json::from_slice::<Identity>(&bytes) {
+            Ok(identity) if identity.format == FORMAT => Ok(Some(identity)),
+            Ok(identity) => Err(IdentityError::Newer(identity.format)),
+            Err(error) => Err(IdentityError::Damaged(error.to_string())),
+        }
+    }
+
+    /// Counts a start, and clears the data that is only valid after a clean stop.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn begin(&mut self, data_dir: &mut FileDisk) -> Result<(), DiskError> {
+        self.boot_count += 1;
+        self.registrations_bytes = None;
+        self.newest_log_file = None;
+        match self.save(data_dir) {
+            // A server must start on a full disk, so that clients can delete data.
+            Err(DiskError::Full) if self.boot_count > 1 => {
+                tracing::warn!("disk is full: could not update the start counter");
+                Ok(())
+            }
+            saved => saved,
+        }
+    }
+
+    /// The Raft id, which is never 0.
+    pub fn raft_id(&self) -> u64 {
+        raft_id(self.incarnation)
+    }
+
+    /// Writes the file.
+    ///
+    /// # Errors
+    /// If it cannot be written. The previous file then remains.
+    pub fn save(&self, data_dir: &mut FileDisk) -> Result<(), DiskError> {
+        let text = serde_json::to_vec_pretty(self).unwrap_or_default();
+        replace_file(data_dir, IDENTITY_FILE, &text)
+    }
+}
+
+/// The Raft id that is a part of an incarnation.
+pub(super) fn raft_id(incarnation: Uuid) -> u64 {
+    let (high, _) = incarnation.as_u64_pair();
+    high.max(1)
+}

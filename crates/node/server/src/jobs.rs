@@ -1,0 +1,204 @@
+//! The replica's queue of jobs. The bounded channel of the standard library would allocate
+//! memory for a full queue at once, which is more than the rest of an idle server needs.
+//! Invariants: the requests in the queue have at most [`JOBS_BYTES_MAX`]. Jobs of the server itself
+//! are never refused.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Instant;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tribune_cluster::{ClusterError, Write};
+use tribune_replica::requests::Priority;
+use tribune_replica::{ConfirmedRead, Input, ServerMessage, Signal, SignalOutcome};
+use tribune_state::codec::encoded_bytes;
+use tribune_state::stamp::Origin;
+use tribune_state::{Command, Outcome};
+
+use super::failure::ServerFailure;
+use super::turns::Turns;
+
+/// The maximum bytes of the jobs in the queue. Further requests are refused, those of a low
+/// priority earlier.
+pub(crate) const JOBS_BYTES_MAX: usize = 64 << 20;
+
+/// The memory of a job besides its command or query. It bounds the number of short ones.
+const JOB_FIXED_BYTES: usize = 1 << 10;
+
+/// Sends the answer to a request.
+pub(crate) type Responder<T> = oneshot::Sender<Result<T, ClusterError>>;
+
+/// A job for the replica.
+pub(crate) enum ReplicaJob {
+    /// A write, with the origin that a client agent gave it.
+    Write(Command, Write, Option<Origin>, Responder<Outcome>),
+    /// A read that a quorum must confirm, with its query for the leader.
+    Read(Bytes, Responder<ConfirmedRead>),
+    /// A change of the data that only the leader holds.
+    Signal(Signal, Responder<SignalOutcome>),
+    /// A message from another server.
+    Received(ReceivedMessage),
+    /// An input from another thread of this server.
+    Input(Input),
+    /// A fatal error of another thread.
+    Failed(ServerFailure),
+    /// End the thread.
+    Stop,
+}
+
+/// A message from another server. It counts against the limit of its channel until it is dropped.
+pub(crate) struct ReceivedMessage {
+    pub message: ServerMessage,
+    pub received_at: Instant,
+    pub _permit: OwnedSemaphorePermit,
+}
+
+impl ReceivedMessage {
+    /// The message, for the replica to process now.
+    pub fn into_message(mut self) -> ServerMessage {
+        self.message.waited(self.received_at.elapsed());
+        self.message
+    }
+}
+
+/// The sending end of the queue.
+#[derive(Clone)]
+pub(crate) struct JobSender {
+    sender: Sender<(usize, ReplicaJob)>,
+    pub turns: Arc<Turns>,
+    bytes: Arc<AtomicUsize>,
+}
+
+/// The receiving end of the queue.
+pub(crate) struct JobQueue {
+    receiver: Receiver<(usize, ReplicaJob)>,
+    bytes: Arc<AtomicUsize>,
+}
+
+pub(crate) fn queue() -> (JobSender, JobQueue) {
+    let (sender, receiver) = channel();
+    let bytes = Arc::new(AtomicUsize::new(0));
+    (
+        JobSender { sender, turns: Arc::default(), bytes: bytes.clone() },
+        JobQueue { receiver, bytes },
+    )
+}
+
+impl JobSender {
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Checks whether the server has time for a request: the queue grows if the replica is too
+    /// slow.
+    ///
+    /// # Errors
+    /// If requests of this priority must not begin now.
+    pub fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
+        let bytes = self.bytes();
+        if priority.has_room(bytes, JOBS_BYTES_MAX) {
+            Ok(())
+        } else {
+            Err(ClusterError::Overloaded)
+        }
+    }
+
+    /// Adds a client's request.
+    ///
+    /// # Errors
+    /// If too much waits for this priority, or the replica's thread has ended.
+    pub fn request(&self, job: ReplicaJob, priority: Priority) -> Result<(), ClusterError> {
+        let bytes = job_bytes(&job);
+        // Counting before sending keeps the receiver from counting below 0.
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if !priority.has_room(before + bytes, JOBS_BYTES_MAX) {
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+            return Err(ClusterError::Overloaded);
+        }
+        let is_write = matches!(job, ReplicaJob::Write(..));
+        self.sender.send((bytes, job)).map_err(|_| ClusterError::Stopping)?;
+        if is_write {
+            self.turns.wake_for_write()
+        } else {
+            self.turns.wake()
+        }
+        Ok(())
+    }
+
+    /// Adds a job of the server itself, which no limit refuses. Does nothing if the replica's
+    /// thread has ended: its end stops the server's other threads.
+    pub fn send(&self, job: ReplicaJob) {
+        self.push(job);
+        self.turns.wake();
+    }
+
+    /// The same without waking a thread. The caller must take a turn afterwards.
+    pub fn push(&self, job: ReplicaJob) {
+        self.bytes.fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);
+        let _ = self.sender.send((JOB_FIXED_BYTES, job));
+    }
+}
+
+impl JobQueue {
+    #[cfg(test)]
+    pub fn recv_timeout(&self, wait: std::time::Duration) -> Option<ReplicaJob> {
+        self.receiver.recv_timeout(wait).ok().map(|job| self.count_received(job))
+    }
+
+    /// The next job, if one is queued.
+    pub fn try_recv(&self) -> Option<ReplicaJob> {
+        self.receiver.try_recv().ok().map(|job| self.count_received(job))
+    }
+
+    fn count_received(&self, (bytes, job): (usize, ReplicaJob)) -> ReplicaJob {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        job
+    }
+}
+
+fn job_bytes(job: &ReplicaJob) -> usize {
+    JOB_FIXED_BYTES
+        + match job {
+            ReplicaJob::Write(command, ..) => encoded_bytes(command),
+            ReplicaJob::Read(query, _) => query.len(),
+            _ => 0,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_refuses_requests_in_the_order_of_their_priority() {
+        let (jobs, queue) = queue();
+        let mut added = Vec::new();
+        for priority in [Priority::List, Priority::Read, Priority::Watch, Priority::Write] {
+            while jobs.request(ReplicaJob::Stop, priority).is_ok() {
+                added.push(priority);
+            }
+            assert_eq!(jobs.request(ReplicaJob::Stop, priority), Err(ClusterError::Overloaded));
+        }
+        let quarter = JOBS_BYTES_MAX / JOB_FIXED_BYTES / 4;
+        assert!(added.chunk_by(|one, other| one == other).all(|part| part.len() == quarter));
+        jobs.request(ReplicaJob::Stop, Priority::Essential).unwrap();
+        jobs.send(ReplicaJob::Stop);
+        for _ in 0..3 {
+            queue.try_recv().unwrap();
+        }
+        assert_eq!(jobs.admit(Priority::Read), Err(ClusterError::Overloaded));
+        jobs.request(ReplicaJob::Stop, Priority::Write).unwrap();
+        while queue.try_recv().is_some() {}
+        jobs.admit(Priority::List).unwrap();
+    }
+
+    #[test]
+    fn requests_are_refused_after_the_thread_has_ended() {
+        let (jobs, queue) = queue();
+        drop(queue);
+        let refused = jobs.request(ReplicaJob::Stop, Priority::Write);
+        assert_eq!(refused, Err(ClusterError::Stopping));
+    }
+}

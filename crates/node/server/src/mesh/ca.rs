@@ -1,0 +1,264 @@
+//! Configures the built-in CA, replaces its root, and signs for services and other datacenters.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tribune_api::duration::GoDuration;
+use tribune_base::clock::wall_ms;
+use tribune_base::entropy::random_u64;
+use tribune_cluster::server_call::{LeafRequest, MeshOutcome};
+use tribune_mesh::identity::ServiceIdentity;
+use tribune_mesh::{gateway, kind};
+use tribune_mesh_ca::rotation::INTERMEDIATE_NAME_START;
+use tribune_mesh_ca::{CaSettings, rotation, signing};
+use tribune_pki::{LeafSpec, LeafUse};
+use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, MeshCa, ROOTS_MAX};
+use tribune_state::level::LEVEL_COPIES;
+use tribune_state::{Command, Secret, View};
+
+use super::{MeshError, MeshHost, newest_view, propose};
+
+/// A server signs at once what its rate allows in this time.
+const BURST: Duration = Duration::from_secs(1);
+const NAME_BYTES_MAX: usize = 256;
+
+fn stored_config(view: &View) -> Option<Value> {
+    serde_json::from_str(view.mesh_ca().config.as_ref()?.expose()).ok()
+}
+
+pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
+    let parse = |config| CaSettings::parse(&config, server.mesh().settings.lifetimes);
+    parse(stored_config(view).unwrap_or_default())
+        .or_else(|_| parse(Value::Null))
+        .unwrap_or_default()
+}
+
+pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
+    let CaSettings { lifetimes, intermediate_ttl, .. } = settings(server, view);
+    let [intermediate, leaf, root] = [intermediate_ttl, lifetimes.leaf, lifetimes.root]
+        .map(|time| GoDuration::from(time).to_string().replace("h0m0s", "h"));
+    let defaults =
+        json!({ "IntermediateCertTTL": intermediate, "LeafCertTTL": leaf, "RootCertTTL": root });
+    // The settings are older than any root that they have made.
+    let created =
+        view.connect().roots().first().map_or(1, |root| root.create_index.0.saturating_sub(1));
+    let config = stored_config(view).unwrap_or(defaults);
+    let shown = json!({
+        "Provider": "consul",
+        "Config": config,
+        // The built-in provider has no state, but returns this setting as one.
+        "State": config.get("test_state"),
+        "ForceWithoutCrossSigning": false,
+        "CreateIndex": created,
+        "ModifyIndex": view.connect().index,
+    });
+    MeshOutcome::CaConfig(Secret::new(shown.to_string()))
+}
+
+/// A new key or certificate in the settings makes a new root.
+pub(super) async fn configure(
+    server: &dyn MeshHost,
+    config: Secret<String>,
+) -> Result<(), MeshError> {
+    let (view, of_files) = (newest_view(server).await?, server.mesh().settings.lifetimes);
+    let failed = |why: String| format!("error configuring provider: {why}");
+    let fields = serde_json::from_str(config.expose()).unwrap_or_default();
+    let (old, new) =
+        (settings(server, &view), CaSettings::parse(&fields, of_files).map_err(failed)?);
+    new.check(of_files).map_err(|why| failed(why.to_owned()))?;
+    let is_same = (&new.private_key, &new.root_cert) == (&old.private_key, &old.root_cert);
+    let root = if is_same || new.private_key.is_empty() {
+        None
+    } else {
+        Some(new.new_root(rotation::active_root(&view)?).map_err(failed)?)
+    };
+    change(server, &view, MeshCa { config: Some(config), ..view.mesh_ca().clone() }, root).await?;
+    if !new.idle.is_empty() {
+        tracing::warn!(
+            keys = new.idle.join(", "),
+            "settings of the CA have no effect in this release"
+        );
+    }
+    Ok(())
+}
+
+/// Makes a root with a new key.
+pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
+    let view = newest_view(server).await?;
+    let settings = CaSettings { private_key: String::new(), ..settings(server, &view) };
+    if !settings.root_cert.is_empty() {
+        return Err(
+            "the CA has your own RootCert: set a new one with `tribune connect ca set-config`"
+                .into(),
+        );
+    }
+    change(
+        server,
+        &view,
+        view.mesh_ca().clone(),
+        Some(settings.new_root(rotation::active_root(&view)?)?),
+    )
+    .await
+}
+
+async fn change(
+    server: &dyn MeshHost,
+    view: &View,
+    mut ca: MeshCa,
+    root: Option<CaRoot>,
+) -> Result<(), MeshError> {
+    let (old, roots) = (rotation::active_root(view)?, view.connect().roots());
+    let root = root.filter(|new| new.id != old.id);
+    if let Some(new) = &root {
+        if roots.len() >= ROOTS_MAX {
+            return Err(format!("the CA has {ROOTS_MAX} roots: wait until one is removed").into());
+        }
+        if roots.iter().any(|earlier| earlier.id == new.id) {
+            return Err(
+                "this RootCert was replaced, and cannot sign again: create a new one".into()
+            );
+        }
+        // A root that has expired vouches for nothing.
+        let signer = signing::authority(old, &old.root_cert).ok();
+        ca.cross_signed = signer.and_then(|it| it.cross_sign(&new.root_cert)).unwrap_or_default();
+    }
+    let end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
+    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s.cast_signed());
+    let is_rotation = root.is_some();
+    store(server, view, ca, root).await?;
+    if is_rotation {
+        tracing::info!(replaced = old.id, "the built-in CA has a new root");
+    }
+    Ok(())
+}
+
+pub(super) async fn store(
+    server: &dyn MeshHost,
+    view: &View,
+    ca: MeshCa,
+    root: Option<CaRoot>,
+) -> Result<(), MeshError> {
+    let change = CaChange { checked_at: view.connect().index, ca, root };
+    let is_stored =
+        propose(server, Command::Connect(ConnectCommand::Change(change.into()))).await?;
+    if is_stored { Ok(()) } else { Err("the CA was changed at the same time: try again".into()) }
+}
+
+/// The newest state. A datacenter that has become the primary first makes its root. Until all its
+/// servers can store that, it signs as it did before.
+pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
+    let view = newest_view(server).await?;
+    let is_due = server.site().site().is_primary() && view.system().level >= LEVEL_COPIES;
+    let Some(held) = view.mesh_ca().primary.as_ref().filter(|_| is_due) else { return Ok(view) };
+    let lifetimes = settings(server, &view).lifetimes;
+    let mut ca = MeshCa { primary: None, ..view.mesh_ca().clone() };
+    let end_s = (wall_ms() / 1000 + 2 * lifetimes.leaf.as_secs()).cast_signed();
+    ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
+    let (root, chain) =
+        rotation::successor(rotation::active_root(&view)?, held, lifetimes.root)?.unzip();
+    ca.cross_signed = chain.unwrap_or(ca.cross_signed);
+    let change = CaChange { checked_at: view.connect().index, ca, root };
+    let inherit = ConnectCommand::Inherit(change.into(), held.roots.clone());
+    if propose(server, Command::Connect(inherit)).await? {
+        tracing::info!("this datacenter is now the primary, so its root signs for the mesh");
+    }
+    Ok(newest_view(server).await?)
+}
+
+/// The time that one server needs to sign for all proxies.
+pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
+    let view = server.state();
+    signing_time(&settings(server, &view))
+        * u32::try_from(view.mesh_endpoint_count()).unwrap_or(u32::MAX)
+}
+
+fn signing_time(settings: &CaSettings) -> Duration {
+    Duration::try_from_secs_f64(settings.leaves_per_s.recip()).unwrap_or_default().min(10 * BURST)
+}
+
+fn may_sign_now(server: &dyn MeshHost, settings: &CaSettings) -> bool {
+    let mut until = server.mesh().signing_until.lock().unwrap_or_else(PoisonError::into_inner);
+    let now = Instant::now();
+    let start = until.map_or(now, |until| until.max(now));
+    let has_room = start <= now + BURST;
+    *until = Some(if has_room { start + signing_time(settings) } else { start });
+    has_room
+}
+
+pub(super) async fn sign_leaf(
+    server: &dyn MeshHost,
+    request: &LeafRequest,
+) -> Result<MeshOutcome, MeshError> {
+    let LeafRequest { service, host_names, signing_request } = request;
+    if !(1..=NAME_BYTES_MAX).contains(&service.len()) {
+        return Err(format!("the name of a service needs 1 to {NAME_BYTES_MAX} bytes").into());
+    }
+    if !may_sign_now(server, &settings(server, &server.state())) {
+        return Ok(MeshOutcome::NotNow);
+    }
+    let view = signing_view(server).await?;
+    let (own, trust, gateway) = (
+        rotation::active_root(&view)?,
+        view.trust(),
+        view.entries().fields(kind::INGRESS, service),
+    );
+    let listed = gateway::host_names(&gateway);
+    let is_allowed = |name: &&String| {
+        listed.contains(name) || !gateway.is_null() && name.starts_with("*.ingress.")
+    };
+    if let Some(name) = host_names.iter().find(|name| !is_allowed(name)) {
+        return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());
+    }
+    let now = server.site();
+    let certificate = match &view.mesh_ca().primary {
+        Some(trust) => trust.chain.first(),
+        None => {
+            Some(&own.root_cert).filter(|_| now.site().is_primary() || now.site().was_primary())
+        }
+    };
+    let Some((certificate, root)) = certificate.zip(trust.active()) else {
+        let why = server.mesh().last_root_error();
+        let why = why.as_ref().map_or("see the leader's log", |(_, why)| why);
+        return Err(
+            format!("the primary datacenter has not signed this one's CA yet: {why}").into()
+        );
+    };
+    let identity = ServiceIdentity {
+        trust_domain: signing::trust_domain(&root.root_cert),
+        datacenter: server.mesh().settings.datacenter.clone(),
+        service: service.clone(),
+    };
+    let short = service.replace(|it: char| !it.is_ascii_alphanumeric(), "");
+    let spec = LeafSpec {
+        common_name: format!("{short:.36}.svc.default.{:.8}.consul", identity.trust_domain),
+        dns_names: host_names.clone(),
+        uri: Some(identity.to_string()),
+        valid_for: settings(server, &view).lifetimes.leaf,
+        ..LeafSpec::default()
+    };
+    let pem = signing::sign(&signing::authority(own, certificate)?, &spec, signing_request)?;
+    Ok(MeshOutcome::Signed { pem, trust, index: view.index() })
+}
+
+pub(super) async fn sign_intermediate(
+    server: &dyn MeshHost,
+    request: &[u8],
+) -> Result<MeshOutcome, MeshError> {
+    let view = signing_view(server).await?;
+    if view.mesh_ca().primary.is_some() {
+        return Err("the new primary has no root yet: all its servers need this version".into());
+    }
+    let root = rotation::active_root(&view)?;
+    let spec = LeafSpec {
+        common_name: format!("{INTERMEDIATE_NAME_START}{:08x}.consul.ca", random_u64() >> 32),
+        uri: Some(format!("spiffe://{}", signing::trust_domain(&root.root_cert))),
+        used_by: LeafUse::Intermediate,
+        valid_for: settings(server, &view).intermediate_ttl,
+        ..LeafSpec::default()
+    };
+    let pem = signing::sign(&signing::authority(root, &root.root_cert)?, &spec, request)?;
+    tracing::info!(name = spec.common_name, "signed the CA of another datacenter");
+    Ok(MeshOutcome::Signed { pem, trust: view.trust(), index: view.index() })
+}

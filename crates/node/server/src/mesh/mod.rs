@@ -1,0 +1,224 @@
+//! What a server does for the mesh: it checks writes of configuration entries, signs certificates,
+//! and copies the roots from the primary datacenter. See ADR 30.
+
+pub(super) mod ca;
+mod pass_on;
+pub mod roots;
+mod state;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tribune_base::entropy::random_u64;
+use tribune_base::task::{BoxFuture, spawn_blocking};
+use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
+use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Write};
+use tribune_federation::route::absent_deletion;
+use tribune_mesh::write::{self, EntryWrite, WriteError};
+use tribune_state::acl::Resource;
+use tribune_state::copies::RowId;
+use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
+
+pub use self::state::{MeshSettings, MeshState};
+use super::copies::{MOVE_WAIT_MAX, SiteNow};
+
+/// A write waits this long for other writes of entries.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A write that has not found the primary is sent again after this time.
+const MOVE_PAUSE: Duration = Duration::from_millis(100);
+/// After a write of another server came first, it pauses for up to so many milliseconds.
+const CONFLICT_PAUSE_MS_MAX: u64 = 20;
+/// What follows its name when a secondary refuses a call for the primary. Servers compare it.
+const NOT_PRIMARY: &str = " is not the primary datacenter";
+
+/// What the mesh needs of its server.
+pub(super) trait MeshHost: Cluster {
+    fn state(&self) -> View;
+    fn mesh(&self) -> &MeshState;
+    /// False if a server of an earlier version is in the cluster.
+    fn await_upgrade(&self) -> BoxFuture<'_, bool>;
+    fn site(&self) -> SiteNow;
+    /// True for a row that the primary never had.
+    fn is_own(&self, id: &RowId) -> bool;
+    /// True if other datacenters may copy its entries.
+    fn is_source(&self) -> bool;
+    /// Waits while it is unclear which datacenter is the primary.
+    fn await_owner(&self, until: Instant) -> BoxFuture<'_, ()>;
+    fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>>;
+}
+
+#[derive(Debug, thiserror::Error, derive_more::From)]
+pub(super) enum MeshError {
+    #[error(transparent)]
+    #[from(ClusterError, tribune_state::acl::Denial)]
+    Cluster(ClusterError),
+    #[error("{0}")]
+    #[from(String, &str)]
+    Refused(String),
+    /// With the name of the datacenter that was taken for the primary.
+    #[error("{0}{NOT_PRIMARY}")]
+    NotPrimary(String),
+    #[error("the primary datacenter {0:?} must make this change: {1}")]
+    Unreachable(String, ClusterError),
+}
+
+impl MeshError {
+    pub fn into_outcome(self) -> Result<CallOutcome, ClusterError> {
+        match self {
+            MeshError::Cluster(error) => Err(error),
+            why => Ok(CallOutcome::Failed(why.to_string())),
+        }
+    }
+}
+
+/// A call that a secondary has passed on is not passed on again.
+pub(super) async fn call(
+    server: &dyn MeshHost,
+    call: MeshCall,
+    caller: Caller,
+    is_passed_on: bool,
+) -> Result<CallOutcome, ClusterError> {
+    let until = Instant::now() + MOVE_WAIT_MAX;
+    loop {
+        if is_passed_on || matches!(call, MeshCall::Write(_)) {
+            server.await_owner(until).await;
+        }
+        if is_passed_on && !server.site().site().is_primary() {
+            return MeshError::NotPrimary(server.mesh().settings.datacenter.clone()).into_outcome();
+        }
+        match carry_out(server, call.clone(), caller.clone()).await {
+            // The primary is moving.
+            Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
+            result => return result.map(CallOutcome::Mesh).or_else(MeshError::into_outcome),
+        }
+    }
+}
+
+async fn carry_out(
+    server: &dyn MeshHost,
+    call: MeshCall,
+    caller: Caller,
+) -> Result<MeshOutcome, MeshError> {
+    if call == MeshCall::Status {
+        let denies_by_default = server.mesh().settings.denies_by_default;
+        return Ok(MeshOutcome::Status {
+            denies_by_default,
+            rotation_spread: ca::rotation_spread(server),
+        });
+    }
+    if !server.mesh().settings.is_enabled && !matches!(call, MeshCall::Write(_)) {
+        return Err(tribune_api::messages::CONNECT_DISABLED.into());
+    }
+    if !server.await_upgrade().await {
+        newest_view(server).await?;
+        return Err("the service mesh needs this version on all servers".into());
+    }
+    if let MeshCall::Write(write) = &call
+        && !server.site().site().is_primary()
+    {
+        return pass_on::write(server, write, caller).await;
+    }
+    let rights = server.rights(caller, Consistency::Default).await?;
+    let as_operator = || rights.require(Resource::Operator.write(""));
+    match call {
+        MeshCall::Write(write) => store_as_primary(server, &rights, write.into()).await,
+        MeshCall::SignLeaf(request) => {
+            rights.require(Resource::Service.write(&request.service))?;
+            ca::sign_leaf(server, &request).await
+        }
+        MeshCall::SignIntermediate(request) => {
+            rights.require(Resource::Acl.write("")).or_else(|_| as_operator())?;
+            ca::sign_intermediate(server, &request).await
+        }
+        MeshCall::SetCaConfig(config) => {
+            as_operator()?;
+            ca::configure(server, config).await.map(|()| MeshOutcome::Written(Vec::new()))
+        }
+        MeshCall::CaConfig | MeshCall::Status => {
+            as_operator()?;
+            Ok(ca::configuration(server, &newest_view(server).await?))
+        }
+    }
+}
+
+/// A write that changes nothing here may change something in a datacenter that has just taken over.
+async fn store_as_primary(
+    server: &dyn MeshHost,
+    rights: &tribune_state::Rights,
+    write: Arc<EntryWrite>,
+) -> Result<MeshOutcome, MeshError> {
+    let stored = timeout(TURN_WAIT_MAX, store(server, rights, write)).await;
+    match stored.or(Err(ClusterError::Overloaded))?? {
+        MeshOutcome::Written(keys) if keys.is_empty() && !server.site().site().is_primary() => {
+            Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()))
+        }
+        outcome => Ok(outcome),
+    }
+}
+
+/// Checks a write against the newest entries, until no other write comes between.
+async fn store(
+    server: &dyn MeshHost,
+    rights: &tribune_state::Rights,
+    write: Arc<EntryWrite>,
+) -> Result<MeshOutcome, MeshError> {
+    let _turn = server.mesh().writing.lock().await;
+    loop {
+        let entries = newest_view(server).await?.entries().clone();
+        let (rights, asked, datacenter) =
+            (rights.clone(), write.clone(), server.mesh().settings.datacenter.clone());
+        let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &asked));
+        let command = match planned.await.or(Err(ClusterError::Stopping))? {
+            Ok(Some(command)) => command,
+            Ok(None) => return Ok(MeshOutcome::NotNow),
+            Err(WriteError::Denied(why)) => return Err(why.into()),
+            Err(WriteError::Invalid(why)) => return Err(why.into()),
+        };
+        let keys =
+            Vec::from_iter(command.put.iter().map(|row| row.key()).chain(command.delete.clone()));
+        let command = match keys.is_empty() {
+            true => absent_deletion(&write, &command).filter(|_| server.is_source()),
+            false => Some(Command::Entries(command.into())),
+        };
+        let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
+        if propose(server, command).await? {
+            return Ok(MeshOutcome::Written(keys));
+        }
+        sleep(Duration::from_millis(random_u64() % CONFLICT_PAUSE_MS_MAX)).await;
+    }
+}
+
+async fn ask_primary(
+    server: &dyn MeshHost,
+    primary: &str,
+    call: MeshCall,
+    caller: Caller,
+) -> Result<MeshOutcome, MeshError> {
+    match server.link(primary).await?.call(ServerCall::MeshOfPrimary(call.into()), caller).await? {
+        CallOutcome::Mesh(outcome) => Ok(outcome),
+        CallOutcome::Failed(why) if why.strip_suffix(NOT_PRIMARY) == Some(primary) => {
+            Err(MeshError::NotPrimary(primary.to_owned()))
+        }
+        CallOutcome::Failed(why) => Err(why.into()),
+        _ => Err(ClusterError::UnknownRequest.into()),
+    }
+}
+
+/// A state that has every acknowledged write.
+async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
+    let at = server.ask(query::trust().query, Read::of(&Caller::Server)).await?.answer().at;
+    // The leader answers for a follower that is far behind.
+    Some(server.state()).filter(|view| view.at() >= at).ok_or(ClusterError::Overloaded)
+}
+
+/// False if another write has come first. The limits for the writes of clients apply.
+async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshError> {
+    match server.propose(command, Write { source: Source::Http, ..Write::of_server() }).await? {
+        Outcome::Refused(Refusal::NotOwner(_)) => {
+            Err(MeshError::NotPrimary(server.mesh().settings.datacenter.clone()))
+        }
+        Outcome::Refused(why) => Err(why.to_string().into()),
+        outcome => Ok(outcome == Outcome::Flag(true)),
+    }
+}

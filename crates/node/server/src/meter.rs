@@ -1,0 +1,109 @@
+//! Measures the replica for the metrics: the latency of batches, and how busy it is.
+
+use std::time::Duration;
+
+use tribune_metrics::count_as_f64;
+use tribune_replica::Role;
+use tribune_storage::Batch;
+
+use crate::metrics::{RaftMetrics, ServerMetrics};
+
+/// The interval over which the saturation is measured.
+const WINDOW: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Meter {
+    metrics: ServerMetrics,
+    /// The number of entries in the current batch, and when it was sent to the log.
+    dispatched: Option<(usize, Duration)>,
+    /// The duration of the last step.
+    step: Duration,
+    window_start: Duration,
+    busy: Duration,
+    /// The total duration of the steps that applied entries.
+    applying: Duration,
+}
+
+impl Meter {
+    pub fn new(metrics: ServerMetrics, now: Duration) -> Meter {
+        Meter {
+            metrics,
+            dispatched: None,
+            step: Duration::ZERO,
+            window_start: now,
+            busy: Duration::ZERO,
+            applying: Duration::ZERO,
+        }
+    }
+
+    pub fn raft(&self) -> &RaftMetrics {
+        &self.metrics.raft
+    }
+
+    /// Records that the replica was busy from `from` to `now`.
+    pub fn worked(&mut self, from: Duration, now: Duration) {
+        self.busy += now.saturating_sub(from);
+        let all = now.saturating_sub(self.window_start);
+        if all >= WINDOW {
+            // The values are between 0 and 1. Consensus and the state machine take turns.
+            let share = |part: Duration| part.as_secs_f64() / all.as_secs_f64();
+            self.raft().saturation.record(share(self.busy));
+            self.raft().fsm_saturation.record(share(self.applying));
+            self.window_start = now;
+            self.busy = Duration::ZERO;
+            self.applying = Duration::ZERO;
+        }
+    }
+
+    /// Records the duration of a step.
+    pub fn stepped(&mut self, took: Duration) {
+        self.step = took;
+    }
+
+    /// Records that a batch was sent to the log.
+    pub fn dispatched(&mut self, batch: &Batch, on_disk: bool, now: Duration) {
+        let ServerMetrics { raft, wal, .. } = &self.metrics;
+        let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+        let entries = count(batch.entries.len());
+        raft.apply.add(entries);
+        raft.dispatch_logs.set(count_as_f64(entries));
+        if on_disk {
+            wal.appends.incr();
+            wal.entries.add(entries);
+            wal.bytes.add(batch.entries.iter().map(|entry| count(entry.data.len())).sum());
+        }
+        self.dispatched = Some((batch.entries.len(), now));
+    }
+
+    /// Records that the batch is durable.
+    pub fn appended(&self, now: Duration) {
+        if let Some((_, since)) = self.dispatched {
+            self.raft().dispatch_time.record_time(now.saturating_sub(since));
+        }
+    }
+
+    /// Records that a state was published.
+    pub fn published(&mut self, now: Duration) {
+        // Count a step that publishes several states only once.
+        let step = std::mem::take(&mut self.step);
+        self.applying += step;
+        if let Some((entries, since)) = self.dispatched.take() {
+            self.raft().commit_time.record_time(now.saturating_sub(since));
+            self.raft().commit_logs.set(count_as_f64(entries));
+            let each = step.checked_div(u32::try_from(entries).unwrap_or(u32::MAX));
+            self.raft().fsm_apply.record_time(each.unwrap_or(step));
+        }
+    }
+
+    /// Records a change of the role.
+    pub fn role(&self, before: &Role, after: &Role) {
+        if after.is_leader && (!before.is_leader || before.term != after.term) {
+            self.raft().candidate.incr();
+            self.raft().leader.incr();
+        }
+        let follows = |role: &Role| !role.is_leader && role.leader != 0;
+        if follows(after) && (!follows(before) || before.leader != after.leader) {
+            self.raft().follower.incr();
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Opens the data directory of a stopped server, after most servers of its cluster were lost, and
+//! makes it continue alone. `replica` decides what that means.
+//!
+//! Invariant: a process that ends at any point leaves the old state or the new one. The new Raft id
+//! is first only a plan in the identity. It takes effect when the log names it.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use tribune_base::entropy::random_uuid;
+use tribune_disk::{DirLock, FileDisk, LockError};
+use tribune_replica::boot::{self, BootError};
+use tribune_replica::recovery::{RecoveryError, Survivor};
+use tribune_storage::{DiskError, OpenError, WalOptions, read_log};
+
+use super::data_dir::LOG_DIR;
+use super::identity::{IDENTITY_FILE, Identity, IdentityError, raft_id};
+
+/// The locked data directory of a server that survived.
+pub struct SurvivingServer {
+    pub identity: Identity,
+    pub data: Survivor,
+    root: FileDisk,
+    disk: FileDisk,
+    _lock: DirLock,
+}
+
+/// Why a directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    /// It does not exist, or is not the data directory of a server.
+    #[error("{0:?} is not the data directory of a server: it has no {IDENTITY_FILE}")]
+    NoServer(PathBuf),
+    #[error("{0}. If an agent uses the directory, stop it first")]
+    Lock(#[from] LockError),
+    /// Another user owns it.
+    #[error(
+        "{path:?} belongs to the user {owner}: run this command as that user, for example with \
+         `sudo -u '#{owner}'`, because the agent must read the new files"
+    )]
+    Owner {
+        /// The directory.
+        path: PathBuf,
+        /// The id of the user.
+        owner: u32,
+    },
+    /// The disk fails.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// The identity cannot be read or written.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The log is damaged.
+    #[error(
+        "the data of this server cannot be used, and nothing was changed: {0}. Use another server \
+         that survived, or a copy of this directory"
+    )]
+    Log(#[from] OpenError),
+    /// The log cannot be loaded.
+    #[error("the data of this server cannot be loaded: {0}. Use another server that survived")]
+    Load(#[from] BootError),
+    /// The server cannot continue alone.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+}
+
+impl SurvivingServer {
+    /// Locks the data directory of a stopped server and reads it. Changes no data.
+    ///
+    /// # Errors
+    /// If an agent runs, or the data is missing or damaged.
+    pub fn open(path: &Path) -> Result<SurvivingServer, RecoverError> {
+        let no_server = || RecoverError::NoServer(path.to_owned());
+        if !path.join(IDENTITY_FILE).exists() || !path.join(LOG_DIR).exists() {
+            return Err(no_server());
+        }
+        let owner = std::fs::metadata(path).map_or(0, |found| found.uid());
+        if owner != rustix::process::geteuid().as_raw() {
+            return Err(RecoverError::Owner { path: path.to_owned(), owner });
+        }
+        let lock = DirLock::acquire(path)?;
+        let (mut root, disk) = (FileDisk::open(path)?, FileDisk::open(&path.join(LOG_DIR))?);
+        let identity = Identity::read(&root)?.ok_or_else(no_server)?;
+        let identity = finish(identity, &mut root, &disk)?;
+        let log = read_log(&disk, &WalOptions::default())?.ok_or(RecoveryError::NoCluster)?;
+        let data = Survivor::load(&disk, log, identity.raft_id())?;
+        Ok(SurvivingServer { identity, data, root, disk, _lock: lock })
+    }
+
+    /// Makes this server the only member of its cluster, so that it leads when it starts.
+    ///
+    /// # Errors
+    /// If the data does not allow it, or cannot be written. It is then as before.
+    pub fn lead_alone(mut self) -> Result<(), RecoverError> {
+        self.data.check()?;
+        let incarnation = random_uuid();
+        self.identity.recovered = Some(incarnation);
+        self.identity.save(&mut self.root)?;
+        self.data.recover(&mut self.disk, raft_id(incarnation), random_uuid())?;
+        finish(self.identity, &mut self.root, &self.disk)?;
+        Ok(())
+    }
+}
+
+/// Completes or forgets a planned recovery: the log says whether it has happened.
+///
+/// # Errors
+/// If the log cannot be read, or the identity cannot be written.
+pub(super) fn finish(
+    mut identity: Identity,
+    root: &mut FileDisk,
+    disk: &FileDisk,
+) -> Result<Identity, RecoverError> {
+    let Some(incarnation) = identity.recovered.take() else { return Ok(identity) };
+    let log = read_log(disk, &WalOptions::default())?;
+    if log.and_then(|log| boot::writer(&log)) == Some(raft_id(incarnation)) {
+        identity.incarnation = incarnation;
+    }
+    identity.save(root)?;
+    Ok(identity)
+}

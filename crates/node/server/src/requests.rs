@@ -1,0 +1,112 @@
+//! Takes each request to a server to the part that carries it out, which may be in the primary
+//! datacenter.
+
+use std::sync::Arc;
+
+use futures_util::future::Either;
+use tribune_cluster::export::Export;
+use tribune_cluster::feed::Feeds;
+use tribune_cluster::login::{Login, LoginOutcome};
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{
+    Cluster, ClusterError, Consistency, Memory, NoMemory, PendingResult, Read, Signal,
+    SignalOutcome, Write,
+};
+use tribune_replica::requests::{ServerAccess as _, current_view};
+use tribune_state::stamp::Origin;
+use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
+
+use super::copies::writes::{self, WriteSender};
+use super::copies::{self, lookup};
+use super::{Server, access, calls, exports};
+
+/// A client agent may send a write again with the same origin.
+pub(super) fn write(
+    server: &Server,
+    command: Command,
+    write: Write,
+    origin: Option<Origin>,
+    sender: WriteSender,
+) -> impl Future<Output = Result<Outcome, ClusterError>> {
+    match writes::needs_route(server, &command, &write.caller) {
+        true => Either::Left(Box::pin(writes::write(server, command, write, origin, sender))),
+        false => Either::Right(server.write_here(command, write, origin)),
+    }
+}
+
+async fn ask_owner(
+    server: &Server,
+    query: Query,
+    read: Read,
+) -> Result<Arc<SharedAnswer>, ClusterError> {
+    server.admit_read(&read)?;
+    if lookup::concerns(server, &query, &read.caller)
+        && let Some(primary) = Box::pin(lookup::prepare(server, &query, &read)).await?
+    {
+        return primary.ask(query, Read { source: Source::Agent, ..read }).await;
+    }
+    server.ask_here(query, read).await
+}
+
+impl Cluster for Server {
+    fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome> {
+        Box::pin(self::write(self, command, write, None, WriteSender::Client))
+    }
+
+    fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
+        Box::pin(async move {
+            self.metrics.query.incr();
+            let transaction_began = matches!(query, Query::Txn(_)).then(|| self.shared.now());
+            let answer = self.count(ask_owner(self, query, read)).await;
+            if let Some(began) = transaction_began {
+                self.metrics.txn_read.record_time(self.shared.now().saturating_sub(began));
+            }
+            answer
+        })
+    }
+
+    fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome> {
+        Box::pin(self.count(async move {
+            let mut outcome = self.signal_here(signal, caller.clone()).await?;
+            if let SignalOutcome::Tokens(tokens) = &mut outcome {
+                tokens.extend(Box::pin(copies::calls::replication_tokens(self, &caller)).await);
+            }
+            Ok(outcome)
+        }))
+    }
+
+    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
+        Box::pin(access::rights(self, caller, consistency))
+    }
+
+    fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
+        Box::pin(async {
+            let authenticator = self.shared.authenticator.get();
+            authenticator.ok_or(ClusterError::UnknownRequest)?.login(self, login).await
+        })
+    }
+
+    fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
+        Box::pin(calls::call(self, call, caller))
+    }
+
+    fn feeds(&self) -> Feeds {
+        self.shared.feeds.clone()
+    }
+
+    fn export(&self, read: Read) -> PendingResult<'_, Export> {
+        Box::pin(exports::begin(self, read))
+    }
+
+    fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
+        let rights = |view: Arc<View>| {
+            let rights = self.shared.acl().rights(&view, caller, || self.shared.wall_ms());
+            Some((view, rights.ok()?))
+        };
+        match current_view(&*self.shared).and_then(rights) {
+            Some(memory) => Arc::new(memory),
+            None => Arc::new(NoMemory),
+        }
+    }
+}

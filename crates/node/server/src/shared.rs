@@ -1,0 +1,147 @@
+//! What the threads of a server share: its newest state, its role, and the waiting queries.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tribune_base::clock::Clock;
+use tribune_cluster::feed::Feeds;
+use tribune_cluster::login::Authenticator;
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_replica::clusters::ClusterTag;
+use tribune_replica::disk_health::DiskHealth;
+use tribune_replica::requests::answer_cache::AnswerCache;
+use tribune_replica::requests::waiters::Waiters;
+use tribune_replica::requests::{RequestLimits, ServerAccess, Wakeup};
+use tribune_replica::{NoLeaderCause, Role};
+use tribune_state::View;
+use tribune_state::acl::Resolver;
+
+type Waker = oneshot::Sender<Wakeup<SharedAnswer>>;
+
+/// The data that the threads of a server share.
+pub(crate) struct Shared {
+    clock: Clock,
+    acl: Arc<Resolver>,
+    pub authenticator: OnceLock<Box<dyn Authenticator>>,
+    pub leader_wait: Duration,
+    view: ArcSwap<View>,
+    pub role: watch::Sender<Role>,
+    pub cluster: watch::Sender<ClusterTag>,
+    pub disk: watch::Sender<DiskHealth>,
+    /// Why there is no leader; none if there is one.
+    no_leader: Mutex<Option<NoLeaderCause>>,
+    answers: Mutex<AnswerCache<SharedAnswer>>,
+    waiters: Mutex<Waiters<Waker>>,
+    pub feeds: Feeds,
+    /// Cancelled when the server is about to stop, to end all blocking queries.
+    pub ending: CancellationToken,
+    /// None if there are none, so that requests take no lock.
+    pub limits: ArcSwapOption<Mutex<RequestLimits>>,
+    pub agents: SharedWithAgents,
+}
+
+/// The part that concerns the connections of client agents.
+#[derive(Default)]
+pub(crate) struct SharedWithAgents {
+    /// Changes when they must get the status. The role changes too often to wake them all.
+    pub news: watch::Sender<()>,
+    /// See [`tribune_cluster::ClusterLimits::agents_per_address_max`].
+    pub per_address_max: AtomicUsize,
+}
+
+impl Shared {
+    pub fn new(view: View, clock: Clock, leader_wait: Duration, acl: Arc<Resolver>) -> Shared {
+        Shared {
+            clock,
+            acl,
+            authenticator: OnceLock::new(),
+            leader_wait,
+            view: ArcSwap::from_pointee(view),
+            role: watch::Sender::default(),
+            cluster: watch::Sender::default(),
+            disk: watch::Sender::default(),
+            no_leader: Mutex::default(),
+            answers: Mutex::default(),
+            waiters: Mutex::default(),
+            feeds: Feeds::default(),
+            ending: CancellationToken::new(),
+            limits: ArcSwapOption::empty(),
+            agents: SharedWithAgents::default(),
+        }
+    }
+
+    /// Sets the cluster of this server.
+    pub fn set_cluster(&self, cluster: ClusterTag) {
+        self.cluster.send_replace(cluster);
+    }
+
+    /// Sets the reason why there is no leader.
+    pub fn set_no_leader(&self, cause: Option<NoLeaderCause>) {
+        *self.no_leader.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+    }
+
+    pub fn no_leader(&self) -> Option<String> {
+        let cause = self.no_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        cause.as_ref().map(ToString::to_string)
+    }
+
+    /// Sets the role and returns the previous one.
+    pub fn set_role(&self, role: Role) -> Role {
+        self.disk.send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);
+        // The role changes with each write, and seldom has anyone waiting for it.
+        let mut before = role;
+        self.role.send_if_modified(|current| {
+            std::mem::swap(current, &mut before);
+            self.role.receiver_count() > 0
+        });
+        if role.is_news_for_agents(&before) {
+            self.agents.news.send_replace(());
+        }
+        before
+    }
+}
+
+impl ServerAccess for Shared {
+    type Shared = SharedAnswer;
+    type Waker = Waker;
+
+    fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        tribune_base::clock::wall_ms()
+    }
+
+    fn acl(&self) -> &Resolver {
+        &self.acl
+    }
+
+    fn role(&self) -> Role {
+        *self.role.borrow()
+    }
+
+    fn leader_wait(&self) -> Duration {
+        self.leader_wait
+    }
+
+    fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    fn set_view(&self, view: View) {
+        self.view.store(Arc::new(view));
+    }
+
+    fn with_answers<T>(&self, access: impl FnOnce(&mut AnswerCache<SharedAnswer>) -> T) -> T {
+        access(&mut self.answers.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn with_waiters<T>(&self, access: impl FnOnce(&mut Waiters<Waker>) -> T) -> T {
+        access(&mut self.waiters.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

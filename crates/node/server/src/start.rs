@@ -1,0 +1,367 @@
+//! Starts a server: recovers the log, loads the state and starts the threads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tribune_base::clock::{Clock, wall_ms};
+use tribune_base::entropy::random_u64;
+use tribune_cluster::ClusterStatus as _;
+use tribune_disk::FileDisk;
+use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_replica::boot::{self, BootError};
+use tribune_replica::clusters::ClusterId;
+use tribune_replica::requests::ServerAccess as _;
+use tribune_replica::{Hello, Replica, ReplicaConfig, requests};
+use tribune_state::NodeName;
+use tribune_state::catalog::Register;
+use tribune_state::connect::CaRoot;
+use tribune_state::level::LEVEL_MAX;
+use tribune_state::system::{AutopilotSettings, ServerRow};
+use tribune_storage::{Disk, LogWriter, OpenError, RecoveredLog, Wal, WalOptions};
+
+use super::client_agents::accepted::ClientConnections;
+use super::disk_thread::DiskThread;
+use super::driver::{Driver, Requests};
+use super::failure::ServerFailure;
+use super::handle::{Profile, Server};
+use super::identity::{Identity, IdentityError};
+use super::jobs::{JobSender, ReplicaJob, queue};
+use super::meter::Meter;
+use super::shared::Shared;
+use super::turns::REPLICA_THREAD;
+use crate::connections::{AGENTS_WAITING_MAX, Connections, RpcConfig};
+use crate::metrics::ServerMetrics;
+
+/// The configuration of a server.
+pub struct ServerConfig {
+    pub calls: super::CallSettings,
+    /// The identity of the data directory.
+    pub identity: Identity,
+    /// The address for other servers.
+    pub rpc_address: String,
+    /// How it reaches them.
+    pub rpc: RpcConfig,
+    /// The number of servers that form a new cluster; 0 to wait for an existing one.
+    pub bootstrap_expect: u32,
+    /// True if there are other agents to join.
+    pub joins: bool,
+    /// The cluster that this agent remembers, for the case that its log is lost.
+    pub remembered_cluster: Option<ClusterId>,
+    /// The factor of Raft's timeouts, from 1 to 10.
+    pub raft_multiplier: u32,
+    /// Finds the permissions of callers.
+    pub acl: Arc<tribune_state::acl::Resolver>,
+    /// The registration of this server in the catalog.
+    pub own: Register,
+    pub new_cluster: NewCluster,
+    /// The number of entries after which a snapshot may be due.
+    pub snapshot_entries: u64,
+    /// The maximum time that a request waits for a leader.
+    pub leader_wait: Duration,
+    pub metrics: Registry,
+    /// The runtime of its clients.
+    pub runtime: tokio::runtime::Handle,
+}
+
+/// What a cluster begins with if this server is its first leader.
+#[derive(Default)]
+pub struct NewCluster {
+    pub autopilot: AutopilotSettings,
+    /// The feature gates that are set, by name.
+    pub feature_gates: BTreeMap<String, bool>,
+    /// The cluster's id and its first CA root.
+    pub first: Option<(uuid::Uuid, CaRoot)>,
+}
+
+/// Why a server could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerError {
+    /// The log or a snapshot cannot be opened.
+    #[error("the data directory cannot be opened: {why}{advice}", why = .0, advice = advice(.0))]
+    Open(#[from] OpenError),
+    /// The replica cannot start from the recovered data.
+    #[error("{why}{advice}", why = .0, advice = boot_advice(.0))]
+    Boot(#[from] BootError),
+    #[error("the log does not contain the Raft id of its server")]
+    NoWriter,
+    /// The log was longer before.
+    #[error(
+        "the log ends at entry {last}, but it had reached entry {mark}: it was damaged, or \
+         replaced by an older copy. Put the newer one back, or start once with \
+         -accept-missing=log to continue without the newest writes"
+    )]
+    OlderLog { last: u64, mark: u64 },
+    /// The identity cannot be read or written.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// A thread cannot be started.
+    #[error("cannot start a thread: {0}")]
+    Thread(#[from] std::io::Error),
+}
+
+/// What to do about damage: the end of a message.
+const RESTORE: &str = ". Restore the data directory from a copy. In a cluster, delete it instead, \
+    and this server copies the data of the others";
+
+fn advice(error: &OpenError) -> &'static str {
+    match error {
+        OpenError::NewerVersion { .. } => ": run the later version that wrote it",
+        OpenError::Disk(_) | OpenError::Unwritable { .. } => {
+            ". Check the disk, and whether the agent may read and write the directory"
+        }
+        OpenError::Corrupt { .. }
+        | OpenError::SnapshotMissing { .. }
+        | OpenError::EntriesMissing { .. }
+        | OpenError::LogMissing { .. } => RESTORE,
+    }
+}
+
+fn boot_advice(error: &BootError) -> &'static str {
+    match error {
+        BootError::Snapshot(_) | BootError::Restore(_) => RESTORE,
+        // They say what to do.
+        BootError::Members | BootError::OtherServer(_) | BootError::Replica(_) => "",
+    }
+}
+
+/// Stops a server, or waits until it has failed.
+pub struct ServerControl {
+    jobs: JobSender,
+    ended: oneshot::Receiver<Result<(), ServerFailure>>,
+    agents: Option<ClientConnections>,
+}
+
+impl ServerControl {
+    /// The connections of client agents, to be served as long as the server runs; none after the
+    /// first call.
+    pub fn take_agents(&mut self) -> Option<ClientConnections> {
+        self.agents.take()
+    }
+
+    /// Waits until the server has failed.
+    pub async fn failed(&mut self) -> ServerFailure {
+        let ended = (&mut self.ended).await;
+        ended.unwrap_or(Ok(())).err().unwrap_or(ServerFailure::Thread(REPLICA_THREAD))
+    }
+
+    /// Stops the server, and waits until all data is written.
+    ///
+    /// # Errors
+    /// If the server had already failed.
+    pub async fn stop(self) -> Result<(), ServerFailure> {
+        self.jobs.send(ReplicaJob::Stop);
+        self.ended.await.unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
+    }
+}
+
+/// The names of the threads.
+const DISK: &str = "disk";
+const NOTIFIER: &str = "notifier";
+
+/// The bytes of entries after which a snapshot is due, regardless of the size of the state.
+const SNAPSHOT_BYTES: u64 = 256 << 20;
+
+/// Starts a server. Without a disk it keeps everything in memory.
+///
+/// # Errors
+/// If the log cannot be opened, its data cannot be loaded, or a thread cannot be started.
+pub fn start(
+    config: ServerConfig,
+    disk: Option<FileDisk>,
+) -> Result<(Server, ServerControl), ServerError> {
+    let clock = Clock::start();
+    let metrics = ServerMetrics::new(&config.metrics);
+    let (sender, jobs) = queue();
+    let id = config.identity.raft_id();
+    let replica_config = own_replica_config(&config, disk.is_none());
+    let (replica, disk, disk_thread) = match disk {
+        None => {
+            let replica = Replica::in_memory(replica_config, clock.now());
+            (replica.map_err(BootError::from)?, None, None)
+        }
+        Some(disk) => {
+            let (wal, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
+            log_recovery(&recovered);
+            check_end(&recovered, &config.identity)?;
+            let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
+            let thread = DiskThread::new(LogWriter::new(wal), disk.clone(), sender.clone(), clock);
+            let handle = (disk, thread.own_jobs.clone());
+            (replica, Some(handle), Some(spawn(DISK, move || thread.run())?))
+        }
+    };
+    metrics.raft.restore_duration.set(clock.now().as_secs_f64() * 1e3);
+    let shared = Arc::new(Shared::new(
+        replica.view().clone(),
+        clock,
+        config.leader_wait,
+        config.acl.clone(),
+    ));
+    let process = replica.process_id();
+    let notifier = start_notifier(shared.clone())?;
+    let registry = &config.metrics;
+    let (agents, accepted) = mpsc::channel(AGENTS_WAITING_MAX);
+    let files = disk.as_ref().map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
+    let (datacenter, state) = (config.rpc.datacenter.clone(), shared.clone());
+    config.rpc.access.state.get_or_init(|| Box::new(move || state.view()));
+    let driver = Driver {
+        connections: Connections::start(id, config.rpc, sender.clone(), agents, registry, files)?,
+        replica,
+        disk,
+        clock,
+        shared: shared.clone(),
+        jobs,
+        sender: sender.clone(),
+        notifier,
+        requests: Requests::default(),
+        runtime: config.runtime,
+        meter: Meter::new(metrics.clone(), clock.now()),
+    };
+    let ((end, ended), turns) = (oneshot::channel(), sender.turns.clone());
+    spawn(REPLICA_THREAD, move || {
+        let mut result = turns.run(Box::new(driver));
+        if disk_thread.is_some_and(|thread| thread.join().is_err()) && result.is_ok() {
+            result = Err(ServerFailure::Thread(DISK));
+        }
+        let _ = end.send(result);
+    })?;
+    let ServerConfig { rpc_address, calls, .. } = config;
+    let profile = Arc::new(Profile { datacenter, rpc_address, raft_id: id, process, calls });
+    let server = Server { shared, jobs: sender.clone(), profile, metrics: metrics.requests };
+    register_gauges(&server, &config.metrics);
+    let agents = Some(ClientConnections(accepted));
+    Ok((server, ServerControl { jobs: sender, ended, agents }))
+}
+
+fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(run)
+}
+
+/// Registers the gauges that are computed on each read of the metrics.
+fn register_gauges(server: &Server, registry: &Registry) {
+    let server = server.clone();
+    registry.compute(move |gauges| {
+        let status = server.status();
+        let leads = if status.is_leader { 1.0 } else { 0.0 };
+        let mut put = |name, value| gauges.push(ComputedGauge { name, labels: Vec::new(), value });
+        put("rpc.queries_blocking", count_as_f64(server.waiting()));
+        put("server.isLeader", leads);
+        put("raft.applied_index", count_as_f64(status.applied));
+        put("raft.last_index", count_as_f64(status.last));
+    });
+}
+
+fn log_recovery(recovered: &RecoveredLog) {
+    let report = &recovered.report;
+    tracing::info!(
+        segments = report.segments,
+        entries = recovered.entries.len(),
+        // Absent unless the last batch was incomplete.
+        incomplete_bytes = report.torn_tail.as_ref().map(|tail| tail.bytes),
+        "recovered the log"
+    );
+    for damage in &report.damaged_snapshots {
+        tracing::warn!(
+            "{damage}: no data is lost, since an older snapshot and the log replace it. Check the \
+             disk for errors"
+        );
+    }
+}
+
+/// The introduction of this server to others.
+fn hello(config: &ServerConfig) -> Hello {
+    let server = ServerRow {
+        raft_id: config.identity.raft_id(),
+        node_id: config.identity.node_id,
+        name: config.own.node.node.clone(),
+        address: config.rpc_address.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        level: LEVEL_MAX,
+        boot_count: config.identity.boot_count,
+    };
+    Hello {
+        server,
+        datacenter: config.rpc.datacenter.clone(),
+        bootstrap_expect: config.bootstrap_expect,
+        ..Hello::default()
+    }
+}
+
+/// The configuration of the replica. A temporary server keeps everything in memory.
+fn own_replica_config(config: &ServerConfig, is_temporary: bool) -> ReplicaConfig {
+    let id = config.identity.raft_id();
+    ReplicaConfig {
+        snapshot_entries: config.snapshot_entries,
+        own: Some(config.own.clone()),
+        first: config.new_cluster.first.clone(),
+        leader_wait: config.leader_wait,
+        hello: Some(hello(config)),
+        raft_multiplier: config.raft_multiplier,
+        autopilot: config.new_cluster.autopilot.clone(),
+        acl: config.acl.clone(),
+        feature_gates: config.new_cluster.feature_gates.clone(),
+        joins: config.joins,
+        remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
+        is_temporary,
+        // Only a server that can meet no other elects itself at once.
+        voters: if config.bootstrap_expect == 1 && !config.joins { vec![id] } else { Vec::new() },
+        ..replica_config(id)
+    }
+}
+
+fn replica_config(id: u64) -> ReplicaConfig {
+    ReplicaConfig {
+        id,
+        voters: vec![id],
+        snapshot_entries: u64::MAX,
+        snapshot_bytes: SNAPSHOT_BYTES,
+        wall_ms: wall_ms(),
+        seed: random_u64(),
+        ..ReplicaConfig::default()
+    }
+}
+
+fn check_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
+    let of_snapshot = log.snapshot.as_ref().map(|(meta, _)| meta.index);
+    let last = log.entries.last().map(|entry| entry.index).max(of_snapshot).unwrap_or(0);
+    let mark = identity.log_mark.filter(|mark| last < *mark);
+    mark.map_or(Ok(()), |mark| Err(ServerError::OlderLog { last, mark }))
+}
+
+/// Restores a lost identity from the log. The log contains the Raft id, and the catalog the id of
+/// the node with the name `node`.
+///
+/// # Errors
+/// If the log cannot be opened, or does not contain the Raft id.
+pub(super) fn recover_identity<D: Disk + Clone>(
+    disk: &D,
+    node: &NodeName,
+) -> Result<Identity, ServerError> {
+    let clock = Clock::start();
+    let (_, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
+    let raft_id = boot::writer(&recovered).ok_or(ServerError::NoWriter)?;
+    let replica = boot::boot(disk, recovered, replica_config(raft_id), clock.now())?;
+    let row = replica.view().catalog().node(node);
+    let node_id = row.and_then(|row| uuid::Uuid::try_parse(&row.id).ok());
+    let boot_count = replica.view().server(raft_id).map_or(0, |row| row.boot_count);
+    let mut identity = Identity::of_raft_id(raft_id, node_id);
+    identity.boot_count = boot_count;
+    Ok(identity)
+}
+
+/// Starts the thread that wakes the blocking queries whose answers have changed.
+fn start_notifier(shared: Arc<Shared>) -> std::io::Result<Sender<()>> {
+    let (notifier, published) = channel();
+    spawn(NOTIFIER, move || {
+        while published.recv().is_ok() {
+            requests::announce(&*shared, |waker, woken| {
+                // The client may have disconnected.
+                let _ = waker.send(woken);
+            });
+        }
+    })?;
+    Ok(notifier)
+}
