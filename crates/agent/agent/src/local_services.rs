@@ -17,7 +17,7 @@ use tribune_cluster::Cluster;
 use tribune_config::{RuntimeConfig, local_service_settings};
 use tribune_dns::names;
 use tribune_local_services::{CatalogAccess, Local, Prober};
-use tribune_pool::self_registration;
+use tribune_membership::self_registration;
 use tribune_server::Identity;
 
 use crate::rlimit;

@@ -13,7 +13,7 @@ use tribune_client_agent::ClientAgent;
 use tribune_cluster::ClusterError;
 use tribune_config::RuntimeConfig;
 use tribune_local_services::Local;
-use tribune_pool::{LanPool, own_cluster};
+use tribune_membership::{LanPool, own_cluster};
 use tribune_server::Server;
 
 use crate::sd_notify;

@@ -8,7 +8,7 @@ use tribune_agent_core::Request;
 use tribune_base::entropy::random_u64;
 use tribune_base::task::boxed;
 use tribune_local_services::Local;
-use tribune_pool::LanPool;
+use tribune_membership::LanPool;
 
 /// It has no payload, unlike the events of users.
 pub const EVENT: &str = "tribune:restored";

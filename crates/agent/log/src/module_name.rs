@@ -14,7 +14,8 @@ pub(crate) fn module_name(target: &str) -> String {
     let mut parts = path.split("::");
     match (parts.next().unwrap_or_default(), parts.next()) {
         ("agent", None | Some("run")) => "agent".to_owned(),
-        ("agent" | "host" | "pool", Some(module)) => format!("agent.{module}"),
+        ("membership", None) => "agent.pool".to_owned(),
+        ("agent" | "host" | "membership", Some(module)) => format!("agent.{module}"),
         (owner, Some(module)) => format!("agent.{owner}.{module}"),
         (owner, None) => format!("agent.{owner}"),
     }
@@ -55,8 +56,8 @@ mod tests {
             ("tribune_gossip_driver::log", "agent.gossip"),
             ("tribune_http::wire::server", "agent.http"),
             ("tribune_local_services::log", "agent.local"),
-            ("tribune_pool", "agent.pool"),
-            ("tribune_pool::joining", "agent.joining"),
+            ("tribune_membership", "agent.pool"),
+            ("tribune_membership::joining", "agent.joining"),
             ("tribune_rpc::access", "agent.rpc"),
             ("tribune_server::connections::peers", "agent.rpc"),
             ("tribune_server::start", "agent.server"),

@@ -12,8 +12,8 @@ use tribune_api::time::GoTime;
 use tribune_balancer::LoadBalancer;
 use tribune_client::tls::{TlsFiles, read};
 use tribune_config::RuntimeConfig;
+use tribune_membership::LanPool;
 use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
-use tribune_pool::LanPool;
 use tribune_replica::agents::CERTIFICATE_END;
 
 use super::{AgentTls, now_s};

@@ -19,7 +19,8 @@ use super::*;
 
 fn api() -> Arc<Api> {
     let config = tribune_fixtures::config("ports { serf_lan = -1 }");
-    let lan = tribune_pool::LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
+    let lan =
+        tribune_membership::LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
     let telemetry = tribune_telemetry::Telemetry::new(Registry::new(), &config.telemetry, "");
     let parts = AgentParts {
         membership: Membership::new(String::new(), lan, Arc::default()),

@@ -8,8 +8,8 @@ use tribune_config::runtime::ListenAddress;
 use tribune_gossip::Member;
 use tribune_log::Log;
 use tribune_log::audit::AuditLog;
-use tribune_pool::LanPool;
-use tribune_pool::wan_pool::WanPool;
+use tribune_membership::LanPool;
+use tribune_membership::wan_pool::WanPool;
 use tribune_telemetry::Telemetry;
 use tribune_tls::AgentTls;
 

@@ -10,7 +10,7 @@ use tribune_api::version::CONSUL_VERSION;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::ListenAddress;
 use tribune_config::shown::{setting, without_secrets};
-use tribune_pool::self_registration::{Build, first_port, tagged_addresses};
+use tribune_membership::self_registration::{Build, first_port, tagged_addresses};
 
 use super::revision;
 use crate::Api;

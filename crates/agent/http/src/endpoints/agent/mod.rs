@@ -20,7 +20,7 @@ use tribune_api::version::CONSUL_VERSION;
 use tribune_api::{agent as wire, messages};
 use tribune_gossip::{Member, MemberStatus};
 use tribune_local_services::Local;
-use tribune_pool::self_registration::{Build, first_port, node_meta};
+use tribune_membership::self_registration::{Build, first_port, node_meta};
 use tribune_replica::agents;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::filter::MEMBER;

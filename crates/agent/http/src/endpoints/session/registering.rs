@@ -85,7 +85,7 @@ mod tests {
         Cluster, ClusterStatus, Consistency, Memory, Pending, Signal, SignalOutcome, Status, Upkeep,
     };
     use tribune_fixtures::{MemoryCluster, config};
-    use tribune_pool::LanPool;
+    use tribune_membership::LanPool;
     use tribune_server::Identity;
     use tribune_state::catalog::{CatalogCommand, NodeRow, Register, serf_health};
     use tribune_state::{Caller, Rights};
