@@ -150,7 +150,7 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         sender = None;
         io::Result::Ok(())
     };
-    let run = tribune_program::run_with_stdin(command, input.into(), &[], Duration::MAX, keep);
+    let run = tribune_subprocess::run_with_stdin(command, input.into(), &[], Duration::MAX, keep);
     let status = tokio::select! {
         Err(error) = send => return Err(error),
         status = run => status?,

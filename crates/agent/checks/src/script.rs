@@ -20,7 +20,8 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
     let mut command = Command::new(name);
     command.args(rest);
     let mut tail = Tail::new(bytes_max);
-    let ended = tribune_program::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
+    let ended =
+        tribune_subprocess::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
     let status = ended.map_err(|error| refused(name, &error))?.ok_or("it did not exit")?;
     let mut output = tail.text();
     if let Some(signal) = status.signal().filter(|_| output.is_empty()) {

@@ -30,7 +30,7 @@ pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
     let mut command = Command::new("/proc/self/exe");
     command.arg(RENDER_ARGUMENT);
     let ran =
-        tribune_program::run(command, &input, RENDER_TIME_MAX, |part| output.extend(part)).await;
+        tribune_subprocess::run(command, &input, RENDER_TIME_MAX, |part| output.extend(part)).await;
     let status = ran.map_err(|error| format!("cannot render {name}: {}", io_text(&error)))?;
     let status = status.ok_or_else(|| format!("{name} takes more than {RENDER_TIME_MAX:?}"))?;
     let mut output = Bytes::from(output);

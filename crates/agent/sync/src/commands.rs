@@ -76,7 +76,7 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
         output.extend_from_slice(part);
         output.drain(..output.len().saturating_sub(ERROR_BYTES_MAX));
     };
-    let why = match tribune_program::run(command, &[], timeout, keep_end).await {
+    let why = match tribune_subprocess::run(command, &[], timeout, keep_end).await {
         Ok(Some(status)) if status.success() => return Ok(()),
         Ok(Some(status)) => format!("failed ({status})"),
         Ok(None) => format!("took more than {timeout:?}"),

@@ -48,7 +48,7 @@ impl Exec {
             output.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
         };
         let ran =
-            tribune_program::run(self.command(change), &change.json(), self.timeout, keep).await;
+            tribune_subprocess::run(self.command(change), &change.json(), self.timeout, keep).await;
         match ran.map_err(|error| self.failed(&error))? {
             Some(status) => Ok(Ran { status, output }),
             None => {
