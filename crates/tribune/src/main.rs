@@ -8,7 +8,9 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     match std::env::args_os().nth(1) {
-        Some(first) if first == tribune_sync::RENDER_ARGUMENT => tribune_sync::render_main(),
+        Some(first) if first == tribune_file_sync::RENDER_ARGUMENT => {
+            tribune_file_sync::render_main()
+        }
         _ => cli::main(),
     }
 }

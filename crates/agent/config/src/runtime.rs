@@ -8,8 +8,8 @@ use serde_json::Value as Json;
 use tribune_agent_core::Declarations;
 use tribune_balancer::LoadBalancer;
 use tribune_client::tls::TlsFiles;
+use tribune_file_sync::SyncSettings;
 use tribune_state::Secret;
-use tribune_sync::SyncSettings;
 
 pub use super::network::{Host, ListenAddress, NetworkConfig, UnixSockets};
 pub use super::rules::audit::{AuditConfig, AuditSink};

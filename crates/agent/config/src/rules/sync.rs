@@ -1,7 +1,7 @@
 //! The rules of `sync` blocks.
 
 use serde_json::Value as Json;
-use tribune_sync::SyncSettings;
+use tribune_file_sync::SyncSettings;
 
 use crate::error::Findings;
 use crate::settings::Settings;

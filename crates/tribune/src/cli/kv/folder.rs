@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use tribune_client::io_text;
-use tribune_sync::folder::Files;
+use tribune_file_sync::folder::Files;
 
 /// More than a push may have, since spread files lose their comments.
 const BYTES_MAX: u64 = 64 << 20;

@@ -7,8 +7,8 @@ use serde_json::json;
 use tribune_api::json::Base64;
 use tribune_api::kv::KvPair;
 use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, Written};
-use tribune_sync::folder::{Files, Folder, FolderError, Permissions};
-use tribune_sync::folder_prefix;
+use tribune_file_sync::folder::{Files, Folder, FolderError, Permissions};
+use tribune_file_sync::folder_prefix;
 
 use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, Difference, SHORT};
@@ -319,7 +319,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         requests.require_read(&prefix)?;
     }
     let values: Files = keys.into_iter().map(|(name, pair)| (name, pair.value.0)).collect();
-    tribune_sync::folder::check_names(&values).map_err(failure)?;
+    tribune_file_sync::folder::check_names(&values).map_err(failure)?;
     let files = if root.exists() { folder::read(root).map_err(failure)?.0 } else { Files::new() };
     let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();
     let names: BTreeSet<&String> = values.keys().chain(&old).collect();

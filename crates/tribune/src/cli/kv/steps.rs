@@ -38,7 +38,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let flags = &all_flags(&COMMAND, flags)?;
-    let prefix = &tribune_sync::folder_prefix(one_word(&flags.words)?.unwrap_or_default());
+    let prefix = &tribune_file_sync::folder_prefix(one_word(&flags.words)?.unwrap_or_default());
     let (as_json, requests) = (wants_json(flags)?, Requests::new(console, flags)?);
     if flags.bool("stop") {
         requests.send::<Written>("DELETE", (PUSH, prefix), &Vec::new(), &Value::Null)?;

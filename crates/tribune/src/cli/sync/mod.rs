@@ -10,8 +10,8 @@ use std::path::absolute;
 use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 use tribune_api::push::SyncStatus;
-use tribune_sync::folder::Files;
-use tribune_sync::{Block, SyncSettings};
+use tribune_file_sync::folder::Files;
+use tribune_file_sync::{Block, SyncSettings};
 
 use self::report::{Reporter, fetch};
 use super::base::console::runtime;
@@ -71,7 +71,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let SyncStatus { name, prefix, hash, error, .. } = block.status();
                 match error.as_str() {
                     _ if !is_news => {}
-                    "" if *hash == tribune_sync::hash(&Files::new()) => {
+                    "" if *hash == tribune_file_sync::hash(&Files::new()) => {
                         console.line(&format!("{name} is up to date: no key is below {prefix:?}"));
                     }
                     "" => console.line(&format!("{name} is up to date")),

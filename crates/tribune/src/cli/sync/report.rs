@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tribune_api::push::SyncStatus;
 use tribune_api::visible;
 use tribune_client::{Client, Error, raw};
-use tribune_sync::inputs::Fetch;
+use tribune_file_sync::inputs::Fetch;
 
 /// So an agent that has started again soon knows the status.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);

@@ -13,9 +13,9 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_api::push::SyncStatus;
 use tribune_client::io_text;
-use tribune_sync::folder::Files;
-use tribune_sync::inputs::Inputs;
-use tribune_sync::{HeldKeys, LostKey, folder_prefix, hash, shortened, signal_named};
+use tribune_file_sync::folder::Files;
+use tribune_file_sync::inputs::Inputs;
+use tribune_file_sync::{HeldKeys, LostKey, folder_prefix, hash, shortened, signal_named};
 
 use super::report::{Reporter, fetch};
 use crate::cli::base::console::runtime;
