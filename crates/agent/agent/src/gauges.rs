@@ -9,6 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use tribune_api::connect::ENTRY_KINDS;
+use tribune_certificates::AgentTls;
+use tribune_certificates::expiry::UsedCertificate;
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_gossip::{Member, MemberStatus};
@@ -20,8 +22,6 @@ use tribune_membership::self_registration::CONSUL_VERSION;
 use tribune_metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
 use tribune_replica::agents::{ROLE, ROLE_SERVER};
 use tribune_state::View;
-use tribune_tls::AgentTls;
-use tribune_tls::expiry::UsedCertificate;
 
 /// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
 /// newest one.
@@ -114,7 +114,7 @@ fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
     // A file may have several certificates with one name.
     let mut ends = BTreeMap::new();
     for used in all {
-        let warns = used.warning_days(tribune_tls::now_s()).is_some();
+        let warns = used.warning_days(tribune_certificates::now_s()).is_some();
         let UsedCertificate { usage, file, info, .. } = used;
         let end = ends.entry((usage, file, info.subject)).or_insert((info.not_after_s, warns));
         *end = (info.not_after_s, warns).min(*end);

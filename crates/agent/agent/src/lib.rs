@@ -26,6 +26,7 @@ mod threads;
 mod watches;
 
 pub use tribune_access::initial::try_initial_file;
+pub use tribune_certificates::try_certificates;
 pub use tribune_disk::private_file;
 pub use tribune_host::resolver::use_built_in_resolver;
 pub use tribune_log::Log;
@@ -33,6 +34,5 @@ pub use tribune_membership::self_registration::Build;
 pub use tribune_pki as certificates;
 pub use tribune_server::{node_accessor, recovery};
 pub use tribune_state::backup::tokens::NEW_NODE_POLICY;
-pub use tribune_tls::try_certificates;
 
 pub use self::run::run;

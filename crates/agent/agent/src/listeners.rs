@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_base::task::boxed;
+use tribune_certificates::https;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, UnixSockets};
 use tribune_host::Failure;
@@ -23,7 +24,6 @@ use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_http::wire::ServerLimits;
 use tribune_http::{ApiHandle, Listener, Tls};
 use tribune_pki::OwnCertificate;
-use tribune_tls::https;
 
 use crate::grpc::GrpcServer;
 use crate::rlimit;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tribune_agent_core::Request;
 use tribune_base::entropy::random_uuid;
 use tribune_base::task::boxed;
+use tribune_certificates::auto_encrypt::AutoEncrypt;
 use tribune_client_agent::federation::{Federation, FederationConfig};
 use tribune_client_agent::{
     ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
@@ -34,7 +35,6 @@ use tribune_server::copies::CopiesState;
 use tribune_server::{
     CallSettings, DataDir, Identity, RpcConfig, Server, ServerConfig, ServerControl, ServerFailure,
 };
-use tribune_tls::auto_encrypt::AutoEncrypt;
 
 use crate::readiness::Starting;
 

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_access::AgentAccess;
 use tribune_base::task::{Task, boxed};
+use tribune_certificates::AgentTls;
 use tribune_config::runtime::ListenAddress;
 use tribune_config::{
     AgentArgs, ConfigError, ConfigErrors, Environment as _, Loaded, Machine, RuntimeConfig,
@@ -33,7 +34,6 @@ use tribune_metrics::Registry;
 use tribune_server::mesh::roots;
 use tribune_server::{DataDir, Identity, Server};
 use tribune_telemetry::{Collector, Telemetry};
-use tribune_tls::AgentTls;
 
 use crate::data::Data;
 use crate::file_watch::FileWatch;
@@ -274,7 +274,11 @@ impl Agent {
         let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        spawn_until(shutdown, tasks, tribune_tls::expiry::warn(own_tls.clone(), pool.clone()));
+        spawn_until(
+            shutdown,
+            tasks,
+            tribune_certificates::expiry::warn(own_tls.clone(), pool.clone()),
+        );
         gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.runs_sidecars {
             tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
@@ -368,7 +372,11 @@ fn run_on_server(
     let backups =
         tribune_backup::schedule::run(server.clone(), handle.config(), registry.clone(), long_work);
     spawn_until(shutdown, tasks, backups);
-    spawn_until(shutdown, tasks, tribune_tls::rotation::run(server.clone(), api.config.ca));
+    spawn_until(
+        shutdown,
+        tasks,
+        tribune_certificates::rotation::run(server.clone(), api.config.ca),
+    );
     let (config, access) = (api.config.clone(), api.security.access.clone());
     let deletion = tribune_access::initial::delete_when_stored(server.clone(), config, access);
     spawn_until(shutdown, tasks, deletion);

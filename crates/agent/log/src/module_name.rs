@@ -25,6 +25,7 @@ pub(crate) fn module_name(target: &str) -> String {
 const FIXED_NAMES: &[(&str, &str)] = &[
     ("access", "access"),
     ("backup", "backup"),
+    ("certificates", "tls"),
     ("client_agent::cache_file", "disk"),
     ("client_agent", "client_agent"),
     ("disk", "disk"),
@@ -38,7 +39,6 @@ const FIXED_NAMES: &[(&str, &str)] = &[
     ("server::connections", "rpc"),
     ("server", "server"),
     ("telemetry", "telemetry"),
-    ("tls", "tls"),
 ];
 
 #[cfg(test)]
@@ -51,6 +51,7 @@ mod tests {
             ("tribune_agent", "agent"),
             ("tribune_agent::run", "agent"),
             ("tribune_agent::reload", "agent.reload"),
+            ("tribune_certificates::expiry", "agent.tls"),
             ("tribune_client_agent::cache_file", "agent.disk"),
             ("tribune_client_agent::link::dialer", "agent.client_agent"),
             ("tribune_gossip_driver::log", "agent.gossip"),

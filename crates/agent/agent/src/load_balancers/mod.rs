@@ -235,8 +235,8 @@ impl Ready {
         let (mut follower, mut expiry) = (JoinSet::new(), JoinSet::new());
         // An agent warns of all its certificates itself.
         if tokens.is_none() {
-            expiry.spawn(boxed(tribune_tls::expiry::warn_in_log(
-                tribune_tls::expiry::of_balancer(&settings),
+            expiry.spawn(boxed(tribune_certificates::expiry::warn_in_log(
+                tribune_certificates::expiry::of_balancer(&settings),
             )));
         }
         let tokens = tokens.unwrap_or_else(|| watch::channel(AgentTokens::default()).1);
@@ -301,7 +301,7 @@ fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure> {
     };
     let has_tls = listener.cert_file.is_some();
     let of_clients = has_tls
-        .then(|| tribune_tls::https::server(&listener, "load_balancer", &Arc::default()))
+        .then(|| tribune_certificates::https::server(&listener, "load_balancer", &Arc::default()))
         .transpose()?;
     let of_instances = settings.instance_tls.then(|| {
         let files = TlsFiles { ca_file: path(&settings.instance_ca_file), ..TlsFiles::default() };

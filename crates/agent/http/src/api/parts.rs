@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tribune_access::AgentAccess;
+use tribune_certificates::AgentTls;
 use tribune_client_agent::federation::{Datacenter, Federation};
 use tribune_config::runtime::ListenAddress;
 use tribune_gossip::Member;
@@ -11,7 +12,6 @@ use tribune_log::audit::AuditLog;
 use tribune_membership::LanPool;
 use tribune_membership::wan_pool::WanPool;
 use tribune_telemetry::Telemetry;
-use tribune_tls::AgentTls;
 
 use super::balancers::Observers;
 use super::lifecycle::{Lifecycle, LongWork};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tribune_api::operator::keys::{Certificate, Certificates};
 use tribune_api::time::GoTime;
+use tribune_certificates::expiry::UsedCertificate;
+use tribune_certificates::now_s;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_gossip::MemberStatus;
 use tribune_pki::CertificateInfo;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_state::{Caller, query};
-use tribune_tls::expiry::UsedCertificate;
-use tribune_tls::now_s;
 
 use crate::{Api, Call, HttpError, Reply, lookup, options};
 
