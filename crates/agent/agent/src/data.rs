@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_disk::LockError;
-use tribune_host::Failure;
-use tribune_host::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
+use tribune_os::Failure;
+use tribune_os::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
 use tribune_server::{
     DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
 };

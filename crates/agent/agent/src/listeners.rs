@@ -19,10 +19,10 @@ use tribune_base::task::boxed;
 use tribune_certificates::https;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, UnixSockets};
-use tribune_host::Failure;
-use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_http::wire::ServerLimits;
 use tribune_http::{ApiHandle, Listener, Tls};
+use tribune_os::Failure;
+use tribune_os::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_pki::OwnCertificate;
 
 use crate::grpc::GrpcServer;

@@ -18,14 +18,14 @@ use tribune_client_agent::{
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_gossip::GossipKey;
-use tribune_host::Failure;
-use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_http::api::parts::{AgentParts, Membership, Security};
 use tribune_http::endpoints::operator::autopilot::first_settings;
 use tribune_local_services::Local;
 use tribune_login::Logins;
 use tribune_membership::{own_cluster, self_registration};
 use tribune_metrics::Registry;
+use tribune_os::Failure;
+use tribune_os::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_pki::built_in;
 use tribune_pki::built_in::Lifetimes;
 use tribune_replica::clusters::{ClusterTag, OwnCluster};

@@ -12,11 +12,11 @@ use tribune_base::task::spawn_blocking;
 use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
-use tribune_host::Failure;
-use tribune_host::listeners::ENDING_TIME_OPTIONAL;
 use tribune_http::ApiHandle;
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
+use tribune_os::Failure;
+use tribune_os::listeners::ENDING_TIME_OPTIONAL;
 
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;

@@ -17,8 +17,6 @@ use tribune_config::runtime::ListenAddress;
 use tribune_config::{
     AgentArgs, ConfigError, ConfigErrors, Environment as _, Loaded, Machine, RuntimeConfig,
 };
-use tribune_host::Failure;
-use tribune_host::listeners::ENDING_TIME_MAX;
 use tribune_http::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http::endpoints::event;
@@ -31,6 +29,8 @@ use tribune_membership::self_registration::{Build, CONSUL_VERSION, TRIBUNE_VERSI
 use tribune_membership::wan_pool::WanPool;
 use tribune_membership::{LanPool, own_cluster};
 use tribune_metrics::Registry;
+use tribune_os::Failure;
+use tribune_os::listeners::ENDING_TIME_MAX;
 use tribune_server::mesh::roots;
 use tribune_server::{DataDir, Identity, Server};
 use tribune_telemetry::{Collector, Telemetry};

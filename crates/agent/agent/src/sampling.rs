@@ -8,9 +8,9 @@ use tokio::time::sleep;
 use tribune_api::operator::trends::ClusterPoint;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::{Cluster as _, ClusterStatus as _, Signal, SignalOutcome};
-use tribune_host::unix_time;
 use tribune_http::endpoints::operator::autopilot::failure_tolerance;
 use tribune_metrics::{INTERVAL, Registry, count_as_f64};
+use tribune_os::unix_time;
 use tribune_server::{Server, trends_of};
 use tribune_state::Caller;
 
@@ -31,7 +31,7 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
     let (mut term, mut applied, mut began) = (server.status().term, 0, Instant::now());
     while intervals.changed().await.is_ok() {
         let path = data_dir.clone();
-        let disk = spawn_blocking(move || tribune_host::disk(&path?).ok()).await.ok().flatten();
+        let disk = spawn_blocking(move || tribune_os::disk(&path?).ok()).await.ok().flatten();
         if let Some(disk) = &disk {
             let gauge = || registry.gauge("server.disk.used_percent", Vec::new());
             disk_gauge.get_or_insert_with(gauge).set(disk.used_percent);

@@ -10,7 +10,7 @@ use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
 use tribune_client::tls::{TlsFiles, certified, identity, roots};
 use tribune_config::{TlsListener, tls_provider};
-use tribune_host::Failure;
+use tribune_os::Failure;
 use tribune_pki::{ClientVerifier, OwnCertificate};
 
 use super::versions;

@@ -16,9 +16,9 @@ use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
 use tribune_config::RuntimeConfig;
-use tribune_host::client_slots::ClientSlots;
-use tribune_host::unix_time;
 use tribune_metrics::{Counter, Registry, Sample};
+use tribune_os::client_slots::ClientSlots;
+use tribune_os::unix_time;
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, Query};
 

@@ -24,9 +24,9 @@ use tribune_base::task::{Task, boxed};
 use tribune_client_agent::Federation;
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
-use tribune_host::Failure;
-use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_metrics::Registry;
+use tribune_os::Failure;
+use tribune_os::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 
 use super::record_sets::RecordSets;
 use super::responder::{Responder, UnansweredRequest};

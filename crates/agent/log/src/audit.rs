@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tribune_config::runtime::{AuditConfig, AuditSink};
-use tribune_host::Failure;
+use tribune_os::Failure;
 
 use super::file::{LogFile, Rotation};
 use super::format::now_ms;

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tracing::Level;
 use tribune_config::runtime::{LogConfig, LogLevel};
-use tribune_host::Failure;
+use tribune_os::Failure;
 
 use self::format::Line;
 use self::listener::Listener;

@@ -15,7 +15,7 @@ pub(crate) fn module_name(target: &str) -> String {
     match (parts.next().unwrap_or_default(), parts.next()) {
         ("agent", None | Some("run")) => "agent".to_owned(),
         ("membership", None) => "agent.pool".to_owned(),
-        ("agent" | "host" | "membership", Some(module)) => format!("agent.{module}"),
+        ("agent" | "membership" | "os", Some(module)) => format!("agent.{module}"),
         (owner, Some(module)) => format!("agent.{owner}.{module}"),
         (owner, None) => format!("agent.{owner}"),
     }
@@ -59,6 +59,7 @@ mod tests {
             ("tribune_local_services::log", "agent.local"),
             ("tribune_membership", "agent.pool"),
             ("tribune_membership::joining", "agent.joining"),
+            ("tribune_os::listeners", "agent.listeners"),
             ("tribune_rpc::access", "agent.rpc"),
             ("tribune_server::connections::peers", "agent.rpc"),
             ("tribune_server::start", "agent.server"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tracing::Level;
 use tribune_config::runtime::LogConfig;
-use tribune_host::Failure;
+use tribune_os::Failure;
 
 use super::file::{LogFile, Rotation, of_agent};
 use super::format::{Line, now_ms};

@@ -7,7 +7,7 @@ use hyper::{Request, StatusCode, Uri};
 use serde_json::Value;
 use tribune_client::outside::{self, Limits};
 use tribune_client::tls::Credentials;
-use tribune_host::Failure;
+use tribune_os::Failure;
 
 const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// Hundreds of keys fit.

@@ -12,7 +12,7 @@ use ring::{digest, hmac};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tribune_access::new_id;
-use tribune_host::unix_time;
+use tribune_os::unix_time;
 use tribune_state::acl::Credential;
 
 use super::binding::Claims;

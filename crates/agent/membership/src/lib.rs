@@ -33,8 +33,8 @@ use tribune_gossip::{
 use tribune_gossip_driver::keys::PoolKeys;
 use tribune_gossip_driver::known_agents::LAN;
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, Stopped, keys, known_agents};
-use tribune_host::Failure;
-use tribune_host::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
+use tribune_os::Failure;
+use tribune_os::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_replica::agents::server_address;
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::{DISK, DiskHealth};

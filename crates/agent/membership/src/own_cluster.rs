@@ -13,7 +13,7 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::own_cluster::RememberedCluster;
 use tribune_gossip_driver::{known_agents, own_cluster};
-use tribune_host::Failure;
+use tribune_os::Failure;
 use tribune_replica::clusters::{ClusterId, ClusterTag};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_server::Identity;

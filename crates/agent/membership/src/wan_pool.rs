@@ -21,8 +21,8 @@ use tribune_gossip::{
 use tribune_gossip_driver::keys::PoolKeys;
 use tribune_gossip_driver::known_agents::{KnownServer, WAN};
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, known_agents};
-use tribune_host::Failure;
-use tribune_host::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
+use tribune_os::Failure;
+use tribune_os::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_replica::agents::{PRIMARY, PROMOTION, ROLE, ROLE_SERVER};
 use tribune_server::{Identity, Server, copies};
 

@@ -21,8 +21,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tribune_api::agent::metrics::MetricsSummary;
 use tribune_config::runtime::TelemetryConfig;
-use tribune_host::unix_time;
 use tribune_metrics::{INTERVAL, Registry, Snapshot};
+use tribune_os::unix_time;
 
 use self::filter::Filter;
 use self::statsd::Dialect;

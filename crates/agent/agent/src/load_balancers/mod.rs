@@ -22,10 +22,10 @@ use tribune_base::task::{boxed, spawn_blocking};
 use tribune_client::Error;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::{RuntimeConfig, TlsListener};
-use tribune_host::Failure;
-pub use tribune_host::listeners::ENDING_TIME_MAX;
-use tribune_host::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_http::ApiHandle;
+use tribune_os::Failure;
+pub use tribune_os::listeners::ENDING_TIME_MAX;
+use tribune_os::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_state::acl::AgentTokens;
 use tribune_watch::{Fetched, Plan, Runner};
 

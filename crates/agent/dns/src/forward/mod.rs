@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use tribune_base::entropy::random_u64;
 use tribune_config::RuntimeConfig;
-use tribune_host::client_slots::ClientSlots;
+use tribune_os::client_slots::ClientSlots;
 
 use super::request::Request;
 use super::wire::{

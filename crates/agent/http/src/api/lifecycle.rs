@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tribune_host::client_slots::{ClientSlot, ClientSlots};
+use tribune_os::client_slots::{ClientSlot, ClientSlots};
 
 use crate::error::HttpError;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protobuf::{CodedOutputStream, ProtobufResult};
-use tribune_host::unix_time;
+use tribune_os::unix_time;
 
 use crate::wire::reply::gzip;
 
