@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_config::RuntimeConfig;
 use tribune_http::ApiHandle;
 use tribune_server::copies::Settings;

@@ -25,7 +25,7 @@ mod sync;
 mod threads;
 mod watches;
 
-pub use tribune_access::initial::try_initial_file;
+pub use tribune_auth::initial_file::try_initial_file;
 pub use tribune_certificates::try_certificates;
 pub use tribune_disk::private_file;
 pub use tribune_log::Log;

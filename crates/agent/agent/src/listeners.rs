@@ -62,7 +62,7 @@ impl Listeners {
             has_https.then(|| https::server(&config.https, "https", &automatic)).transpose()?;
         if has_https
             && config.https.cert_file.is_none()
-            && !tribune_access::has_auto_encrypt(config)
+            && !tribune_auth::agent_tokens::has_auto_encrypt(config)
         {
             tracing::warn!(
                 "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"

@@ -8,6 +8,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::Request;
+use tribune_auth::login::Logins;
 use tribune_base::entropy::random_uuid;
 use tribune_base::task::boxed;
 use tribune_certificates::auto_encrypt::AutoEncrypt;
@@ -21,7 +22,6 @@ use tribune_gossip::GossipKey;
 use tribune_http::api::parts::{AgentParts, Membership, Security};
 use tribune_http::endpoints::operator::autopilot::first_settings;
 use tribune_local_services::Local;
-use tribune_login::Logins;
 use tribune_membership::{own_cluster, self_registration};
 use tribune_metrics::Registry;
 use tribune_os::Failure;
@@ -233,7 +233,7 @@ impl ClientPart {
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
         let (members, tokens) = (pool.watch(), access.tokens.subscribe());
         tasks.spawn(agent.follow_keepers(KeeperConfig { members, tokens, data_dir, listener }));
-        if tribune_access::has_auto_encrypt(config) {
+        if tribune_auth::agent_tokens::has_auto_encrypt(config) {
             let (config, node_id) = (config.clone(), node_id.clone());
             let (agent, access, own) = (agent.clone(), access.clone(), tls.automatic.clone());
             tasks.spawn(boxed(AutoEncrypt { config, node_id, agent, port, access, own }.run()));

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_base::task::{Task, boxed};
 use tribune_certificates::AgentTls;
 use tribune_config::runtime::ListenAddress;
@@ -353,7 +353,8 @@ fn run_with_acl(
 ) {
     let api = handle.api();
     let (tokens, cluster) = (|| api.security.access.clone(), || api.cluster.clone());
-    let upkeep = tribune_access::tasks::run(handle.config(), tokens(), cluster(), local.clone());
+    let upkeep =
+        tribune_auth::token_tasks::run(handle.config(), tokens(), cluster(), local.clone());
     spawn_until(shutdown, tasks, upkeep);
     let report =
         tribune_backup::tokens::report(handle.config(), tokens(), cluster(), local.clone());
@@ -378,14 +379,14 @@ fn run_on_server(
         tribune_certificates::rotation::run(server.clone(), api.config.ca),
     );
     let (config, access) = (api.config.clone(), api.security.access.clone());
-    let deletion = tribune_access::initial::delete_when_stored(server.clone(), config, access);
+    let deletion = tribune_auth::initial_file::delete_when_stored(server.clone(), config, access);
     spawn_until(shutdown, tasks, deletion);
     spawn_until(shutdown, tasks, crate::copies::run(server.clone(), handle.clone()));
     if api.config.security.connect_enabled {
         spawn_until(shutdown, tasks, roots::run(server.clone()));
     }
     spawn_until(shutdown, tasks, mesh::bootstrap_entries(server.clone(), handle.clone()));
-    spawn_until(shutdown, tasks, tribune_access::vault::warn_of_history(server.clone()));
+    spawn_until(shutdown, tasks, tribune_auth::vault_warning::warn_of_history(server.clone()));
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     spawn_until(shutdown, tasks, sampling::run(server.clone(), registry.clone(), data_dir.clone()));
     if let Some(path) = data_dir {

@@ -191,7 +191,7 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     }
     tables.put(row.clone());
     if row.kind() == AclKind::Method
-        && let Err(why) = tribune_login::Method::of(&row)
+        && let Err(why) = tribune_auth::login::Method::of(&row)
     {
         tracing::warn!(method = row.name, why, "nobody can log in with this auth method");
         return Ok(false);

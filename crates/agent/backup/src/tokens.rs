@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tribune_access::AgentAccess;
 use tribune_api::operator::backup::TokenChanges;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Cluster, ClusterError, Read, Signal, SignalOutcome};
 use tribune_config::RuntimeConfig;
 use tribune_local_services::Local;

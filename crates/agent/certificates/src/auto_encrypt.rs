@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tokio::time::sleep;
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::spawn_blocking;
 use tribune_client_agent::{ClientAgent, NoCertificate};

@@ -77,7 +77,7 @@ impl AgentTls {
         let (rpc, security) = (&config.rpc_tls, &config.security);
         let (provider, files) =
             (tls_provider(&rpc.files, "internal_rpc")?, TlsFiles::from(&rpc.files));
-        let gets_certificate = tribune_access::has_auto_encrypt(config);
+        let gets_certificate = tribune_auth::agent_tokens::has_auto_encrypt(config);
         let own = match identity(&files)?.filter(|_| !gets_certificate) {
             Some(identity) => {
                 let own = certified(&identity)?;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_client_agent::Federation;
 use tribune_client_agent::federation::{ALL_WAIT_MAX, or_anonymous};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{Task, boxed};
 use tribune_client_agent::Federation;

@@ -23,7 +23,8 @@ pub(crate) fn module_name(target: &str) -> String {
 
 /// Crates and modules that log under one name each. The first match counts.
 const FIXED_NAMES: &[(&str, &str)] = &[
-    ("access", "access"),
+    ("auth::login", "login"),
+    ("auth", "access"),
     ("backup", "backup"),
     ("certificates", "tls"),
     ("client_agent::cache_file", "disk"),
@@ -34,7 +35,6 @@ const FIXED_NAMES: &[(&str, &str)] = &[
     ("http", "http"),
     ("local_services", "local"),
     ("log", "log"),
-    ("login", "login"),
     ("rpc", "rpc"),
     ("server::connections", "rpc"),
     ("server", "server"),
@@ -51,6 +51,8 @@ mod tests {
             ("tribune_agent", "agent"),
             ("tribune_agent::run", "agent"),
             ("tribune_agent::reload", "agent.reload"),
+            ("tribune_auth::login::oidc", "agent.login"),
+            ("tribune_auth::token_tasks", "agent.access"),
             ("tribune_certificates::expiry", "agent.tls"),
             ("tribune_client_agent::cache_file", "agent.disk"),
             ("tribune_client_agent::link::dialer", "agent.client_agent"),

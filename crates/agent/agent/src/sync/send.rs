@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Cluster, ClusterError, REPORT_INTERVAL, Signal, SignalOutcome};
 use tribune_http::api::reports::Reports;
 

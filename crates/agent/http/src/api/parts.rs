@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_access::AgentAccess;
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_certificates::AgentTls;
 use tribune_client_agent::federation::{Datacenter, Federation};
 use tribune_config::runtime::ListenAddress;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tribune_access::tasks::REPORT_INTERVAL;
 use tribune_api::acl as wire;
 use tribune_api::acl::insight::{Explanation, MissingTokens, Usage, Use};
 use tribune_api::time::GoTime;
+use tribune_auth::token_tasks::REPORT_INTERVAL;
 use tribune_cluster::{Read, Signal, SignalOutcome};
 use tribune_gossip::MemberStatus;
 use tribune_state::acl::{

@@ -1,4 +1,4 @@
-//! Login and logout. A server checks the credential: see `tribune_login`.
+//! Login and logout. A server checks the credential: see `tribune_auth::login`.
 
 use std::sync::Arc;
 

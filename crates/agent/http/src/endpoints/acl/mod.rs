@@ -13,10 +13,11 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use tribune_access::{TokenKind, new_id, tasks};
 use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
 use tribune_api::time::{GoTime, ZERO_TIME};
+use tribune_auth::agent_tokens::{TokenKind, new_id};
+use tribune_auth::token_tasks;
 use tribune_cluster::server_call::{CallOutcome, ReplicationStatus, ServerCall};
 use tribune_cluster::{ClusterError, Read, Write};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
@@ -41,12 +42,12 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let secret = Some(sent.bootstrap_secret).filter(|secret| !secret.is_empty());
     let secret = secret.unwrap_or_else(|| new_id().as_str().into());
     let id = json!(secret);
-    tasks::allow_bootstrap(&api.config, &*api.cluster).await;
+    token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
     let command = AclCommand::Bootstrap { accessor: new_id(), secret };
     let mut outcome = propose(&api, command.clone(), write.clone()).await;
     if !api.config.dev && outcome.as_ref().is_err_and(|it| it.status == StatusCode::FORBIDDEN) {
         // Another server may have a reset file that it has not read yet.
-        tokio::time::sleep(2 * tasks::REPORT_INTERVAL).await;
+        tokio::time::sleep(2 * token_tasks::REPORT_INTERVAL).await;
         outcome = propose(&api, command, write).await;
     }
     let token = written(outcome?);

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use hyper::StatusCode;
-use tribune_access::new_id;
 use tribune_api::acl as wire;
 use tribune_api::decode::{Unknown, decode};
-use tribune_login::{Method, check_rule};
+use tribune_auth::agent_tokens::new_id;
+use tribune_auth::login::{Method, check_rule};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, Details};
 use tribune_state::{Caller, Outcome};
 

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribune_access::missing;
 use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
 use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
 use tribune_api::{messages, suggestions};
+use tribune_auth::missing_tokens;
 use tribune_cluster::Read;
 use tribune_dns::names;
 use tribune_dns::names::NameProblem;
@@ -185,7 +185,9 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     for instance in instances.iter_mut().filter(|found| is_own(found)) {
         for item in &registrations {
             let is_about = item.service.as_ref().is_none_or(|row| row.id.as_str() == instance.id);
-            if is_about && missing::is_refused(&*api.cluster, &api.config.node.name, item).await {
+            if is_about
+                && missing_tokens::is_refused(&*api.cluster, &api.config.node.name, item).await
+            {
                 instance.passing.notes.push(format!(
                     "the catalog is not receiving updates for {}: register it again with a valid \
                      token",

@@ -11,7 +11,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::{digest, hmac};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tribune_access::new_id;
 use tribune_os::unix_time;
 use tribune_state::acl::Credential;
 
@@ -20,6 +19,7 @@ use super::fetch::{Endpoint, FetchError, text};
 use super::keys::{decode, encode};
 use super::provider::{Providers, RENEW_AFTER};
 use super::{Identity, Method, jwt};
+use crate::agent_tokens::new_id;
 
 /// How long a person may take to log in.
 const LOGIN_TIME_S: u64 = 600;

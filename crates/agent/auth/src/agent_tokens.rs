@@ -3,13 +3,6 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL parameters", "Agent HTTP API".
 
-#![deny(clippy::indexing_slicing, clippy::string_slice)]
-
-pub mod initial;
-pub mod missing;
-pub mod tasks;
-pub mod vault;
-
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +25,7 @@ const NODE_TOKEN_FILE: &str = "node-token";
 #[derive(Clone, Copy, Debug)]
 pub struct TokenKind(&'static str);
 
-const FILES: &str = "config_file_service_registration";
+pub(crate) const FILES: &str = "config_file_service_registration";
 const KINDS: [&str; 6] = ["default", "agent", FILES, "dns", "agent_recovery", "replication"];
 
 impl TokenKind {
@@ -74,7 +67,7 @@ impl AgentAccess {
             datacenter: config.node.datacenter.clone(),
             is_secondary: config.node.primary_datacenter != config.node.datacenter,
             initial_management: configured(config, "initial_management").expose().into(),
-            initial_rows: initial::read(config)?,
+            initial_rows: crate::initial_file::read(config)?,
         }));
         let folder =
             config.role.data_dir.as_ref().filter(|_| security.acl_token_persistence && !config.dev);
@@ -210,7 +203,7 @@ fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
 }
 
 /// The text of a file with secrets; none if it does not exist.
-fn read_text(file: &Path) -> io::Result<Option<String>> {
+pub(crate) fn read_text(file: &Path) -> io::Result<Option<String>> {
     let Some(bytes) = private_file::read(file)? else { return Ok(None) };
     Ok(Some(tribune_api::text::read(&bytes).map_err(io::Error::other)?.to_string()))
 }

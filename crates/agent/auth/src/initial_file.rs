@@ -13,7 +13,7 @@ use tribune_config::{RuntimeConfig, policy};
 use tribune_server::Server;
 use tribune_state::acl::{AclRow, is_uuid};
 
-use super::{AgentAccess, read_text};
+use crate::agent_tokens::{AgentAccess, read_text};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -4,8 +4,6 @@
 //! Invariant: no credential, and no free text of a provider, appears in an error.
 //! Source: Consul 2.1 documentation, "ACL auth methods"; recording acl/login.
 
-#![deny(clippy::indexing_slicing, clippy::string_slice)]
-
 mod binding;
 mod fetch;
 mod jwt;
@@ -18,7 +16,6 @@ mod provider;
 use std::collections::BTreeMap;
 
 use tokio::sync::Semaphore;
-use tribune_access::new_id;
 use tribune_cluster::login::{Authenticator, Login, LoginOutcome, LoginStep};
 use tribune_cluster::{Cluster, ClusterError, Pending, Read, Write};
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, Details, Grant, TokenDetails};
@@ -28,6 +25,7 @@ use self::binding::Claims;
 pub use self::binding::check_rule;
 pub use self::method::Method;
 use self::provider::Providers;
+use crate::agent_tokens::new_id;
 
 /// The most logins at a time. Each may wait for a provider.
 const LOGINS_MAX: usize = 512;

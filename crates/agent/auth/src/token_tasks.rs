@@ -14,7 +14,8 @@ use tribune_local_services::Local;
 use tribune_state::acl::{AclCommand, UsageReport};
 use tribune_state::{Command, Index, Outcome};
 
-use super::{AgentAccess, missing, read_text};
+use crate::agent_tokens::{AgentAccess, read_text};
+use crate::missing_tokens;
 
 /// How soon the leader learns of a permission that is used for the first time.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ pub async fn run(
             .is_none_or(|(at, old)| at.elapsed() >= MISSING_INTERVAL || *old != tokens)
         {
             (missing_tokens, checked) = (
-                missing::all(&config, &tokens, &*cluster, &local).await,
+                missing_tokens::all(&config, &tokens, &*cluster, &local).await,
                 Some((Instant::now(), tokens.clone())),
             );
         }

@@ -8,7 +8,7 @@ use tribune_local_services::Local;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, Need, Resource};
 
-use super::FILES;
+use crate::agent_tokens::FILES;
 
 /// One agent names no more than these in a report.
 const MISSING_MAX: usize = 64;

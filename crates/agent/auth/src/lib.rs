@@ -1,0 +1,11 @@
+//! How an agent and its callers get tokens: the agent's own tokens, the first policies and tokens
+//! of a cluster, and logins. The servers decide in `state` what a token allows.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+pub mod agent_tokens;
+pub mod initial_file;
+pub mod login;
+pub mod missing_tokens;
+pub mod token_tasks;
+pub mod vault_warning;
