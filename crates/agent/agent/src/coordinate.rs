@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_cluster::{Read, Signal};
-use tribune_http::Api;
+use tribune_http_api::Api;
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::{NodeName, query};
 

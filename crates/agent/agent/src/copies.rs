@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_config::RuntimeConfig;
-use tribune_http::ApiHandle;
+use tribune_http_api::ApiHandle;
 use tribune_server::copies::Settings;
 use tribune_server::{Server, copies};
 

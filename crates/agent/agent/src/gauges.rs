@@ -14,7 +14,7 @@ use tribune_certificates::expiry::UsedCertificate;
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_gossip::{Member, MemberStatus};
-use tribune_http::endpoints::operator::usage;
+use tribune_http_endpoints::operator::usage;
 use tribune_membership::LanPool;
 use tribune_membership::self_registration::CONSUL_VERSION;
 use tribune_metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};

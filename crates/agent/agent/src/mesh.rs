@@ -13,9 +13,10 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::server_call::MeshCall;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::ListenAddress;
-use tribune_http::endpoints::mesh::proxy::accept;
-use tribune_http::mesh::follow::{self, Proxy};
-use tribune_http::{Api, ApiHandle};
+use tribune_http_api::mesh::follow;
+use tribune_http_api::mesh::follow::Proxy;
+use tribune_http_api::{Api, ApiHandle};
+use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_local_services::Local;
 use tribune_mesh::entry;
 use tribune_mesh::plan::{Report, Update};
@@ -212,7 +213,7 @@ async fn write_missing(server: &Server, api: &Api, mut rows: Vec<tribune_mesh::E
         let (count, mut errors) = (rows.len(), Vec::new());
         for row in std::mem::take(&mut rows) {
             let write = MeshCall::Write(EntryWrite::Put { json: row.json.clone(), cas: Some(0) });
-            if let Err(error) = tribune_http::mesh::call(api, &Caller::Server, write).await {
+            if let Err(error) = tribune_http_api::mesh::call(api, &Caller::Server, write).await {
                 errors.push(format!("{}/{}: {error}", row.kind, row.name));
                 rows.push(row);
             }

@@ -19,8 +19,8 @@ use tribune_client_agent::{
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_gossip::GossipKey;
-use tribune_http::api::parts::{AgentParts, Membership, Security};
-use tribune_http::endpoints::operator::autopilot::first_settings;
+use tribune_http_api::api::parts::{AgentParts, Membership, Security};
+use tribune_http_endpoints::operator::autopilot::first_settings;
 use tribune_local_services::Local;
 use tribune_membership::{own_cluster, self_registration};
 use tribune_metrics::Registry;

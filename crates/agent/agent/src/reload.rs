@@ -12,7 +12,7 @@ use tribune_base::task::spawn_blocking;
 use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
-use tribune_http::ApiHandle;
+use tribune_http_api::ApiHandle;
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
 use tribune_os::Failure;

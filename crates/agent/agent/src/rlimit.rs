@@ -3,7 +3,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tribune_agent_core::ProbesMax;
-use tribune_http::wire::server::CONNECTIONS_MAX;
+use tribune_http_server::server::CONNECTIONS_MAX;
 
 /// The wanted limit: enough for all connections and more.
 const DESCRIPTORS_WANTED: u64 = 65_536;

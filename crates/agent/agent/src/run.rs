@@ -17,10 +17,10 @@ use tribune_config::runtime::ListenAddress;
 use tribune_config::{
     AgentArgs, ConfigError, ConfigErrors, Environment as _, Loaded, Machine, RuntimeConfig,
 };
-use tribune_http::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
-use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
-use tribune_http::endpoints::event;
-use tribune_http::{Api, ApiHandle};
+use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
+use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
+use tribune_http_api::{Api, ApiHandle};
+use tribune_http_endpoints::event;
 use tribune_local_services::{CatalogAccess, Local};
 use tribune_log::Log;
 use tribune_log::audit::AuditLog;
@@ -256,7 +256,7 @@ impl Agent {
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
         let own_tls = parts.security.tls.clone();
         let api = Api::new(
-            tribune_http::ROUTES,
+            tribune_http_endpoints::ROUTES,
             config.clone(),
             cluster.clone(),
             Some(local.clone()),

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use tribune_api::operator::trends::ClusterPoint;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::{Cluster as _, ClusterStatus as _, Signal, SignalOutcome};
-use tribune_http::endpoints::operator::autopilot::failure_tolerance;
+use tribune_http_endpoints::operator::autopilot::failure_tolerance;
 use tribune_metrics::{INTERVAL, Registry, count_as_f64};
 use tribune_os::unix_time;
 use tribune_server::{Server, trends_of};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
-use tribune_http::api::lifecycle::ReloadRequest;
+use tribune_http_api::api::lifecycle::ReloadRequest;
 
 use crate::reload::Reloader;
 

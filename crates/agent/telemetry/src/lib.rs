@@ -7,6 +7,7 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod filter;
+pub mod profile;
 mod prometheus;
 mod statsd;
 mod statsd_sender;

@@ -11,11 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tribune_balancer::proxy::PacedFrames;
 use tribune_base::task::{Task, boxed};
-use tribune_http::mesh::port::ProxyPort;
-use tribune_http::wire::clients::Clients;
-use tribune_http::wire::listen::Socket;
-use tribune_http::wire::server::Stream as _;
-use tribune_http::{ApiHandle, ServerLimits, Tls};
+use tribune_http_api::ApiHandle;
+use tribune_http_api::mesh::port::ProxyPort;
+use tribune_http_server::clients::Clients;
+use tribune_http_server::listen::Socket;
+use tribune_http_server::server::Stream as _;
+use tribune_http_server::{ServerLimits, Tls};
 
 use super::stream::Streams;
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tribune_http::{ApiHandle, Listener, ServerLimits};
+use tribune_http_api::ApiHandle;
+use tribune_http_server::{Listener, ServerLimits};
 
 use self::connection::Connections;
 

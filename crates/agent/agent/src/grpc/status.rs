@@ -4,7 +4,7 @@
 
 use hyper::{HeaderMap, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use tribune_http::HttpError;
+use tribune_http_api::HttpError;
 use tribune_xds::wire::RequestError;
 
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');

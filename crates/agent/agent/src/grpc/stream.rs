@@ -12,9 +12,9 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use tribune_base::task::{Task, boxed};
-use tribune_http::api::xds::{Presence, XdsClient};
-use tribune_http::wire::params::Params;
-use tribune_http::{ApiHandle, access};
+use tribune_http_api::api::xds::{Presence, XdsClient};
+use tribune_http_api::{ApiHandle, access};
+use tribune_http_server::params::Params;
 use tribune_metrics::Counter;
 use tribune_state::Caller;
 use tribune_xds::wire::{Protocol, Request};
@@ -140,7 +140,7 @@ impl Streams {
         let program = node.program.clone();
         let started =
             Subject::start(api.clone(), caller.clone(), node, self.services.clone()).await;
-        tribune_http::audit_xds(
+        tribune_http_api::audit_xds(
             &api,
             (caller, address),
             id,

@@ -22,7 +22,7 @@ use tribune_base::task::{boxed, spawn_blocking};
 use tribune_client::Error;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::{RuntimeConfig, TlsListener};
-use tribune_http::ApiHandle;
+use tribune_http_api::ApiHandle;
 use tribune_os::Failure;
 pub use tribune_os::listeners::ENDING_TIME_MAX;
 use tribune_os::listeners::{ENDING_TIME_OPTIONAL, open_at_start};

@@ -5,9 +5,10 @@ use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
 use tribune_api::json::Layout;
 use tribune_config::runtime::TelemetryConfig;
-pub use tribune_http::api::balancers::Observers;
-use tribune_http::wire::reply::TYPE_HTML;
-use tribune_http::{Reply, pages, ui};
+pub use tribune_http_api::api::balancers::Observers;
+use tribune_http_api::ui;
+use tribune_http_server::reply::TYPE_HTML;
+use tribune_http_server::{Reply, pages};
 use tribune_metrics::Registry;
 use tribune_telemetry::Telemetry;
 

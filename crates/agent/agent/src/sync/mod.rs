@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tribune_api::push::SyncStatus;
 use tribune_base::task::boxed;
 use tribune_file_sync::{Block, SyncSettings};
-use tribune_http::ApiHandle;
+use tribune_http_api::ApiHandle;
 use tribune_metrics::{ComputedGauge, count_as_f64};
 
 use crate::watches;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Cluster, ClusterError, REPORT_INTERVAL, Signal, SignalOutcome};
-use tribune_http::api::reports::Reports;
+use tribune_http_api::api::reports::Reports;
 
 /// How often an agent with a report looks for a new leader, and for other listeners.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tribune_base::task::boxed;
 use tribune_client::Error;
 use tribune_config::RuntimeConfig;
-use tribune_http::{ApiHandle, Call, FILTERED, INDEX};
+use tribune_http_api::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_local_services::Prober;
 use tribune_watch::{Fetched, PlanError, Runner, Watching};
 

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec};
 use tribune_fixtures::MemoryCluster;
-use tribune_http::Api;
-use tribune_http::api::lifecycle::{Lifecycle, LongWork};
-use tribune_http::api::parts::{AgentParts, Membership, Monitoring, Security};
+use tribune_http_api::Api;
+use tribune_http_api::api::lifecycle::{Lifecycle, LongWork};
+use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_metrics::Registry;
 use tribune_server::Identity;
 use tribune_state::catalog::CheckStatus;
@@ -29,11 +29,13 @@ fn api() -> Arc<Api> {
         lifecycle: Lifecycle::new(mpsc::channel(1).0),
         long_work: LongWork(tokio::runtime::Handle::current()),
     };
-    Api::new(tribune_http::ROUTES, config, Arc::new(MemoryCluster::new()), None, parts).into()
+    Api::new(tribune_http_endpoints::ROUTES, config, Arc::new(MemoryCluster::new()), None, parts)
+        .into()
 }
 
 async fn put(api: &Arc<Api>, value: &'static str) {
-    tribune_http::answer(api, "/v1/kv/w", Call::in_process(Method::PUT, "", value.into())).await;
+    tribune_http_api::answer(api, "/v1/kv/w", Call::in_process(Method::PUT, "", value.into()))
+        .await;
 }
 
 /// Passes on the requests.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tribune_http::{Reply, pages};
+use tribune_http_server::{Reply, pages};
 
 use super::requests::{Requests, text};
 use crate::cli::base::Failure;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tribune_http::{Reply, pages};
+use tribune_http_server::{Reply, pages};
 
 /// The names of the services, and whether they fail now and then.
 pub(super) const SAMPLES: &[(&str, bool)] = &[("web", false), ("api", false), ("flaky", true)];

@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use tribune_http::route::Permission;
+use tribune_http_api::route::Permission;
 
 use super::login::Issuer;
 use super::matrix::{answer, entries, example, has_rows, is_refusal, seed, status_line};

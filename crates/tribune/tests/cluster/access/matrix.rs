@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use tribune_http::ROUTES;
-use tribune_http::route::Permission;
+use tribune_http_api::route::Permission;
+use tribune_http_endpoints::ROUTES;
 
 use super::*;
 

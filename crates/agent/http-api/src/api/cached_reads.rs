@@ -1,0 +1,67 @@
+//! The cache headers of answers to requests with `cached`. Their age is zero while the cluster has
+//! a leader.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Mutex, PoisonError};
+
+use hyper::header::{AGE, HeaderName, HeaderValue};
+use tribune_http_server::reply::Reply;
+
+/// The most reads with `cached` to remember. Others count as new.
+const READS_MAX: usize = 4096;
+
+pub const CACHE: HeaderName = HeaderName::from_static("x-cache");
+
+/// The hashes of earlier reads with `cached`. A collision only makes a header wrong.
+#[derive(Debug, Default)]
+pub struct CachedReads(Mutex<BTreeSet<u64>>);
+
+/// The value of `X-Cache`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cached {
+    /// The request has no `cached`.
+    No,
+    Miss,
+    Hit,
+}
+
+impl CachedReads {
+    /// Records a read with `cached`, and returns whether a Consul agent would have answered it from
+    /// its cache. `revalidates` is true if the client refuses a cached answer.
+    ///
+    /// Source: transcripts health/more.
+    pub fn note(&self, read: &impl Hash, revalidates: bool) -> Cached {
+        let mut hasher = DefaultHasher::new();
+        read.hash(&mut hasher);
+        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = seen.contains(&hasher.finish());
+        if !known && seen.len() < READS_MAX {
+            seen.insert(hasher.finish());
+        }
+        if known && !revalidates { Cached::Hit } else { Cached::Miss }
+    }
+}
+
+impl Cached {
+    pub fn put(self, reply: Reply, age_s: u64) -> Reply {
+        match self {
+            Cached::No => reply,
+            Cached::Miss if age_s == 0 => reply.with(CACHE, HeaderValue::from_static("MISS")),
+            _ => reply.with(CACHE, HeaderValue::from_static("HIT")).with(AGE, age_s),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_read_and_reads_that_revalidate_are_misses() {
+        let cached = CachedReads::default();
+        let reads = [("a", false), ("a", false), ("b", false), ("a", true)];
+        let found = reads.map(|(read, revalidates)| cached.note(&read, revalidates));
+        assert_eq!(found, [Cached::Miss, Cached::Hit, Cached::Miss, Cached::Miss]);
+    }
+}

@@ -1,0 +1,237 @@
+//! Caches the JSON of rows: if one row of a list changes, the bytes of the others are reused.
+//!
+//! Invariant: a fragment is only used for the rows that it was made of. Rows are immutable, and a
+//! fragment keeps its rows alive, so equal pointers mean equal rows.
+
+use std::iter;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tribune_api::catalog::Node;
+use tribune_api::health::CheckServiceNode;
+use tribune_api::json::{Layout, to_json};
+use tribune_state::cache::Cache;
+use tribune_state::catalog::{CheckRow, Instance, NodeRow, service_node};
+
+use crate::convert;
+
+/// The most bytes of all fragments, including their overhead.
+pub const FRAGMENTS_BYTES_MAX: usize = 16 << 20;
+
+/// A shorter list is quick to encode, and its cached answer has the same bytes.
+pub const PIECES_MIN: usize = 32;
+
+/// The overhead of a fragment: its map entry, and the list of its rows' pointers.
+const FRAGMENT_OVERHEAD_BYTES: usize = 192;
+
+/// A row in the form of one endpoint.
+#[derive(Clone, Debug)]
+pub enum Piece {
+    /// An instance with its node and checks.
+    Health(Instance),
+    /// An instance and its node, flat.
+    Service(Instance),
+    Check(Arc<CheckRow>),
+    Node(Arc<NodeRow>),
+}
+
+#[derive(Debug, Default)]
+pub struct Fragments(Mutex<Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>>);
+
+/// The address of a piece's main row, whether the piece is flat, and whether it is pretty.
+type Key = (usize, bool, bool);
+
+#[derive(Debug)]
+struct Fragment {
+    piece: Piece,
+    bytes: Bytes,
+}
+
+impl Fragment {
+    /// Its bytes, if it was made of the same rows. The key ensures that the form is the same.
+    fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
+        self.piece.rows().eq(piece.rows()).then(|| self.bytes.clone())
+    }
+}
+
+impl Fragments {
+    /// A JSON list of pieces; None if `has_room` returns false for its bytes. `keeps` is false for
+    /// rows that no other answer has.
+    pub fn list(
+        &self,
+        pieces: Vec<Piece>,
+        layout: Layout,
+        keeps: bool,
+        has_room: &mut impl FnMut(usize) -> bool,
+    ) -> Option<Bytes> {
+        let mut cache = self.lock();
+        let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
+        let found: Vec<_> = pieces.iter().map(find).collect();
+        drop(cache);
+        let (mut parts, mut made, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (piece, found) in pieces.into_iter().zip(found) {
+            let part = found.unwrap_or_else(|| {
+                let bytes = piece.render(layout);
+                made.extend(keeps.then(|| Fragment { piece, bytes: bytes.clone() }));
+                bytes
+            });
+            bytes += part.len();
+            parts.push(part);
+            // The parts, and the joined list.
+            if !has_room(2 * bytes) {
+                return None;
+            }
+        }
+        let mut cache = self.lock();
+        for fragment in made {
+            // It also keeps its rows, after the state has replaced them.
+            let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
+            cache.insert(fragment.piece.key(layout), fragment, bytes);
+        }
+        drop(cache);
+        parts.push(match (parts.is_empty(), layout) {
+            (false, _) => Bytes::from_static(list_end(layout)),
+            (true, Layout::Compact) => Bytes::from_static(b"[]"),
+            (true, Layout::Pretty) => Bytes::from_static(b"[]\n"),
+        });
+        let mut list = parts.concat();
+        // Replaces the first comma.
+        if let Some(first) = list.first_mut() {
+            *first = b'[';
+        }
+        Some(list.into())
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.lock().size()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Piece {
+    /// The addresses of its rows, the main one first.
+    pub fn rows(&self) -> impl Iterator<Item = usize> {
+        let (main, node, checks) = match self {
+            Piece::Health(instance) => {
+                (address(&instance.service), Some(&instance.node), instance.checks.as_slice())
+            }
+            Piece::Service(instance) => {
+                (address(&instance.service), Some(&instance.node), [].as_slice())
+            }
+            Piece::Check(row) => (address(row), None, [].as_slice()),
+            Piece::Node(row) => (address(row), None, [].as_slice()),
+        };
+        iter::once(main).chain(node.map(address)).chain(checks.iter().map(address))
+    }
+
+    fn key(&self, layout: Layout) -> Key {
+        let is_flat = matches!(self, Piece::Service(_));
+        (self.rows().next().unwrap_or_default(), is_flat, layout == Layout::Pretty)
+    }
+
+    /// Its bytes within a list, including the comma before it.
+    fn render(&self, layout: Layout) -> Bytes {
+        let mut list = match self {
+            Piece::Health(instance) => to_json(&[health(instance)], layout),
+            Piece::Service(instance) => {
+                to_json(&[service_node(&instance.node, &instance.service)], layout)
+            }
+            Piece::Check(row) => to_json(&[convert::check(row)], layout),
+            Piece::Node(row) => to_json(&[Node::from(&**row)], layout),
+        };
+        list.truncate(list.len().saturating_sub(list_end(layout).len()));
+        if let Some(first) = list.first_mut() {
+            *first = b',';
+        }
+        Bytes::copy_from_slice(&list)
+    }
+}
+
+fn address<T>(row: &Arc<T>) -> usize {
+    Arc::as_ptr(row) as usize
+}
+
+fn list_end(layout: Layout) -> &'static [u8] {
+    match layout {
+        Layout::Compact => b"]",
+        Layout::Pretty => b"\n]\n",
+    }
+}
+
+/// An instance in the form of the health endpoints.
+pub fn health(instance: &Instance) -> CheckServiceNode {
+    CheckServiceNode {
+        node: (&*instance.node).into(),
+        service: convert::service(&instance.service),
+        checks: instance.checks.iter().map(|row| convert::check(row)).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::catalog::ServiceRow;
+
+    use super::*;
+
+    fn instance(id: &str, output: &str) -> Instance {
+        let check = CheckRow { id: "c".into(), output: output.into(), ..CheckRow::default() };
+        Instance {
+            node: Arc::new(NodeRow { node: "n".into(), ..NodeRow::default() }),
+            service: Arc::new(ServiceRow { id: id.into(), ..ServiceRow::default() }),
+            checks: vec![Arc::new(check)],
+        }
+    }
+
+    fn whole(list: &[Instance], layout: Layout) -> Vec<u8> {
+        to_json(&list.iter().map(health).collect::<Vec<_>>(), layout)
+    }
+
+    fn joined(fragments: &Fragments, list: &[Instance], layout: Layout) -> Bytes {
+        let pieces = list.iter().cloned().map(Piece::Health).collect();
+        fragments.list(pieces, layout, true, &mut |_| true).unwrap()
+    }
+
+    #[test]
+    fn a_joined_list_equals_the_list_encoded_as_a_whole() {
+        let fragments = Fragments::default();
+        let all = [instance("a", "line\nbreak <&>"), instance("b", ""), instance("c", "x")];
+        for layout in [Layout::Compact, Layout::Pretty] {
+            for list in [&all[..], &all[..1], &[], &all[1..]] {
+                for _ in 0..2 {
+                    assert_eq!(joined(&fragments, list, layout), whole(list, layout));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_changed_rows_are_encoded_again() {
+        let fragments = Fragments::default();
+        let mut list = vec![instance("a", "1"), instance("b", "1")];
+        joined(&fragments, &list, Layout::Compact);
+        let kept = |fragments: &Fragments| fragments.0.lock().unwrap().values().count();
+        assert_eq!(kept(&fragments), 2);
+        list[1].checks = instance("b", "2").checks;
+        assert_eq!(joined(&fragments, &list, Layout::Compact), whole(&list, Layout::Compact));
+        assert_eq!(kept(&fragments), 2, "a changed check replaces the fragment of its instance");
+        let pieces = [Piece::Service(list[0].clone()), Piece::Health(list[0].clone())];
+        let [flat, nested] = pieces.map(|piece| piece.key(Layout::Compact));
+        assert_ne!(flat, nested);
+    }
+
+    #[test]
+    fn fragments_stay_within_their_limit() {
+        let fragments = Fragments::default();
+        let output = "x".repeat(100 << 10);
+        for n in 0..400 {
+            joined(&fragments, &[instance(&n.to_string(), &output)], Layout::Compact);
+        }
+        let cache = fragments.0.lock().unwrap();
+        let bytes: usize = cache.values().map(|f| f.bytes.len()).sum();
+        assert!(bytes < FRAGMENTS_BYTES_MAX + (200 << 10), "{bytes}");
+        assert!(bytes > FRAGMENTS_BYTES_MAX / 4, "{bytes}");
+    }
+}

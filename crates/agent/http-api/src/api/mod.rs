@@ -1,0 +1,283 @@
+//! What handlers share: the configuration, the cluster, caches and memory budgets.
+
+pub mod balancers;
+mod budgets;
+pub mod cached_reads;
+pub mod events;
+pub mod fragments;
+pub mod lifecycle;
+mod metrics;
+pub mod parts;
+pub mod relays;
+pub mod reports;
+mod summaries;
+pub mod xds;
+
+use std::sync::Arc;
+
+use hyper::header::{HeaderName, HeaderValue};
+use tokio_util::task::TaskTracker;
+use tribune_api::json::Layout;
+use tribune_api::messages;
+use tribune_cluster::shared_answer::{Rows, SharedAnswer};
+use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
+use tribune_config::RuntimeConfig;
+use tribune_http_server::Reply;
+use tribune_http_server::memory::Transfer;
+use tribune_http_server::mux::Mux;
+use tribune_http_server::params::Params;
+use tribune_local_services::Local;
+use tribune_state::catalog::CatalogBody;
+use tribune_state::filter::FilterError;
+use tribune_state::query::TypedQuery;
+use tribune_state::{Body, Query};
+
+use self::budgets::Budgets;
+use self::events::EventRing;
+use self::lifecycle::{Lifecycle, LongWork};
+use self::metrics::HttpMetrics;
+use self::parts::{AgentParts, Membership, Monitoring, Security};
+use crate::HttpError;
+use crate::api::cached_reads::CachedReads;
+use crate::api::fragments::Fragments;
+use crate::meta::Meta;
+use crate::options::Options;
+use crate::route::{Route, UI_PATTERN};
+
+/// The data that all handlers use. A clone with another configuration shares the rest.
+#[derive(Clone)]
+pub struct Api {
+    pub config: Arc<RuntimeConfig>,
+    pub response_headers: Vec<(HeaderName, HeaderValue)>,
+    pub cluster: Arc<dyn Cluster>,
+    pub events: Arc<EventRing>,
+    /// The agent's own services and checks; absent on a server without them.
+    pub local: Option<Local>,
+    pub membership: Membership,
+    pub security: Security,
+    pub monitoring: Monitoring,
+    pub lifecycle: Lifecycle,
+    pub long_work: LongWork,
+    pub(crate) router: Arc<Router>,
+    /// What this node has applied, and who follows keys here.
+    pub reports: Arc<crate::api::reports::Reports>,
+    pub budgets: Budgets,
+    pub caches: Arc<Caches>,
+    pub relays: Arc<relays::Relays>,
+}
+
+/// What `dispatch` needs before and after a handler.
+pub(crate) struct Router {
+    pub routes: &'static [Route],
+    pub mux: Mux,
+    pub requests: HttpMetrics,
+    /// Reads the rest of bodies that were refused.
+    pub lingering: TaskTracker,
+}
+
+/// Results that later requests reuse.
+#[derive(Default)]
+pub struct Caches {
+    pub reads: CachedReads,
+    pub fragments: Fragments,
+    pub mesh: crate::mesh::cache::MeshCache,
+    pub summaries: summaries::Summaries,
+}
+
+impl Api {
+    pub fn new(
+        routes: &'static [Route],
+        config: Arc<RuntimeConfig>,
+        cluster: Arc<dyn Cluster>,
+        local: Option<Local>,
+        AgentParts { membership, security, monitoring, lifecycle, long_work }: AgentParts,
+    ) -> Self {
+        let path = |route: &'static Route| match route.pattern {
+            UI_PATTERN => config.ui.content_path.as_str(),
+            pattern => pattern,
+        };
+        let mux = Mux::new(routes.iter().map(path));
+        let patterns = routes.iter().map(|route| route.pattern);
+        let requests =
+            HttpMetrics::new(monitoring.telemetry.registry(), &config.node.name, patterns);
+        Api {
+            response_headers: response_headers(&config),
+            config,
+            cluster,
+            events: Arc::default(),
+            local,
+            membership,
+            security,
+            monitoring,
+            lifecycle,
+            long_work,
+            router: Arc::new(Router { routes, mux, requests, lingering: TaskTracker::new() }),
+            reports: Arc::default(),
+            budgets: Budgets::new(),
+            caches: Arc::default(),
+            relays: Arc::default(),
+        }
+    }
+
+    /// The same with another configuration.
+    #[must_use]
+    pub fn with_config(&self, config: Arc<RuntimeConfig>) -> Self {
+        Api { response_headers: response_headers(&config), config, ..self.clone() }
+    }
+
+    /// The same for another datacenter; none if there is no such datacenter.
+    ///
+    /// # Errors
+    /// If no server can say whether there is, or several clusters have its name.
+    pub async fn in_datacenter(&self, name: &str) -> Result<Option<Api>, HttpError> {
+        let Some(federation) = &self.membership.federation else { return Ok(None) };
+        let cluster = match federation.cluster(name).await {
+            Err(ClusterError::NoPathToDatacenter) => return Ok(None),
+            Err(error) => {
+                let conflicts = federation.name_conflicts().await;
+                let conflict = conflicts.iter().find(|conflict| conflict.is_about(name));
+                return Err(
+                    conflict.map_or(error.into(), |why| HttpError::internal(why.to_string()))
+                );
+            }
+            Ok(cluster) => cluster,
+        };
+        let mut config = RuntimeConfig::clone(&self.config);
+        config.node.datacenter = name.to_lowercase();
+        // Its servers say what a caller may do, whatever this agent's own setting is.
+        config.security.acl_enabled = true;
+        let membership = Membership { is_remote: true, ..self.membership.clone() };
+        let (config, local, caches, reports) =
+            (config.into(), None, Arc::default(), Arc::default());
+        Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
+    }
+
+    /// This agent's datacenter first, and then the nearest.
+    pub async fn datacenter_names(&self) -> Vec<String> {
+        match &self.membership.federation {
+            Some(federation) => federation.names().await,
+            None => vec![self.config.node.datacenter.clone()],
+        }
+    }
+
+    /// Sends a query to the cluster, with these options.
+    ///
+    /// # Errors
+    /// If the cluster cannot answer.
+    pub async fn read<T>(
+        &self,
+        typed: TypedQuery<T, impl Into<Query>>,
+        options: &Options,
+    ) -> Result<Rows<T>, HttpError> {
+        Ok(Rows::of(self.ask(typed.query.into(), options).await?, typed.rows)?)
+    }
+
+    pub async fn ask(
+        &self,
+        query: Query,
+        options: &Options,
+    ) -> Result<Arc<SharedAnswer>, HttpError> {
+        let Some(most) = options.stale_max else {
+            return self.checked(self.cluster.ask(query, options.read.clone()).await?);
+        };
+        let answer = self.checked(self.cluster.ask(query.clone(), options.read.clone()).await?)?;
+        let contact = answer.contact().unwrap_or_else(|| self.cluster.contact());
+        let age_ms = u128::from(contact.last_contact_ms);
+        if age_ms <= most.as_millis() {
+            return Ok(answer);
+        }
+        let read =
+            Read { consistency: Consistency::Default, is_cached: false, ..options.read.clone() };
+        self.checked(self.cluster.ask(query, read).await?)
+    }
+
+    /// Refuses an answer whose filter would take too long, and applies `translate_wan_addrs`.
+    fn checked(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
+        match &shared.answer().body {
+            Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
+            _ if self.translates_addresses() => Ok(shared.with_wan_addresses()),
+            _ => Ok(shared),
+        }
+    }
+
+    pub fn translates_addresses(&self) -> bool {
+        self.membership.is_remote && self.config.node.uses_wan_addresses
+    }
+
+    /// Makes an answer of about so many bytes. If it is long, this reserves its memory first, and
+    /// runs `work` on the threads for long work.
+    ///
+    /// # Errors
+    /// If `work` fails; 429 if no memory becomes free in time.
+    pub async fn make_answer(
+        &self,
+        transfer: &Arc<Transfer>,
+        bytes: usize,
+        work: impl Future<Output = Result<Reply, HttpError>> + Send + 'static,
+    ) -> Result<Reply, HttpError> {
+        let Some(reservation) = self.budgets.reserve_answer(transfer, bytes).await? else {
+            return work.await;
+        };
+        let reply = self.long_work.run(work).await??;
+        Ok(Reply { reservation: Some(reservation), ..reply })
+    }
+
+    /// The headers of an answer.
+    pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
+        let answer = shared.answer();
+        // A client that waited must get an index above the one it waited for.
+        let is_past = options.read.wait.is_none_or(|wait| answer.index_without_wait > wait.index);
+        let index = if is_past { answer.index_without_wait } else { answer.index };
+        // On a client agent, each answer says how old it is.
+        let contact = shared.contact().unwrap_or_else(|| self.cluster.contact());
+        let is_old = options.read.is_cached && !contact.known_leader;
+        let consistency = if is_old { Consistency::Stale } else { options.read.consistency };
+        Meta { is_filtered: answer.is_filtered, ..Meta::new(index.0, contact, consistency) }
+    }
+
+    /// The JSON layout that the parameters select.
+    pub fn layout(&self, params: &Params) -> Layout {
+        if self.config.dev || params.has("pretty") { Layout::Pretty } else { Layout::Compact }
+    }
+
+    /// If there is no leader, the error goes on with the cause and the way out.
+    pub async fn explain<T>(&self, result: Result<T, HttpError>) -> Result<T, HttpError> {
+        let mut error = match result {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        if std::mem::take(&mut error.lacks_leader)
+            && let Some(cause) = self.why_no_leader().await
+        {
+            error.text = messages::no_leader(&cause).into();
+        }
+        Err(error)
+    }
+
+    /// Why this agent has no leader; none if it has one.
+    pub async fn why_no_leader(&self) -> Option<String> {
+        let cause = self.cluster.why_no_leader().await;
+        if self.membership.is_remote {
+            let datacenter = &self.config.node.datacenter;
+            return cause.map(|cause| format!("in datacenter {datacenter:?}, {cause}"));
+        }
+        let why_alone = self.membership.lan.why_alone();
+        let why_alone = why_alone.filter(|_| !self.cluster.contact().known_leader);
+        match (cause, why_alone) {
+            (Some(cause), Some(why_alone)) if self.config.role.server => {
+                Some(format!("{cause}. Also, {why_alone}"))
+            }
+            // A client agent that is alone has no other cause.
+            (cause, why_alone) => why_alone.or(cause),
+        }
+    }
+}
+
+/// The headers of every answer, without invalid ones.
+fn response_headers(config: &RuntimeConfig) -> Vec<(HeaderName, HeaderValue)> {
+    let headers = config.http.response_headers.iter();
+    let translates = HeaderName::from_static("x-consul-translate-addresses");
+    let translates = config.node.uses_wan_addresses.then(|| (translates, crate::meta::flag(true)));
+    let parsed = |(name, value): (&String, &String)| name.parse().ok().zip(value.parse().ok());
+    headers.filter_map(parsed).chain(translates).collect()
+}

@@ -1,0 +1,94 @@
+//! The parts of an agent that start before its API, and that routes report on or control.
+
+use std::sync::Arc;
+
+use tribune_auth::agent_tokens::AgentAccess;
+use tribune_certificates::AgentTls;
+use tribune_client_agent::federation::{Datacenter, Federation};
+use tribune_config::runtime::ListenAddress;
+use tribune_gossip::Member;
+use tribune_log::Log;
+use tribune_log::audit::AuditLog;
+use tribune_membership::LanPool;
+use tribune_membership::wan_pool::WanPool;
+use tribune_telemetry::Telemetry;
+
+use super::balancers::Observers;
+use super::lifecycle::{Lifecycle, LongWork};
+use super::xds::XdsClients;
+
+/// The arguments of [`Api::new`](super::Api::new).
+pub struct AgentParts {
+    pub membership: Membership,
+    pub security: Security,
+    pub monitoring: Monitoring,
+    pub lifecycle: Lifecycle,
+    pub long_work: LongWork,
+}
+
+/// This agent in its gossip pools.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    pub node_id: String,
+    pub lan: Arc<LanPool>,
+    /// The servers of all datacenters.
+    pub wan: Arc<WanPool>,
+    /// The way to other datacenters. It starts after the pools.
+    pub federation: Option<Arc<Federation>>,
+    /// True while a handler serves another datacenter, whose agents are not in `lan`.
+    pub is_remote: bool,
+}
+
+impl Membership {
+    pub fn new(node_id: String, lan: Arc<LanPool>, wan: Arc<WanPool>) -> Membership {
+        Membership { node_id, lan, wan, federation: None, is_remote: false }
+    }
+
+    /// The agents of the datacenter that a handler serves, as far as this one knows them.
+    pub fn agents(&self) -> Vec<Member> {
+        if self.is_remote { Vec::new() } else { self.lan.members() }
+    }
+
+    /// This agent's datacenter first, and then the nearest; none without the WAN pool.
+    pub async fn datacenters(&self) -> Arc<[Datacenter]> {
+        match &self.federation {
+            Some(federation) => federation.datacenters().await,
+            None => Arc::default(),
+        }
+    }
+}
+
+/// The agent's tokens, certificates and audit log.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    pub access: Arc<AgentAccess>,
+    pub tls: Arc<AgentTls>,
+    pub audit: Arc<AuditLog>,
+}
+
+/// The log and the metrics.
+#[derive(Clone, Debug)]
+pub struct Monitoring {
+    pub log: Log,
+    pub telemetry: Arc<Telemetry>,
+    pub load_balancers: Observers,
+    pub xds: XdsClients,
+    /// The gRPC addresses that the agent could open; unset while it starts.
+    pub grpc_addresses: Arc<std::sync::OnceLock<Vec<ListenAddress>>>,
+}
+
+impl Monitoring {
+    pub fn new(log: Log, telemetry: Telemetry) -> Monitoring {
+        let load_balancers = Observers::default();
+        load_balancers.register(telemetry.registry());
+        let xds = XdsClients::default();
+        xds.register(telemetry.registry());
+        Monitoring {
+            log,
+            telemetry: telemetry.into(),
+            load_balancers,
+            xds,
+            grpc_addresses: Arc::default(),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The xDS clients of this agent, for the API and the metrics.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use serde::Serialize;
+use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+
+/// A clone shows the same ones.
+#[derive(Clone, Debug, Default)]
+pub struct XdsClients(Arc<Mutex<Vec<Weak<Mutex<XdsClient>>>>>);
+
+impl XdsClients {
+    pub fn add(&self, client: XdsClient) -> Presence {
+        let (client, mut all) = (Arc::new(Mutex::new(client)), lock(&self.0));
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&client));
+        Presence(client)
+    }
+
+    pub fn status(&self) -> Vec<XdsClient> {
+        lock(&self.0).iter().filter_map(Weak::upgrade).map(|it| lock(&it).clone()).collect()
+    }
+
+    pub(super) fn register(&self, registry: &Registry) {
+        let clients = self.clone();
+        registry.compute(move |gauges| {
+            let all = clients.status();
+            let rejecting = all.iter().filter(|it| !it.rejections.is_empty()).count();
+            for (name, count) in
+                [("xds.server.streams", all.len()), ("xds.server.rejecting", rejecting)]
+            {
+                gauges.push(ComputedGauge { name, labels: Vec::new(), value: count_as_f64(count) });
+            }
+        });
+    }
+}
+
+/// One stream.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct XdsClient {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub address: String,
+    pub program: String,
+    #[serde(rename = "Proxy")]
+    pub is_proxy: bool,
+    /// How many responses it has been sent.
+    pub updates: u64,
+    /// Why the agent cannot complete its configuration yet.
+    pub waits_for: String,
+    /// Why its calls may fail all the same.
+    pub warnings: Vec<String>,
+    /// The client's own words, by the type of resource.
+    pub rejections: BTreeMap<String, String>,
+}
+
+/// The client is listed while this lives.
+pub struct Presence(Arc<Mutex<XdsClient>>);
+
+impl Presence {
+    pub fn lock(&self) -> MutexGuard<'_, XdsClient> {
+        lock(&self.0)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,218 @@
+//! The audit line of a request: who sent it, from where, what it wanted, and the verdict.
+//!
+//! Invariants: it names the route and the path as the handler understands them, whatever the
+//! spelling. It has no body and no secret. A request whose client hangs up has one too.
+
+use std::borrow::Cow;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use serde_json::{Map, Value, json};
+use tokio::time::timeout;
+use tribune_api::time::GoTime;
+use tribune_api::visible;
+use tribune_base::clock::wall_ms;
+use tribune_http_server::mux::clean;
+use tribune_state::Caller;
+
+use crate::audit_notes::{AuditNotes, DENIED, cut};
+use crate::route::Route;
+use crate::{Api, Call, HttpError, access};
+
+/// A client agent without a server cannot find out whose token it is.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
+/// The parameters that change what a request does, and hold no data.
+const PARAMETERS: [&str; 20] = [
+    "acquire",
+    "cas",
+    "dc",
+    "enable",
+    "keys",
+    "prune",
+    "recurse",
+    "release",
+    "service-id",
+    "prefix",
+    "index",
+    "history",
+    "age",
+    "bytes",
+    "all",
+    "to",
+    "percent",
+    "id",
+    "only",
+    "save",
+];
+/// Reads of these return secrets, so they always get a line.
+const SECRET_READS: [&str; 5] = [
+    "/v1/snapshot",
+    "/v1/operator/keyring",
+    "/v1/connect/ca/configuration",
+    "/v1/agent/connect/ca/leaf/",
+    "/v1/agent/connect/updates",
+];
+/// Proxies send these all the time, and they change no data. They count as reads.
+const OF_PROXIES: [&str; 3] =
+    ["/v1/agent/connect/authorize", "/v1/agent/connect/report", "/v1/discovery-chain/"];
+
+/// A request under way. Dropping it writes its line, if it needs one.
+pub(crate) struct AuditedRequest {
+    api: Arc<Api>,
+    pattern: &'static str,
+    method: Method,
+    from: SocketAddr,
+    path: String,
+    parameters: Map<String, Value>,
+    caller: Caller,
+    accessor: Option<String>,
+    notes: AuditNotes,
+    needs_line: bool,
+    /// None until there is an answer.
+    verdict: Option<(&'static str, StatusCode)>,
+}
+
+impl AuditedRequest {
+    /// # Errors
+    /// If the request needs a line, and the log is enforced and cannot be written.
+    pub async fn begin(api: &Arc<Api>, route: &Route, call: &mut Call) -> Result<Self, HttpError> {
+        let log = &api.security.audit;
+        let is_read = matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS)
+            || OF_PROXIES.contains(&route.pattern);
+        let needs_line = !is_read || log.has_reads || SECRET_READS.contains(&route.pattern);
+        if needs_line && log.refuses() {
+            return Err(unwritable());
+        }
+        call.notes = AuditNotes(Some(Arc::default()));
+        let rest = match route.pattern {
+            pattern if pattern.starts_with("/v1/kv") => clean(&call.rest),
+            // A client may send a secret in place of an id. The handler names the row.
+            pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
+            _ => Cow::from(&call.rest[..]),
+        };
+        let rest = cut(&String::from_utf8_lossy(&rest));
+        let given = |name: &str| {
+            call.params.has(name).then(|| (name.to_owned(), cut(call.params.public(name)).into()))
+        };
+        let mut request = AuditedRequest {
+            api: api.clone(),
+            pattern: route.pattern,
+            method: call.method.clone(),
+            from: call.transfer.address(),
+            path: format!("{}{rest}", route.pattern),
+            parameters: PARAMETERS.into_iter().filter_map(given).collect(),
+            caller: call.caller.or(&api.security.access.default_token()),
+            accessor: None,
+            notes: call.notes.clone(),
+            needs_line,
+            verdict: None,
+        };
+        // The request may delete its own token.
+        if needs_line {
+            request.find_accessor().await;
+        }
+        Ok(request)
+    }
+
+    /// Writes the line. If the log is enforced, it is in the file when this returns.
+    pub async fn end(mut self, status: StatusCode, body: &[u8]) {
+        let mut noted = None;
+        self.notes.change(|notes| noted = notes.verdict);
+        let is_false = self.method != Method::GET && body.trim_ascii_end() == b"false";
+        let verdict = noted.unwrap_or(match status.as_u16() {
+            401 | 403 => DENIED,
+            429 => "limited",
+            404 if self.method == Method::GET => "allowed",
+            400.. => "failed",
+            _ if is_false => "failed",
+            _ => "allowed",
+        });
+        self.verdict = Some((verdict, status));
+        if !self.needs_line && [DENIED, "limited"].contains(&verdict) {
+            self.needs_line = true;
+            self.find_accessor().await;
+        }
+        if let Some(log) = self.needs_line.then(|| self.api.security.audit.clone()) {
+            drop(self);
+            log.await_enforced().await;
+        }
+    }
+
+    async fn find_accessor(&mut self) {
+        let rights = timeout(LOOKUP_TIME_MAX, access::rights(&self.api, &self.caller)).await;
+        let accessor = rights.ok().and_then(Result::ok).map(|rights| rights.accessor().to_owned());
+        self.accessor = accessor.filter(|accessor| !accessor.is_empty());
+    }
+}
+
+/// Writes the line of an xDS stream. `started` is true for a proxy, which gets a private key.
+///
+/// # Errors
+/// As [`AuditedRequest::begin`].
+pub async fn audit_xds(
+    api: &Arc<Api>,
+    (caller, from): (Caller, SocketAddr),
+    id: &str,
+    started: Result<bool, &HttpError>,
+) -> Result<(), HttpError> {
+    let log = &api.security.audit;
+    let needs_line = log.has_reads || started == Ok(true);
+    if !log.is_on() {
+        return Ok(());
+    } else if needs_line && log.refuses() {
+        return Err(unwritable());
+    }
+    let mut request = AuditedRequest {
+        api: api.clone(),
+        pattern: "xds",
+        method: Method::POST,
+        from,
+        path: "xds".to_owned(),
+        parameters: Map::from_iter([("id".to_owned(), cut(id).into())]),
+        caller,
+        accessor: None,
+        notes: AuditNotes(None),
+        needs_line,
+        verdict: None,
+    };
+    request.find_accessor().await;
+    request.end(started.map_or_else(HttpError::status, |_| StatusCode::OK), b"").await;
+    Ok(())
+}
+
+fn unwritable() -> HttpError {
+    HttpError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the audit log of this agent cannot be written: check its disk",
+    )
+}
+
+impl Drop for AuditedRequest {
+    fn drop(&mut self) {
+        if !self.needs_line {
+            return;
+        }
+        let mut names = Vec::new();
+        self.notes.change(|notes| {
+            names = std::mem::take(&mut notes.names);
+            names.extend((notes.omitted > 0).then(|| format!("and {} more", notes.omitted)));
+        });
+        let line = json!({
+            "time": GoTime::from_unix_ms(wall_ms()).to_string(),
+            "node": self.api.config.node.name,
+            "accessor": self.accessor,
+            "from": self.from,
+            "method": self.method.as_str(),
+            "route": self.pattern,
+            "path": self.path,
+            "parameters": self.parameters,
+            "names": names,
+            "verdict": self.verdict.map_or("unknown", |(verdict, _)| verdict),
+            "status": self.verdict.map(|(_, status)| status.as_u16()),
+            "index": self.api.cluster.position(),
+        });
+        self.api.security.audit.add(&visible::json(&format!("{line}\n")).as_bytes().into());
+    }
+}

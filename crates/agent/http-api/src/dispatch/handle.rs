@@ -1,0 +1,79 @@
+//! The API that a reload replaces, and the configuration for the tasks that follow reloads.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tribune_base::task::{BoxFuture, Task, boxed};
+use tribune_config::RuntimeConfig;
+use tribune_http_server::memory::Transfer;
+use tribune_http_server::reply::ReplyBody;
+use tribune_http_server::{HangUp, Listener, Reply, Server, ServerLimits, Service};
+
+use crate::{Api, Call, relay};
+
+/// The API that all listeners serve. A request keeps the API with which it began.
+pub struct ApiHandle {
+    api: ArcSwap<Api>,
+    config: watch::Sender<Arc<RuntimeConfig>>,
+}
+
+impl ApiHandle {
+    pub fn new(api: Api) -> ApiHandle {
+        ApiHandle {
+            config: watch::Sender::new(api.config.clone()),
+            api: ArcSwap::from_pointee(api),
+        }
+    }
+
+    pub fn api(&self) -> Arc<Api> {
+        self.api.load_full()
+    }
+
+    pub fn config(&self) -> watch::Receiver<Arc<RuntimeConfig>> {
+        self.config.subscribe()
+    }
+
+    /// Serves later requests with another API.
+    pub fn replace(&self, api: Api) {
+        self.config.send_replace(api.config.clone());
+        self.api.store(Arc::new(api));
+    }
+
+    /// Answers the requests of a listener until the shutdown.
+    pub fn serve(
+        self: Arc<Self>,
+        listener: Listener,
+        limits: ServerLimits,
+        shutdown: CancellationToken,
+    ) -> Task {
+        boxed(Server::new(self, limits, shutdown).run(listener))
+    }
+
+    /// Answers a request from within the process.
+    pub fn answer<'a>(&'a self, path: &'a str, call: Call) -> BoxFuture<'a, Reply> {
+        Box::pin(async move { super::answer(&self.api(), path, call).await })
+    }
+
+    /// Carries out what other agents ask of this one.
+    pub fn serve_relayed(self: Arc<Self>) -> Task {
+        boxed(relay::serve(move || self.api()))
+    }
+}
+
+impl Service for ApiHandle {
+    fn connections_per_client_max(&self) -> usize {
+        self.api.load().connections_per_client_max()
+    }
+
+    fn serve(
+        self: Arc<Self>,
+        transfer: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
+        self.api().serve(transfer, request)
+    }
+}

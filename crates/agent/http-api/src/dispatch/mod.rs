@@ -1,0 +1,225 @@
+//! Finds the route of a request, and applies the rules that all routes share.
+
+mod all_datacenters;
+pub mod audit;
+pub mod guards;
+pub mod handle;
+mod redirect;
+mod remote;
+mod serve;
+mod strict;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hyper::StatusCode;
+use hyper::header::{HeaderName, HeaderValue};
+use tribune_api::messages;
+use tribune_api::operator::datacenter::ALL_DATACENTERS;
+use tribune_cluster::Pending;
+use tribune_http_server::Reply;
+use tribune_http_server::mux::Matched;
+use tribune_http_server::params::{decode_percent, is_printable, shown_target};
+use tribune_http_server::reply::accepts_gzip;
+use tribune_state::acl::Denial;
+
+use crate::dispatch::audit::AuditedRequest;
+use crate::dispatch::redirect::redirect;
+use crate::error::unknown_path;
+use crate::route::{Action, Route, UI_PATTERN};
+use crate::{Api, Call, HttpError, access, error};
+
+/// Answers a request.
+pub async fn answer(api: &Arc<Api>, path: &str, mut call: Call) -> Reply {
+    let (gzip, caller) = (accepts_gzip(&call.headers), call.caller.clone());
+    let misplaced = call.params.misplaced_token().map(str::to_owned);
+    let mut reply = match find_route(api, path, &mut call) {
+        Ok((number, route)) if api.security.audit.is_on() => {
+            Box::pin(answer_audited(api, number, route, path, call)).await
+        }
+        Ok((number, route)) => answer_route(api, number, route, path, call).await,
+        Err(reply) => *reply,
+    };
+    if !reply.status.is_success() {
+        error::make_safe(&mut reply, caller.expose());
+        if let Some(token) = &misplaced {
+            error::make_safe(&mut reply, token);
+        }
+    }
+    for (name, value) in &api.response_headers {
+        reply.headers.insert(name.clone(), value.clone());
+    }
+    match reply.body.len() {
+        _ if !gzip => reply,
+        0..=GZIP_HERE_BYTES_MAX => reply.gzipped(),
+        _ => {
+            let work = async move { reply.gzipped() };
+            api.long_work.run(work).await.unwrap_or_else(Reply::from)
+        }
+    }
+}
+
+/// The route of a path and its number, or the reply to a path that has none.
+fn find_route(
+    api: &Api,
+    path: &str,
+    call: &mut Call,
+) -> Result<(usize, &'static Route), Box<Reply>> {
+    let Some(decoded) = decode_percent(path.as_bytes()) else {
+        return Err(Reply::text(StatusCode::BAD_REQUEST, "400 Bad Request").into());
+    };
+    if !api.config.http.disable_unprintable_char_filter && !is_printable(&decoded) {
+        return Err(Reply::status(StatusCode::BAD_REQUEST).into());
+    }
+    let found = match api.router.mux.find(path) {
+        Matched::Found { route, rest } => {
+            call.rest = rest;
+            api.router.routes.get(route).map(|row| (route, row))
+        }
+        Matched::Redirect(to) => {
+            let is_ui = to == api.config.ui.content_path;
+            let to = if is_ui { crate::ui::public_path(&api.config, call) } else { to };
+            return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
+        }
+        Matched::Unknown => crate::ui::below_root(&api.config, &decoded).and_then(|rest| {
+            call.rest = rest.to_vec();
+            api.router.routes.iter().enumerate().find(|(_, route)| route.pattern == UI_PATTERN)
+        }),
+    };
+    match found {
+        Some((_, route)) if route.pattern == UI_PATTERN && !api.config.ui.enabled => {}
+        Some(found) => return Ok(found),
+        None => {}
+    }
+    Err(Box::new(if path == "/" { ui_redirect(api, call) } else { unknown_path(&decoded) }))
+}
+
+async fn answer_audited(
+    api: &Arc<Api>,
+    number: usize,
+    route: &'static Route,
+    path: &str,
+    mut call: Call,
+) -> Reply {
+    let request = match AuditedRequest::begin(api, route, &mut call).await {
+        Ok(request) => request,
+        Err(error) => return error.into(),
+    };
+    let reply = answer_route(api, number, route, path, call).await;
+    request.end(reply.status, &reply.body).await;
+    reply
+}
+
+/// Answers a request to a route, and counts it.
+async fn answer_route(
+    api: &Arc<Api>,
+    number: usize,
+    route: &'static Route,
+    path: &str,
+    mut call: Call,
+) -> Reply {
+    apply_discovery_max_stale(api, route, &mut call);
+    let measure = &api.router.requests;
+    let began = Instant::now();
+    let (method, from) = (call.method.clone(), call.transfer.address());
+    let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
+    let service = measure.names_service(number).then(|| call.rest_text());
+    let mut reply = match guards::action(api, route, path, &mut call) {
+        Ok(action) => match remote::datacenter(api, route, &call) {
+            Some(name) if name == ALL_DATACENTERS => {
+                explained(api, Box::pin(all_datacenters::read(api, route, action, call)).await)
+                    .await
+            }
+            Some(name) => Box::pin(run_remote(api, &name, route, action, call)).await,
+            None => explained(api, run(api, route, action, call).await).await,
+        },
+        Err(reply) => *reply,
+    };
+    if route.pattern.starts_with("/v1/") {
+        let settings = &api.security.access.resolver.settings;
+        let policy =
+            if settings.is_enabled && settings.denies_by_default { "deny" } else { "allow" };
+        reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
+    }
+    let took = began.elapsed();
+    let status = reply.status.as_u16();
+    tracing::debug!(%method, url, %from, status, latency = ?took, "Request finished");
+    measure.answered(number, &method, &reply, took);
+    if let Some(service) = service {
+        measure.count_service_read(number, &service, &reply);
+    }
+    reply
+}
+
+fn run<'a>(
+    api: &'a Arc<Api>,
+    route: &'static Route,
+    action: &'static Action,
+    call: Call,
+) -> PendingReply<'a> {
+    if api.config.security.acl_enabled {
+        Box::pin(access::run(api, route, action, call))
+    } else if route.is_about_acl() {
+        Box::pin(async { Err(Denial::Disabled.into()) })
+    } else {
+        route.run(api, action, call)
+    }
+}
+
+type PendingReply<'a> = Pending<'a, Result<Reply, HttpError>>;
+
+async fn run_remote(
+    home: &Arc<Api>,
+    name: &str,
+    route: &'static Route,
+    action: &'static Action,
+    call: Call,
+) -> Reply {
+    let api = match home.in_datacenter(name).await {
+        Ok(Some(api)) => Arc::new(api),
+        // Each handler reports an unknown datacenter as Consul's does.
+        Ok(None) => return explained(home, run(home, route, action, call).await).await,
+        Err(error) => return explained(home, Err(error)).await,
+    };
+    let answer = match remote::prepare(&api, route).await {
+        Ok(()) => run(&api, route, action, call).await,
+        Err(error) => Err(error),
+    };
+    explained(&api, answer).await
+}
+
+/// Applies `discovery_max_stale` to reads of catalog and health without a consistency mode.
+///
+/// Source: Consul 2.1 documentation, "Consistency modes".
+fn apply_discovery_max_stale(api: &Api, route: &Route, call: &mut Call) {
+    let stale_max = api.config.limits.discovery_stale_max;
+    let discovery = ["/v1/catalog", "/v1/health"];
+    let is_discovery = discovery.iter().any(|prefix| route.pattern.starts_with(prefix));
+    let chose = ["stale", "consistent", "leader", "max_stale"];
+    if !stale_max.is_zero() && is_discovery && !chose.iter().any(|name| call.params.has(name)) {
+        call.params.push("max_stale", format!("{}ms", stale_max.as_millis().max(1)));
+    }
+}
+
+/// Redirects `/` to the UI.
+fn ui_redirect(api: &Api, call: &Call) -> Reply {
+    if api.config.ui.enabled {
+        return redirect(
+            StatusCode::MOVED_PERMANENTLY,
+            &crate::ui::public_path(&api.config, call),
+            call,
+        );
+    }
+    Reply::text(StatusCode::OK, messages::UI_DISABLED)
+}
+
+/// The reply of a handler.
+async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
+    api.explain(answer).await.unwrap_or_else(Reply::from)
+}
+
+/// Longer bodies are compressed on the threads for long work. Up to this size it takes less than a
+/// millisecond.
+const GZIP_HERE_BYTES_MAX: usize = 64 << 10;
+
+pub const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");

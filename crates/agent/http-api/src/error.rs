@@ -1,0 +1,251 @@
+//! The errors of requests: the status and the text for the client.
+//! Invariant: an error's body is plain text, never JSON.
+
+// A new error does not compile until it has a status.
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use std::borrow::Cow;
+
+use hyper::StatusCode;
+use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
+use tribune_agent_core::RequestError;
+use tribune_api::acl::REASON_HEADER;
+use tribune_api::decode::DecodeError;
+use tribune_api::messages;
+use tribune_cluster::ClusterError;
+use tribune_config::policy::PolicyError;
+use tribune_http_server::body::BodyError;
+use tribune_http_server::reply::Reply;
+use tribune_state::acl::Denial;
+use tribune_state::filter::FilterError;
+
+use crate::meta::Meta;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpError {
+    pub status: StatusCode,
+    pub text: Cow<'static, str>,
+    /// True to add the headers of a read.
+    pub has_meta: bool,
+    /// True to close the connection without an answer, as Consul does; the log says why.
+    pub hangs_up: bool,
+    /// True if the cluster has no leader. The cause is added to the text later.
+    pub lacks_leader: bool,
+    /// Why access control refuses the request.
+    pub denial: Option<Denial>,
+    /// Where a policy is wrong. It goes into a header, since the text is Consul's.
+    pub hint: Option<Box<str>>,
+}
+
+impl HttpError {
+    pub fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
+        HttpError {
+            status,
+            text: text.into(),
+            has_meta: false,
+            hangs_up: false,
+            lacks_leader: false,
+            denial: None,
+            hint: None,
+        }
+    }
+
+    pub fn bad(text: impl Into<Cow<'static, str>>) -> Self {
+        HttpError::new(StatusCode::BAD_REQUEST, text)
+    }
+
+    /// Status 500. Consul sends it for most errors from its servers, and clients rely on that.
+    pub fn internal(text: impl Into<Cow<'static, str>>) -> Self {
+        HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+    }
+
+    /// Status 429: the same request may succeed later.
+    pub fn busy(text: &'static str) -> Self {
+        HttpError::new(StatusCode::TOO_MANY_REQUESTS, text)
+    }
+
+    /// A feature that does not exist yet.
+    pub fn not_yet(feature: &str) -> Self {
+        HttpError::new(StatusCode::NOT_IMPLEMENTED, format!("{feature}: not implemented yet"))
+    }
+
+    pub fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn hang_up(reason: &'static str) -> Self {
+        HttpError { hangs_up: true, ..HttpError::bad(reason) }
+    }
+
+    /// The same error to a read, with the headers of a read.
+    #[must_use]
+    pub fn with_meta(self) -> Self {
+        HttpError { has_meta: true, ..self }
+    }
+}
+
+impl std::fmt::Display for HttpError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.text)
+    }
+}
+
+/// The error of a body that does not decode.
+pub fn undecodable(error: DecodeError) -> HttpError {
+    HttpError::bad(format!("Request decode failed: {error}"))
+}
+
+/// Archives and profiles. Consul answers 500 to a bad archive too.
+impl From<std::io::Error> for HttpError {
+    fn from(error: std::io::Error) -> Self {
+        HttpError::internal(error.to_string())
+    }
+}
+
+impl From<BodyError> for HttpError {
+    fn from(error: BodyError) -> Self {
+        HttpError::new(error.status(), error.to_string())
+    }
+}
+
+impl From<PolicyError> for HttpError {
+    fn from(error: PolicyError) -> Self {
+        HttpError { hint: error.hint().map(Into::into), ..HttpError::internal(error.to_string()) }
+    }
+}
+
+impl From<RequestError> for HttpError {
+    fn from(error: RequestError) -> Self {
+        let text = error.to_string();
+        match error {
+            RequestError::Invalid(_) => HttpError::bad(text),
+            RequestError::NotFound(_) => HttpError::new(StatusCode::NOT_FOUND, text),
+            RequestError::Refused(_) | RequestError::NotSaved(_) => HttpError::internal(text),
+            RequestError::Denied(why) => why.into(),
+            RequestError::Stopping => ClusterError::Stopping.into(),
+        }
+    }
+}
+
+/// A syntax error has Consul's status and text. A filter beyond our own limits is a bad request.
+impl From<FilterError> for HttpError {
+    fn from(error: FilterError) -> Self {
+        match error {
+            FilterError::Limit { .. } | FilterError::TooCostly => HttpError::bad(error.to_string()),
+            FilterError::Invalid(..) | FilterError::Regex { .. } => {
+                HttpError::internal(messages::filter_refused(&error))
+            }
+        }
+    }
+}
+
+impl From<ClusterError> for HttpError {
+    fn from(error: ClusterError) -> Self {
+        let status = match error {
+            ClusterError::NoLeader | ClusterError::LeadershipLost => {
+                return HttpError {
+                    lacks_leader: true,
+                    ..HttpError::internal(messages::NO_LEADER)
+                };
+            }
+            ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
+                StatusCode::TOO_MANY_REQUESTS
+            }
+            ClusterError::Denied(why) => return why.into(),
+            ClusterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            ClusterError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+            ClusterError::DiskFull | ClusterError::DiskSpent | ClusterError::Unsaved => {
+                StatusCode::INSUFFICIENT_STORAGE
+            }
+            // Consul sends 500 for these, and clients decide by the text.
+            ClusterError::NoPathToDatacenter
+            | ClusterError::AnswerTooLong
+            | ClusterError::UnknownRequest => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        HttpError::new(status, error.to_string())
+    }
+}
+
+impl From<Denial> for HttpError {
+    fn from(why: Denial) -> Self {
+        let status = match why {
+            Denial::UnknownToken
+            | Denial::NotBootstrapped
+            | Denial::Missing(_)
+            | Denial::ServersOnly => StatusCode::FORBIDDEN,
+            Denial::Disabled => StatusCode::UNAUTHORIZED,
+        };
+        let error = HttpError::new(status, why.to_string());
+        HttpError { denial: Some(why), ..error }
+    }
+}
+
+impl From<HttpError> for Reply {
+    fn from(error: HttpError) -> Self {
+        let mut reply = Reply::text(error.status, error.text);
+        reply.hangs_up = error.hangs_up;
+        if let Some(hint) = error.hint {
+            reply = reply.with_text(HeaderName::from_static(REASON_HEADER), &hint);
+        }
+        if error.status == StatusCode::TOO_MANY_REQUESTS {
+            reply.headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if error.has_meta { Meta::unread().put(reply) } else { reply }
+    }
+}
+
+/// An error may repeat what the caller sent. It must not put the token into the caller's logs, and
+/// no browser may take it for a page.
+pub fn make_safe(reply: &mut Reply, token: &str) {
+    /// A shorter token may be a word of the text itself.
+    const TOKEN_BYTES_MIN: usize = 12;
+    let Some(text) = str::from_utf8(&reply.body).ok().filter(|text| !text.is_empty()) else {
+        return;
+    };
+    if token.len() >= TOKEN_BYTES_MIN && text.contains(token) {
+        reply.body = text.replace(token, "hidden").into();
+    }
+    reply.headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+}
+
+/// The error when the budget for long targets is used up.
+pub const TARGETS_BUSY: &str =
+    "too many requests with long paths or parameters at a time: try again later";
+/// The error when the budget for long answers is used up.
+pub const ANSWERS_BUSY: &str =
+    "too many large responses are waiting to be read: try again later, or ask for less";
+
+/// The answer to an unknown path.
+///
+/// Source: transcripts/status/paths.txt, agent/runs.txt.
+pub fn unknown_path(path: &[u8]) -> Reply {
+    let within_v1 = path.windows(4).any(|window| window == b"/v1/");
+    let text = if within_v1 { messages::NO_SUCH_ENDPOINT } else { messages::NOT_V1 };
+    // An HTTP check shows this body unchanged, with its line feed.
+    Reply::text(StatusCode::NOT_FOUND, format!("{text}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overload_returns_429_with_retry_after() {
+        for error in [
+            ClusterError::Overloaded.into(),
+            ClusterError::TooManyWait.into(),
+            ClusterError::RateLimited.into(),
+            HttpError::busy("x"),
+        ] {
+            let overloaded = Reply::from(error);
+            assert_eq!(overloaded.status, StatusCode::TOO_MANY_REQUESTS);
+            assert_eq!(overloaded.headers[RETRY_AFTER], "1");
+        }
+        let lost = Reply::from(HttpError::from(ClusterError::NoLeader));
+        assert_eq!((lost.status.as_u16(), &*lost.body), (500, b"No cluster leader".as_slice()));
+    }
+}

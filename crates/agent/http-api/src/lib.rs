@@ -1,0 +1,30 @@
+//! What all routes of the HTTP API share: the request, its options, errors, caches, and the rules
+//! that `dispatch` applies before and after a handler. `http-endpoints` has the routes themselves.
+//!
+//! Invariant: every request to a /v1 route passes `dispatch`.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+pub mod access;
+pub mod api;
+pub mod audit_notes;
+pub mod call;
+pub mod convert;
+pub mod dispatch;
+pub mod error;
+pub mod filter;
+pub mod lookup;
+pub mod mesh;
+pub mod meta;
+pub mod options;
+pub mod relay;
+pub mod route;
+pub mod ui;
+
+pub use self::api::Api;
+pub use self::call::{Call, json_body};
+pub use self::dispatch::answer;
+pub use self::dispatch::audit::audit_xds;
+pub use self::dispatch::handle::ApiHandle;
+pub use self::error::HttpError;
+pub use self::meta::{FILTERED, INDEX};

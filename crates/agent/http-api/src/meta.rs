@@ -1,0 +1,105 @@
+//! The headers of a read: index, leader, age and backend.
+//! Invariant: X-Consul-Index is at least 1.
+
+use hyper::header::{HeaderName, HeaderValue};
+use tribune_cluster::{Consistency, Contact};
+use tribune_http_server::reply::Reply;
+
+/// The contents of a read's headers.
+///
+/// Source: transcripts/kv/basic.txt.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Meta {
+    pub index: u64,
+    pub known_leader: bool,
+    pub last_contact_ms: u64,
+    /// True for an answer that a Consul agent takes from its streaming cache. It has no leader,
+    /// and an age only if the cluster has no leader.
+    pub is_streamed: bool,
+    /// True if access control left rows out.
+    pub is_filtered: bool,
+    /// Only some endpoints have this header.
+    pub effective: Option<Consistency>,
+}
+
+impl Meta {
+    /// The headers of an answer with this index.
+    pub fn new(index: u64, contact: Contact, consistency: Consistency) -> Meta {
+        let stale = consistency == Consistency::Stale;
+        let last_contact_ms = if stale { contact.last_contact_ms } else { 0 };
+        Meta { index, known_leader: contact.known_leader, last_contact_ms, ..Meta::default() }
+    }
+
+    /// The headers that Consul sends with an error before the read.
+    ///
+    /// Source: transcripts/catalog/basic.txt (a bad filter), transcripts/connect/off.txt.
+    pub fn unread() -> Meta {
+        Meta { index: 1, ..Meta::default() }
+    }
+
+    pub fn put(&self, mut reply: Reply) -> Reply {
+        let (known_leader, last_contact_ms) = match self.is_streamed {
+            true if self.known_leader => (false, 0),
+            _ => (self.known_leader, self.last_contact_ms),
+        };
+        let backend = if self.is_streamed { "streaming" } else { "blocking-query" };
+        let headers = &mut reply.headers;
+        headers.insert(INDEX, self.index.max(1).into());
+        headers.insert(KNOWN_LEADER, flag(known_leader));
+        headers
+            .insert(LAST_CONTACT, if last_contact_ms == 0 { ZERO } else { last_contact_ms.into() });
+        headers.insert(BACKEND, HeaderValue::from_static(backend));
+        if let Some(mode) = self.mode() {
+            headers.insert(EFFECTIVE, HeaderValue::from_static(mode));
+        }
+        mark_filtered(reply, self.is_filtered)
+    }
+
+    /// The name of the consistency mode.
+    pub fn mode(&self) -> Option<&'static str> {
+        self.effective.map(|consistency| match consistency {
+            Consistency::Default => "leader",
+            Consistency::Stale => "stale",
+            Consistency::Consistent => "consistent",
+        })
+    }
+}
+
+/// Says that access control left rows out.
+pub fn mark_filtered(reply: Reply, is_filtered: bool) -> Reply {
+    if is_filtered { reply.with(FILTERED, flag(true)) } else { reply }
+}
+
+/// A boolean as a header.
+pub fn flag(value: bool) -> HeaderValue {
+    HeaderValue::from_static(if value { "true" } else { "false" })
+}
+
+pub const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+pub const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
+pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
+pub const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
+const ZERO: HeaderValue = HeaderValue::from_static("0");
+const BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
+const EFFECTIVE: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_header_is_never_zero() {
+        let reply = Meta { index: 0, ..Meta::unread() }.put(Reply::default());
+        assert_eq!(reply.headers[INDEX], "1");
+    }
+
+    #[test]
+    fn only_a_stale_answer_has_an_age() {
+        let contact = Contact { known_leader: true, last_contact_ms: 7 };
+        for (consistency, age) in [(Consistency::Stale, "7"), (Consistency::Default, "0")] {
+            let reply = Meta::new(5, contact, consistency).put(Reply::default());
+            assert_eq!(reply.headers[LAST_CONTACT], age);
+            assert_eq!(reply.headers[KNOWN_LEADER], "true");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Serves the web UI, which is in `ui/` at the top of the project. Every path that is no file gets
+//! `index.html`, with the agent's settings in it. The UI gets all its data from the public API.
+
+mod balancers;
+mod files;
+mod plain;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, ETAG, HeaderValue, IF_NONE_MATCH, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use serde_json::json;
+use tribune_config::RuntimeConfig;
+use tribune_http_server::Reply;
+use tribune_http_server::reply::TYPE_HTML;
+
+pub use self::balancers::page as balancers_page;
+pub use self::plain::escape;
+use crate::{Api, Call, HttpError};
+
+/// The header in which a reverse proxy names the path under which it serves the agent.
+pub const PROXY_PREFIX: &str = "x-forwarded-prefix";
+const INDEX: &str = "index.html";
+/// The folders of the files. A path in them is never a page.
+const FOLDERS: [&str; 2] = ["src", "vendor"];
+/// What follows the datacenter in the path of a page, as in `ui/src/app.js`.
+const SECTIONS: [&str; 13] = [
+    "",
+    "acls",
+    "balancers",
+    "cluster",
+    "datacenters",
+    "intentions",
+    "kv",
+    "login",
+    "mesh",
+    "nodes",
+    "overview",
+    "queries",
+    "services",
+];
+/// The page must open without a server too. So it waits only this long for its plain content.
+const PLAIN_TIME_MAX: Duration = Duration::from_secs(2);
+
+const POLICY: HeaderValue = HeaderValue::from_static(
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; \
+     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+);
+
+/// Answers for `ui_config.content_path` and all paths below it.
+///
+/// # Errors
+/// 404 for a missing file, 500 if `ui_config.dir` cannot be read.
+pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (dir, path) = (&api.config.ui.dir, call.rest_text());
+    let is_file = path.split_once('/').is_some_and(|(first, _)| FOLDERS.contains(&first));
+    let reply = match files::find(dir, &path).await?.filter(|_| path != INDEX) {
+        Some((content_type, bytes)) => file(&call, content_type, bytes),
+        None if is_file => Reply::text(StatusCode::NOT_FOUND, "the UI has no such file"),
+        None => page(&api, &call).await?,
+    };
+    Ok(reply
+        .with(CONTENT_SECURITY_POLICY, POLICY)
+        .with(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))
+        .with(REFERRER_POLICY, HeaderValue::from_static("no-referrer")))
+}
+
+/// The rest of a path that no route has, if the UI is served at `/` and the path is one of its own.
+pub fn below_root<'a>(config: &RuntimeConfig, path: &'a [u8]) -> Option<&'a [u8]> {
+    let rest = path.strip_prefix(b"/").filter(|_| config.ui.content_path == "/")?;
+    let first = rest.split(|byte| *byte == b'/').next()?;
+    let mut own = [&*config.node.datacenter, "oidc"].into_iter().chain(FOLDERS);
+    (own.any(|name| name.as_bytes() == first) || is_page_of_datacenter(rest)).then_some(rest)
+}
+
+/// Other datacenters come and go, so any plain name counts if a section of the UI follows it.
+fn is_page_of_datacenter(path: &[u8]) -> bool {
+    let mut parts = path.split(|byte| *byte == b'/');
+    let (Some(name), Some(section)) = (parts.next(), parts.next()) else { return false };
+    !matches!(name, b"" | b"v1" | b"ui")
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+        && SECTIONS.iter().any(|known| known.as_bytes() == section)
+}
+
+/// Browsers ask again each time, so that they never mix the files of two versions.
+fn file(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
+    let mut hasher = DefaultHasher::new();
+    bytes.hash(&mut hasher);
+    let tag = format!("W/\"{:016x}\"", hasher.finish());
+    let reply = match call.headers.get(IF_NONE_MATCH) {
+        Some(known) if *known == *tag => Reply::status(StatusCode::NOT_MODIFIED),
+        _ => Reply::bytes(StatusCode::OK, content_type, bytes),
+    };
+    reply.with_text(ETAG, &tag).with(CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+}
+
+async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
+    let config = &api.config;
+    let Some((_, template)) = files::find(&config.ui.dir, INDEX).await? else {
+        let text = format!("ui_config.dir {:?} has no {INDEX}", config.ui.dir);
+        return Err(HttpError::internal(text));
+    };
+    let (prefix, base) = (proxy_prefix(config, call), &public_path(config, call));
+    let plain = if call.rest.is_empty() {
+        match tokio::time::timeout(PLAIN_TIME_MAX, plain::content(api, &call.caller)).await {
+            Ok(Ok(html)) => html,
+            // A browser sends no token, and needs the page to log in.
+            Ok(Err(error)) if call.caller != api.security.access.default_token() => {
+                return Err(error);
+            }
+            Ok(Err(error)) => format!("<p>{}</p>", escape(&error.text)),
+            Err(_) => "<p>No server answers this agent.</p>".to_owned(),
+        }
+    } else {
+        format!("<p>This page needs scripts. <a href=\"{base}\">See what fails</a>.</p>")
+    };
+    // One pass, so that no data is taken for a placeholder.
+    let mut html = String::new();
+    for (number, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
+        match part {
+            "base" => html.push_str(base),
+            "settings" => html.push_str(&escape(&settings(config, base, prefix))),
+            "plain" => html.push_str(&plain),
+            _ if number % 2 == 1 => html.push_str(&format!("%%{part}%%")),
+            _ => html.push_str(part),
+        }
+    }
+    let reply = Reply::bytes(StatusCode::OK, TYPE_HTML, html.into());
+    Ok(reply.with(CACHE_CONTROL, HeaderValue::from_static("no-store")))
+}
+
+/// The path of the UI for this browser.
+pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
+    let (prefix, own) = (proxy_prefix(config, call), &config.ui.content_path);
+    if own.starts_with(&format!("{prefix}/")) { own.clone() } else { format!("{prefix}{own}") }
+}
+
+/// Empty unless it is a plain path: the page sends its token there.
+fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
+    let is_plain = |part: &str| {
+        !part.is_empty()
+            && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it))
+    };
+    let prefix = call
+        .headers
+        .get(PROXY_PREFIX)
+        .and_then(|it| it.to_str().ok())
+        .unwrap_or_default()
+        .trim_end_matches('/');
+    // The API cannot be under the path of the UI itself.
+    if prefix != config.ui.content_path.trim_end_matches('/')
+        && prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain))
+    {
+        prefix
+    } else {
+        ""
+    }
+}
+
+/// What the UI must know before it has a token.
+fn settings(config: &RuntimeConfig, base: &str, prefix: &str) -> String {
+    let dns_port = config.settings.get::<i64>("ports.dns");
+    let settings = json!({
+        "base": base,
+        "api": format!("{prefix}/v1/"),
+        "datacenter": config.node.datacenter,
+        "node": config.node.name,
+        "domain": config.dns.domain.trim_end_matches('.'),
+        "dnsPort": dns_port,
+        "hasAcl": config.security.acl_enabled,
+        "isReadOnly": config.ui.is_read_only,
+        "dashboards": config.ui.dashboards,
+    });
+    settings.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_another_datacenter_has_a_plain_name_and_a_section() {
+        for path in ["west/", "eu-1/services/web", "west/kv/app/"] {
+            assert!(is_page_of_datacenter(path.as_bytes()), "{path}");
+        }
+        for path in ["west", "west/nosuch", "v1/kv", "ui/", "a.b/nodes", "/nodes"] {
+            assert!(!is_page_of_datacenter(path.as_bytes()), "{path}");
+        }
+    }
+}

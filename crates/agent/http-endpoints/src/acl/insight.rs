@@ -1,0 +1,175 @@
+//! Questions about permissions, before a request is refused: what may this token do, who may do
+//! that, and what does a token use? They get the authorizer that decides on requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tribune_api::acl as wire;
+use tribune_api::acl::insight::{Explanation, MissingTokens, Usage, Use};
+use tribune_api::time::GoTime;
+use tribune_auth::token_tasks::REPORT_INTERVAL;
+use tribune_cluster::{Read, Signal, SignalOutcome};
+use tribune_gossip::MemberStatus;
+use tribune_http_api::{Api, Call, HttpError, json_body, options};
+use tribune_http_server::Reply;
+use tribune_state::acl::{
+    ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Need, Resource, Rights,
+    TokenRules, UsageReport,
+};
+use tribune_state::{Caller, query};
+
+use super::{find, linked_rows, not_found, rows};
+
+/// Source: Consul 2.1 documentation, "ACL HTTP API".
+const QUESTIONS_MAX: usize = 64;
+const QUESTIONS_BYTES_MAX: usize = 64 << 10;
+
+pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let mut questions: Vec<wire::Authorization> = json_body(call.body, QUESTIONS_BYTES_MAX).await?;
+    if questions.len() > QUESTIONS_MAX {
+        return Err(HttpError::bad(format!(
+            "Refusing to process more than {QUESTIONS_MAX} authorizations at once"
+        )));
+    }
+    let rights = match api.security.access.recovery_rights(&call.caller, &api.config.node.name) {
+        Some(rights) => rights,
+        None => compiled(&api, own_rules(&api, &call.caller).await?),
+    };
+    for question in &mut questions {
+        question.allow =
+            rights.allows(need(&question.resource, &question.access, &question.segment)?);
+    }
+    Ok(Reply::json(&questions, api.layout(&call.params)))
+}
+
+/// For the token of `accessor`, or for that of the caller.
+pub async fn explain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let rules = match call.params.get("accessor") {
+        "" if call.caller.is_anonymous() => rules_of(&api, &call.caller, ANONYMOUS_ID).await?,
+        "" => own_rules(&api, &call.caller).await?,
+        accessor => rules_of(&api, &call.caller, accessor).await?,
+    };
+    Ok(Reply::json(&explanation(&api, rules, asked(&api, &call)?), api.layout(&call.params)))
+}
+
+pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let need = asked(&api, &call)?;
+    let allows = own_rules(&api, &call.caller).await?.allows_by_default;
+    let tables = linked_rows(&api, &call.caller).await?.with_rules_for(need);
+    let tokens = rows(&api, &call.caller, AclQuery::List(AclKind::Token)).await?;
+    // Most tokens share their grants with many others.
+    let mut by_grants = BTreeMap::new();
+    let allowed = tokens.iter().filter_map(|token| {
+        let reason = by_grants.entry(token.grants()).or_insert_with(|| {
+            let rules = tables.rules_of(token, &api.config.node.datacenter, allows);
+            let authorizer = Authorizer::new(&rules.policies, allows);
+            authorizer.allows(need).then(|| authorizer.reason(need))
+        });
+        Some(Explanation {
+            reason: reason.clone()?,
+            accessor_id: token.id.clone(),
+            description: token.description.clone(),
+            allow: true,
+        })
+    });
+    Ok(Reply::json(&Vec::from_iter(allowed), api.layout(&call.params)))
+}
+
+/// For the token of `accessor`, or for requests without a token.
+pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let rules =
+        rules_of(&api, &call.caller, call.params.find("accessor").unwrap_or(ANONYMOUS_ID)).await?;
+    // Agents send what they have counted until now.
+    tokio::time::sleep(REPORT_INTERVAL * 3 / 2).await;
+    let outcome = api.cluster.signal(Signal::Usage(rules.accessor), call.caller).await?;
+    let reports = if let SignalOutcome::Usage(reports) = outcome { reports } else { Vec::new() };
+    let all =
+        || reports.iter().flat_map(|report| report.uses.iter().map(move |used| (report, used)));
+    let decided: BTreeSet<_> = all()
+        .filter(|(_, used)| used.client.is_none())
+        .map(|(_, used)| used.rule.clone())
+        .collect();
+    let narrowed = Authorizer::new(&rules.policies, rules.allows_by_default)
+        .narrowed_to(&Vec::from_iter(decided));
+    let uses = all().map(|(report, used)| Use {
+        node: report.node.to_string(),
+        client: used.client.map(|ip| ip.to_string()).unwrap_or_default(),
+        rule: used.rule.to_string(),
+        count: used.count,
+    });
+    let usage = Usage {
+        rules: narrowed.iter().map(|rule| format!("{rule}\n")).collect(),
+        uses: uses.collect(),
+        ..of_agents(&api, &reports)
+    };
+    Ok(Reply::json(&usage, api.layout(&call.params)))
+}
+
+/// Since when the counts are complete, and which agents are not ready.
+fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
+    let since_ms = reports.iter().map(|report| report.since_ms).max();
+    let mut usage = Usage {
+        complete_since: since_ms.map(GoTime::from_unix_ms).unwrap_or_default(),
+        ..Usage::default()
+    };
+    for member in
+        api.membership.lan.members().iter().filter(|member| member.status != MemberStatus::Left)
+    {
+        let node = member.name.to_string();
+        let report = reports.iter().find(|report| report.node.as_str().eq_ignore_ascii_case(&node));
+        match report.filter(|_| member.status == MemberStatus::Alive) {
+            None => usage.silent_agents.push(node),
+            Some(report) if report.missing_tokens.is_empty() => {}
+            Some(report) => usage
+                .missing_tokens
+                .push(MissingTokens { node, kinds: report.missing_tokens.clone() }),
+        }
+    }
+    usage
+}
+
+fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
+    let rights = compiled(api, rules);
+    let (accessor_id, description) = (rights.accessor().to_owned(), String::new());
+    let (allow, reason) = (rights.allows(need), rights.reason(need));
+    Explanation { accessor_id, description, allow, reason }
+}
+
+fn compiled(api: &Api, rules: TokenRules) -> Rights {
+    api.security.access.resolver.compile(&Caller::Anonymous, rules)
+}
+
+async fn own_rules(api: &Api, caller: &Caller) -> Result<TokenRules, HttpError> {
+    let rules = api.cluster.read(query::own_rules(), Read::of(caller)).await?;
+    Ok(rules.clone().ok_or(Denial::Disabled)?)
+}
+
+async fn rules_of(api: &Api, caller: &Caller, accessor: &str) -> Result<TokenRules, HttpError> {
+    let found = find(api, caller, AclKind::Token, accessor).await?;
+    let token = found.ok_or_else(|| not_found(AclKind::Token))?;
+    let allows = own_rules(api, caller).await?.allows_by_default;
+    Ok(linked_rows(api, caller).await?.rules_of(&token, &api.config.node.datacenter, allows))
+}
+
+fn asked<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let need =
+        need(call.params.get("resource"), call.params.get("access"), call.params.get("name"))?;
+    Ok(if call.params.is_on("recurse") { need.and_below() } else { need })
+}
+
+fn need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, HttpError> {
+    let unknown = || HttpError::bad(format!("Invalid ACL resource requested: {resource:?}"));
+    let resource = Resource::parse(resource).ok_or_else(unknown)?;
+    match Access::parse(access, resource) {
+        None if resource == Resource::Key && access == "write-prefix" => {
+            Ok(resource.write(name).and_below())
+        }
+        None | Some(Access::Deny) => {
+            Err(HttpError::bad(format!("Invalid access level for {resource} resource: {access}")))
+        }
+        Some(access) => Ok(resource.need(access, name)),
+    }
+}

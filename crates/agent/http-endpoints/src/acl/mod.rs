@@ -1,0 +1,170 @@
+//! `/v1/acl/`: tokens, policies, roles, auth methods and binding rules, and what tells of
+//! permissions.
+//!
+//! Source: recordings acl/*; Consul 2.1 documentation, "ACL HTTP API".
+
+pub mod insight;
+pub mod login;
+pub mod read;
+pub mod templates;
+pub mod write;
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tribune_api::acl as wire;
+use tribune_api::decode::{Unknown, decode};
+use tribune_api::time::{GoTime, ZERO_TIME};
+use tribune_auth::agent_tokens::{TokenKind, new_id};
+use tribune_auth::token_tasks;
+use tribune_cluster::server_call::{CallOutcome, ReplicationStatus, ServerCall};
+use tribune_cluster::{ClusterError, Read, Write};
+use tribune_http_api::error::undecodable;
+use tribune_http_api::{Api, Call, HttpError, json_body, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::{BODY_BYTES_FREE, too_large};
+use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
+use tribune_state::{Caller, Command, Outcome, Refusal, query};
+
+/// The longest policy, and so on. It has room for thousands of rules.
+const BODY_BYTES_MAX: usize = 512 << 10;
+
+pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // The caller may already send the secret that is to be made.
+    let write = Write { caller: Caller::Anonymous, ..options::write(&call, &api.config)? };
+    let body = call.body.read(BODY_BYTES_FREE, too_large).await?;
+    let sent: wire::Bootstrap = if body.is_empty() {
+        Default::default()
+    } else {
+        decode(&body, Unknown::Refuse).map_err(undecodable)?
+    };
+    let secret = Some(sent.bootstrap_secret).filter(|secret| !secret.is_empty());
+    let secret = secret.unwrap_or_else(|| new_id().as_str().into());
+    let id = json!(secret);
+    token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
+    let command = AclCommand::Bootstrap { accessor: new_id(), secret };
+    let mut outcome = propose(&api, command.clone(), write.clone()).await;
+    if !api.config.dev && outcome.as_ref().is_err_and(|it| it.status == StatusCode::FORBIDDEN) {
+        // Another server may have a reset file that it has not read yet.
+        tokio::time::sleep(2 * token_tasks::REPORT_INTERVAL).await;
+        outcome = propose(&api, command, write).await;
+    }
+    let token = written(outcome?);
+    tracing::info!(client = %call.transfer.client, "created the first management token");
+    Ok(Reply::json(&merged(json!({ "ID": id }), token), api.layout(&call.params)))
+}
+
+pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let status = match api.cluster.call(ServerCall::Replication, call.caller.clone()).await {
+        Ok(CallOutcome::Replication(status)) => status,
+        // A server of an earlier version copies nothing.
+        Ok(_) | Err(ClusterError::UnknownRequest) => ReplicationStatus::default(),
+        Err(error) => return Err(error.into()),
+    };
+    let is_enabled = !status.primary.is_empty();
+    let kind = if status.has_all_tokens { "tokens" } else { "policies" };
+    let time = |ms| if ms == 0 { json!(ZERO_TIME) } else { json!(GoTime::from_unix_ms(ms)) };
+    let status = json!({
+        "Enabled": is_enabled,
+        "Running": status.is_running(),
+        "SourceDatacenter": status.primary,
+        "ReplicationType": if is_enabled { kind } else { "" },
+        "ReplicatedIndex": status.policy_index,
+        "ReplicatedRoleIndex": status.role_index,
+        "ReplicatedTokenIndex": status.token_index,
+        "LastSuccess": time(status.last_success_ms),
+        "LastError": time(status.last_error_ms),
+        "LastErrorMessage": status.error,
+    });
+    Ok(Reply::json(&status, api.layout(&call.params)))
+}
+
+pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = call.rest_text();
+    let unknown = || HttpError::new(StatusCode::NOT_FOUND, format!("Token {name:?} is unknown"));
+    let kind = TokenKind::parse(&name).ok_or_else(unknown)?;
+    let sent: wire::AgentToken = json_body(call.body, BODY_BYTES_FREE).await?;
+    let access = api.security.access.clone();
+    api.long_work.run(async move { access.set(kind, sent.token) }).await??;
+    tracing::info!(kind = name, "a token of this agent was replaced");
+    Ok(Reply::done())
+}
+
+async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome, HttpError> {
+    match api.cluster.propose(Command::Acl(command), write).await? {
+        Outcome::Refused(why @ Refusal::Bootstrapped(_)) => {
+            Err(HttpError::new(StatusCode::FORBIDDEN, why.to_string()))
+        }
+        Outcome::Refused(Refusal::Level { .. }) if !api.cluster.contact().known_leader => {
+            Err(ClusterError::NoLeader.into())
+        }
+        Outcome::Refused(Refusal::Level { .. }) => Err(HttpError::internal(
+            "access control is not ready: the cluster is still starting, or a server runs an \
+             older version",
+        )),
+        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        outcome => Ok(outcome),
+    }
+}
+
+fn written(outcome: Outcome) -> Value {
+    if let Outcome::Acl(row) = outcome { Value::from(&*row) } else { Value::Null }
+}
+
+/// The fields of two objects.
+fn merged(mut first: Value, second: Value) -> Value {
+    if let (Value::Object(first), Value::Object(second)) = (&mut first, second) {
+        first.extend(second);
+    }
+    first
+}
+
+/// The rows of the newest state, without expired tokens.
+async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>, HttpError> {
+    let rows = api.cluster.read(query::acl(which), Read::of(caller)).await?;
+    Ok(read::unexpired(&rows).cloned().collect())
+}
+
+async fn find(
+    api: &Api,
+    caller: &Caller,
+    kind: AclKind,
+    id: &str,
+) -> Result<Option<AclRow>, HttpError> {
+    Ok(rows(api, caller, AclQuery::Get(kind, id.to_owned())).await?.pop())
+}
+
+/// All policies and roles.
+async fn linked_rows(api: &Api, caller: &Caller) -> Result<AclTables, HttpError> {
+    let mut tables = AclTables::default();
+    for kind in [AclKind::Policy, AclKind::Role] {
+        for row in rows(api, caller, AclQuery::List(kind)).await? {
+            tables.put(Arc::new(row));
+        }
+    }
+    Ok(tables)
+}
+
+/// The id in the path.
+fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
+    let id = call.rest_or(&format!("Missing {} ID", kind.noun()))?;
+    if kind == AclKind::Method || tribune_state::acl::is_uuid(&id) {
+        return Ok(id);
+    }
+    let why = format!("failed acl {} lookup: the ID is not a UUID of 36 characters", kind.noun());
+    Err(HttpError::internal(why))
+}
+
+fn not_found(kind: AclKind) -> HttpError {
+    match kind {
+        AclKind::Token => {
+            HttpError::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found").with_meta()
+        }
+        _ => HttpError::new(
+            StatusCode::NOT_FOUND,
+            format!("Requested {} does not exist: ACL not found", kind.noun()),
+        ),
+    }
+}

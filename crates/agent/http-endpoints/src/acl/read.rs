@@ -1,0 +1,129 @@
+//! Reads of tokens, policies, roles, auth methods and binding rules.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tribune_api::flags::parse_bool;
+use tribune_base::clock::wall_ms;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_server::Reply;
+use tribune_state::acl::templates::{SERVICE, Template};
+use tribune_state::acl::{AclKind, AclQuery, AclRow, AclTables, Denial, Grant};
+use tribune_state::query;
+
+use super::{id_of, linked_rows, merged, not_found};
+
+pub async fn one(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
+    read(&api, &call, kind, AclQuery::Get(kind, id_of(&call, kind)?)).await
+}
+
+pub async fn named(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
+    let name = call.rest_or(&format!("Missing {} Name", kind.noun()))?;
+    // The Go client encodes the name twice.
+    let name = percent_encoding::percent_decode_str(&name).decode_utf8_lossy().into_owned();
+    read(&api, &call, kind, AclQuery::Named(kind, name)).await
+}
+
+pub async fn own_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    if call.caller.is_anonymous() {
+        return Err(not_found(AclKind::Token));
+    }
+    match read(&api, &call, AclKind::Token, AclQuery::OwnToken).await {
+        Err(error) if error.denial.as_ref().is_some_and(Denial::is_unknown_token) => {
+            Err(not_found(AclKind::Token))
+        }
+        answer => answer,
+    }
+}
+
+async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<Reply, HttpError> {
+    let options = Options::parse(call, &api.config)?;
+    let is_expanded = matches!(which, AclQuery::Get(AclKind::Token, _))
+        && call.params.find("expanded").is_some_and(|text| parse_bool(text) != Some(false));
+    let rows = api.read(query::acl(which), &options).await?;
+    let row = unexpired(&rows).next().ok_or_else(|| not_found(kind))?;
+    let shown = if is_expanded {
+        expanded(api, &linked_rows(api, &call.caller).await?, row)
+    } else {
+        row.into()
+    };
+    Ok(api.meta(rows.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
+}
+
+/// A token with its policies and roles, and the defaults of this agent.
+fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
+    let (mut policies, mut roles, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for grant in tables.all_grants(token).filter(|grant| seen.insert(*grant)) {
+        if let Some(row) = tables.linked(grant) {
+            let list = if row.kind() == AclKind::Role { &mut roles } else { &mut policies };
+            list.push(Value::from(&**row));
+        }
+        if let Some((template, name, _)) = grant.template() {
+            policies.extend(
+                Template::named(template).map(|found| super::templates::policy(found, name)),
+            );
+        }
+    }
+    let more = json!({
+        "ExpandedPolicies": policies, "ExpandedRoles": roles,
+        "NamespaceDefaultPolicyIDs": null, "NamespaceDefaultRoleIDs": null,
+        "AgentACLDefaultPolicy": api.config.security.acl_default_policy,
+        "AgentACLDownPolicy": api.config.security.acl_down_policy,
+        "ResolvedByAgent": api.config.node.name,
+    });
+    merged(more, token.into())
+}
+
+pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let names: &[&str] = match kind {
+        AclKind::Token => &["policy", "role", "authmethod", "servicename"],
+        AclKind::Role => &["policy"],
+        AclKind::BindingRule => &["authmethod"],
+        AclKind::Policy | AclKind::Method => &[],
+    };
+    let given: Vec<_> = names.iter().filter(|name| !call.params.get(name).is_empty()).collect();
+    if given.len() > 1 {
+        return Err(HttpError::internal(
+            "can only filter by one of policy, role, serviceName, or methodName at a time",
+        ));
+    }
+    let rows = api.read(query::acl(AclQuery::List(kind)), &options).await?;
+    let wanted = unexpired(&rows)
+        .filter(|row| given.iter().all(|name| has(row, name, call.params.get(name))));
+    let shown: Vec<_> = wanted.map(summary).collect();
+    Ok(api.meta(rows.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
+}
+
+fn has(row: &AclRow, parameter: &str, wanted: &str) -> bool {
+    let is_it = |grant: &Grant| match (grant, grant.template()) {
+        (Grant::Link { kind, id, .. }, _) => {
+            parameter == kind.noun() && id.eq_ignore_ascii_case(wanted)
+        }
+        (_, Some((SERVICE, name, _))) => {
+            parameter == "servicename" && name.eq_ignore_ascii_case(wanted)
+        }
+        _ => false,
+    };
+    (parameter == "authmethod" && row.method().eq_ignore_ascii_case(wanted))
+        || row.grants().iter().any(is_it)
+}
+
+/// A row in a list has no long fields.
+fn summary(row: &AclRow) -> Value {
+    let mut shown = Value::from(row);
+    if let Value::Object(fields) = &mut shown {
+        fields.shift_remove("Config");
+        if fields.shift_remove("Rules").is_some() && !fields.contains_key("Datacenters") {
+            fields.shift_insert(3, "Datacenters".to_owned(), Value::Null);
+        }
+    }
+    shown
+}
+
+pub(super) fn unexpired(rows: &[AclRow]) -> impl Iterator<Item = &AclRow> {
+    let now_ms = wall_ms();
+    rows.iter().filter(move |row| !row.has_expired(now_ms))
+}

@@ -1,0 +1,66 @@
+//! Lists the templated policies, and shows what one gives for a name.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tribune_api::acl as wire;
+use tribune_http_api::{Api, Call, HttpError, json_body};
+use tribune_http_server::Reply;
+use tribune_state::acl::templates::{TEMPLATES, Template};
+use tribune_state::acl::{AclRow, is_identity_name, to_hcl};
+
+const NAME_SCHEMA: &str =
+    r#"{"type":"object","properties":{"name":{"type":"string"}},"required":["name"]}"#;
+/// The id of a preview is its rules in hexadecimal digits, and this. Source: recording cli/acl.
+const ID_END: &str = "6c62272e07bb014262b821756295c58d";
+
+pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let all: Value = TEMPLATES.iter().map(|template| (template.name, shown(template))).collect();
+    Ok(Reply::json(&all, api.layout(&call.params)))
+}
+
+pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    Ok(Reply::json(&shown(of_path(&call)?), api.layout(&call.params)))
+}
+
+pub async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let template = of_path(&call)?;
+    let wire::Variables { name } = json_body(call.body, super::BODY_BYTES_MAX).await?;
+    if template.needs_name && !is_identity_name(&name) {
+        return Err(HttpError::bad(format!(
+            "{} needs a name of lowercase letters, digits, '-' and '_'",
+            template.name
+        )));
+    }
+    Ok(Reply::json(&policy(template, &name), api.layout(&call.params)))
+}
+
+pub(super) fn policy(template: &Template, name: &str) -> Value {
+    let rules = to_hcl(&(template.rules)(name));
+    let id = rules.bytes().map(|byte| format!("{byte:02x}")).collect::<String>() + ID_END;
+    let description =
+        format!("synthetic policy generated from templated policy: {}", template.name);
+    let policy = wire::Policy {
+        name: format!("synthetic-policy-{id}"),
+        id,
+        description,
+        rules,
+        ..Default::default()
+    };
+    Value::from(&AclRow::from(policy))
+}
+
+fn of_path(call: &Call) -> Result<&'static Template, HttpError> {
+    let name = percent_encoding::percent_decode(&call.rest).decode_utf8_lossy();
+    Template::named(&name)
+        .ok_or_else(|| HttpError::bad(format!("Invalid templated policy Name: {name}")))
+}
+
+fn shown(template: &Template) -> Value {
+    json!({
+        "TemplateName": template.name,
+        "Schema": if template.needs_name { NAME_SCHEMA } else { "" },
+        "Template": to_hcl(&(template.rules)("{{.Name}}")),
+        "Description": template.description,
+    })
+}

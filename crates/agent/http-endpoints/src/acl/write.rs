@@ -1,0 +1,169 @@
+//! Writes of tokens, policies, roles, auth methods and binding rules. This parses what needs a
+//! parser; the state checks the rest.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::acl as wire;
+use tribune_api::decode::{Unknown, decode};
+use tribune_auth::agent_tokens::new_id;
+use tribune_auth::login::{Method, check_rule};
+use tribune_http_api::audit_notes::AuditNotes;
+use tribune_http_api::error::undecodable;
+use tribune_http_api::{Api, Call, HttpError, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::{RequestBody, too_large};
+use tribune_http_server::params::Params;
+use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, Details};
+use tribune_state::{Caller, Outcome};
+
+use super::{BODY_BYTES_MAX, find, id_of, not_found, propose, rows, written};
+
+pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
+    let write = options::write(&call, &api.config)?;
+    let mut row = sent_row(call.body, kind).await?;
+    match &mut row.details {
+        Details::Token(token) if !token.method.is_empty() => {
+            return Err(HttpError::internal("AuthMethod field is disallowed outside of login"));
+        }
+        Details::Token(token) if token.secret.is_empty() => token.secret = new_id().as_str().into(),
+        Details::Token(_) | Details::Method(_) => {}
+        _ if row.id.is_empty() => {}
+        _ => {
+            let why = format!("Cannot specify the ID when creating a new {}", kind.noun());
+            return Err(HttpError::bad(why));
+        }
+    }
+    if row.id.is_empty() {
+        row.id = new_id();
+    }
+    let command = AclCommand::Create(parsed(&api, &call.caller, row).await?);
+    Ok(noted(&api, (&call.notes, &call.params), propose(&api, command, write).await?))
+}
+
+pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Reply, HttpError> {
+    if let (AclKind::Token, Some(id)) = (kind, call.rest.strip_suffix(b"/clone")) {
+        call.rest = id.to_vec();
+        return clone(&api, call).await;
+    }
+    if call.rest.is_empty() {
+        return create(api, call, kind).await;
+    }
+    let (write, id) = (options::write(&call, &api.config)?, id_of(&call, kind)?);
+    let mut row = sent_row(call.body, kind).await?;
+    if !row.id.is_empty() && row.id != id {
+        let field = match kind {
+            AclKind::Method => "AuthMethod Name".to_owned(),
+            AclKind::Token => "Token Accessor ID".to_owned(),
+            _ => format!("{kind:?} ID"),
+        };
+        return Err(HttpError::bad(format!("{field} in URL and payload do not match")));
+    }
+    if kind == AclKind::Method {
+        row.name.clone_from(&id);
+    }
+    let command = AclCommand::Update(parsed(&api, &call.caller, AclRow { id, ..row }).await?);
+    Ok(noted(&api, (&call.notes, &call.params), propose(&api, command, write).await?))
+}
+
+async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
+    let (write, id) = (options::write(&call, &api.config)?, id_of(&call, AclKind::Token)?);
+    let sent = sent_row(call.body, AclKind::Token).await?;
+    let found = find(api, &call.caller, AclKind::Token, &id).await?;
+    let mut row = found.ok_or_else(|| not_found(AclKind::Token))?;
+    if !row.method().is_empty() {
+        return Err(HttpError::internal("Cannot clone a token created from an auth method"));
+    }
+    if let Details::Token(token) = &mut row.details {
+        (row.id, token.secret) = (new_id(), new_id().as_str().into());
+    }
+    if !sent.description.is_empty() {
+        row.description = sent.description;
+    }
+    let outcome = propose(api, AclCommand::Create(Box::new(row)), write).await?;
+    Ok(noted(api, (&call.notes, &call.params), outcome))
+}
+
+pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
+    let mut id = id_of(&call, kind)?;
+    // Some clients name a token by its secret.
+    if kind == AclKind::Token
+        && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
+        && let Ok(found) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await
+    {
+        id = found.first().map_or(id, |token| token.id.clone());
+    }
+    match propose(&api, AclCommand::Delete(kind, id.clone()), options::write(&call, &api.config)?)
+        .await?
+    {
+        Outcome::Flag(true) => {
+            call.notes.name(kind.noun(), &id);
+            Ok(Reply::json(&true, api.layout(&call.params)))
+        }
+        _ => Err(HttpError::new(
+            StatusCode::NOT_FOUND,
+            format!("Cannot find {} to delete", kind.noun()),
+        )),
+    }
+}
+
+/// The reply with a written row. Only a stored id is sure to be no secret.
+fn noted(api: &Api, (notes, params): (&AuditNotes, &Params), outcome: Outcome) -> Reply {
+    if let Outcome::Acl(row) = &outcome {
+        notes.name(row.kind().noun(), format!("{} {}", row.id, row.name).trim_end());
+    }
+    Reply::json(&written(outcome), api.layout(params))
+}
+
+async fn sent_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpError> {
+    let (body, unknown) = (body.read(BODY_BYTES_MAX, too_large).await?, Unknown::Refuse);
+    let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
+    let row = match kind {
+        AclKind::Policy => decode::<wire::Policy>(body, unknown).map(Into::into),
+        AclKind::Role => decode::<wire::Role>(body, unknown).map(Into::into),
+        AclKind::Method => decode::<wire::AuthMethod>(body, unknown).map(Into::into),
+        AclKind::BindingRule => decode::<wire::BindingRule>(body, unknown).map(Into::into),
+        AclKind::Token => decode::<wire::Token>(body, unknown).map(Into::into),
+    };
+    row.map_err(undecodable)
+}
+
+/// Parses the rules of a policy, the settings of an auth method, or the selector of a binding rule.
+async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRow>, HttpError> {
+    tribune_config::policy::compile(&mut row)?;
+    match &mut row.details {
+        Details::Method(method) => {
+            if let Some(Details::Method(old)) =
+                find(api, caller, AclKind::Method, &row.id).await?.map(|old| old.details)
+            {
+                keep(&mut method.kind, &old.kind, "Type field of an Auth Method")?;
+            }
+            if let Some(limit) = Method::of(&row).map_err(HttpError::internal)?.ignored_limit() {
+                let why =
+                    format!("Invalid Auth Method: Config.{limit} has no effect with this type");
+                return Err(HttpError::internal(why));
+            }
+        }
+        Details::BindingRule(rule) => {
+            if let Some(old) = find(api, caller, AclKind::BindingRule, &row.id).await? {
+                keep(&mut rule.method, old.method(), "AuthMethod field of an Binding Rule")?;
+            }
+            let method = find(api, caller, AclKind::Method, &rule.method).await?;
+            let method = method
+                .ok_or_else(|| format!("cannot find auth method with name {:?}", rule.method));
+            method
+                .and_then(|row| check_rule(&Method::of(&row)?, rule))
+                .map_err(HttpError::internal)?;
+        }
+        Details::Policy(_) | Details::Role(_) | Details::Token(_) => {}
+    }
+    Ok(Box::new(row))
+}
+
+fn keep(new: &mut String, old: &str, field: &str) -> Result<(), HttpError> {
+    if !new.is_empty() && new != old {
+        return Err(HttpError::internal(format!("the {field} is immutable")));
+    }
+    old.clone_into(new);
+    Ok(())
+}

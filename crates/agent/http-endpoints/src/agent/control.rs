@@ -1,0 +1,148 @@
+//! `/v1/agent/`: the commands for operators: reload, leave, join, force-leave. run.rs executes the
+//! first two.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tribune_api::flags::parse_bool;
+use tribune_api::messages;
+use tribune_base::task::boxed;
+use tribune_http_api::options::parse_u64;
+use tribune_http_api::{Api, Call, HttpError, lookup};
+use tribune_http_server::Reply;
+use tribune_replica::agents::{ROLE, ROLE_SERVER};
+use tribune_state::system::{LeaveReason, SystemInfo};
+
+use crate::operator;
+
+/// Leaves the cluster and the gossip pool, and stops the agent after the answer is sent.
+pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
+    // It goes on if the client disconnects: an agent must not run on after a half of this.
+    let leaving = tokio::spawn(boxed(async move {
+        api.cluster.leave().await;
+        tokio::join!(api.membership.lan.leave(), api.membership.wan.leave());
+        api.lifecycle.leave.cancel();
+    }));
+    leaving.await.map_err(|error| HttpError::internal(error.to_string()))?;
+    Ok(Reply::done())
+}
+
+/// Answers once the new configuration is active, or with the reason why the old one still is.
+pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
+    let stopping = || HttpError::internal("agent is stopping");
+    let (answer, answered) = oneshot::channel();
+    api.lifecycle.reload.send(answer).await.map_err(|_| stopping())?;
+    answered.await.map_err(|_| stopping())?.map_err(HttpError::internal)?;
+    Ok(Reply::done())
+}
+
+/// Joins the gossip pool of the named agent, with `wan` that of the servers of all datacenters.
+///
+/// Source: transcripts/agent/node.txt.
+pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = call.rest_text();
+    // A lookup blocks a thread. Registrations are saved by the other threads, and must not wait.
+    let port = if call.params.has("wan") { SERF_WAN_PORT } else { SERF_PORT };
+    let reached = api.long_work.run(async move { reach(&name, port).await }).await?;
+    let failed = |why: String| HttpError::internal(messages::one_error(&why));
+    let address = reached.map_err(failed)?;
+    let joined = match call.params.has("wan") {
+        true => api.membership.wan.join(address).await,
+        false => api.membership.lan.join(address).await,
+    };
+    joined.map_err(|why| failed(messages::join_failed(&address.to_string(), &why)))?;
+    Ok(Reply::done())
+}
+
+async fn reach(name: &str, port: u16) -> Result<SocketAddr, String> {
+    let with_port = match name.parse::<SocketAddr>().is_ok() || has_port(name) {
+        true => name.to_owned(),
+        false => format!("{name}:{port}"),
+    };
+    let host = with_port.rsplit_once(':').map_or("", |(host, _)| host);
+    let unresolved = || messages::join_unresolved(name, host);
+    if host.is_empty() {
+        return Err(unresolved());
+    }
+    let found = timeout(REACH_TIME_MAX, lookup_host(with_port.clone())).await;
+    let address = match found {
+        Ok(Ok(mut addresses)) => addresses.next().ok_or_else(unresolved)?,
+        _ => return Err(unresolved()),
+    };
+    let why = match timeout(REACH_TIME_MAX, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => return Ok(address),
+        Ok(Err(error)) => format!("connect: {}", tribune_client::io_text(&error)),
+        Err(_) => "i/o timeout".to_owned(),
+    };
+    Err(messages::join_failed(&address.to_string(), &format!("dial tcp {address}: {why}")))
+}
+
+fn has_port(name: &str) -> bool {
+    name.rsplit_once(':')
+        .is_some_and(|(host, port)| !host.contains(':') && parse_u64(port).is_some())
+}
+
+/// Removes an agent that is gone from the gossip pool, and a server from the cluster too. One that
+/// runs stays.
+///
+/// Source: transcripts/agent/node.txt; Consul 2.1 documentation, "Agent HTTP API".
+pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let wan = call.params.find("wan").is_some_and(|text| parse_bool(text) != Some(false));
+    let name = call.rest_text();
+    let is_pruned = call.params.has("prune");
+    let (pool, wan_pool) = (&api.membership.lan, &api.membership.wan);
+    let datacenter = &api.config.node.datacenter;
+    let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
+    let member = pool.members().into_iter().find(|member| *member.name == *name);
+    if let Some(member) = member.filter(|_| !wan) {
+        if member.tags.get(ROLE) == Some(ROLE_SERVER)
+            && let Some(raft_id) = raft_id(&*lookup::system(&api).await?, &name)
+        {
+            let reason = if is_pruned { LeaveReason::Pruned } else { LeaveReason::Gone };
+            operator::let_leave(&api, &call, raft_id, reason).await?;
+        }
+        let left = pool.force_leave(&name, is_pruned).await;
+        left.map_err(|error| HttpError::internal(error.to_string()))?;
+        return Ok(Reply::done());
+    }
+    if has_left_wan {
+        return Ok(Reply::done());
+    }
+    // Consul searches the pool of all datacenters, and shows an empty name.
+    let shown = if wan { "" } else { name.as_str() };
+    Err(HttpError::internal(messages::no_such_member(shown)))
+}
+
+/// The Raft id of a server that is or was in the cluster. The only server of a cluster may not be
+/// listed yet.
+fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
+    let left = system.left_servers.iter().map(|left| &left.server);
+    let mut servers = system.servers.iter().map(|row| &**row).chain(left);
+    servers.find(|row| row.name.as_str() == name).map(|row| row.raft_id)
+}
+
+/// The default ports of gossip.
+const SERF_PORT: u16 = 8301;
+const SERF_WAN_PORT: u16 = 8302;
+/// The same timeout as in Consul.
+const REACH_TIME_MAX: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_join_returns_the_reason() {
+        assert_eq!(
+            reach("", SERF_PORT).await,
+            Err("Failed to resolve : lookup : no such host".to_owned())
+        );
+        let refused = "dial tcp 127.0.0.1:1: connect: connection refused";
+        let refused = messages::join_failed("127.0.0.1:1", refused);
+        assert_eq!(reach("127.0.0.1:1", SERF_PORT).await, Err(refused));
+    }
+}

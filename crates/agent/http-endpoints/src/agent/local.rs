@@ -1,0 +1,330 @@
+//! `/v1/agent/`: this agent's own services and checks. `agent-core` has their rules.
+//! Invariant: nothing here needs the cluster, so an agent without a leader answers too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::{ACCEPT, HeaderName};
+use serde::{Serialize, Serializer};
+use tokio::time::Instant;
+use tribune_agent_core::{Request, TtlUpdate};
+use tribune_api::agent::{
+    AgentCheck, AgentService, AgentServiceHealth, CheckRegistration, CheckUpdate, ServiceDefinition,
+};
+use tribune_api::flags::parse_bool;
+use tribune_api::health::{
+    HealthCheck, STATUS_CRITICAL, STATUS_MAINTENANCE, STATUS_PASSING, STATUS_WARNING,
+};
+use tribune_api::messages;
+use tribune_dns::names;
+use tribune_http_api::filter::{filter, filter_of_checks, matching};
+use tribune_http_api::meta::mark_filtered;
+use tribune_http_api::options::wait_time;
+use tribune_http_api::{Api, Call, HttpError, access, convert, json_body, options};
+use tribune_http_server::Reply;
+use tribune_http_server::reply::{TYPE_PLAIN, TYPE_TEXT};
+use tribune_local_services::Local;
+use tribune_state::Caller;
+use tribune_state::acl::{Resource, RowFilter};
+use tribune_state::catalog::{CheckRow, CheckStatus, ServiceRow, agent_service};
+use tribune_state::filter::NODE_SERVICE;
+use tribune_state::ids::ServiceId;
+
+use super::content_hash::content_hash;
+use crate::mesh::proxy;
+
+/// A service with its checks is a few KiB; scripts and proxy settings may make it more.
+const BODY_BYTES_MAX: usize = 2 << 20;
+
+const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
+pub const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
+
+/// The agent's own services and checks, for a call that names no namespace or partition.
+fn local<'a>(api: &'a Api, call: &Call) -> Result<&'a Local, HttpError> {
+    options::refuse_tenancy(call)?;
+    api.local.as_ref().ok_or_else(|| HttpError::not_yet("the agent's own services and checks"))
+}
+
+pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let rights = access::rights(&api, &call.caller).await?;
+    let (mut services, visible) = (local(&api, &call)?.services(), RowFilter::new(&rights));
+    services.retain(|_, row| visible.uses(Resource::Service, &row.service));
+    let shown = |row: &ServiceRow| agent_service(row, &api.config.node.datacenter);
+    let rows = matching(filter(&call, &NODE_SERVICE)?, services, |(_, row)| shown(row))?;
+    let reply = Reply::json(&ById(rows, shown), api.layout(&call.params));
+    Ok(mark_filtered(reply, visible.is_filtered()))
+}
+
+pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let rights = access::rights(&api, &call.caller).await?;
+    let (mut checks, visible) = (local(&api, &call)?.checks(), RowFilter::new(&rights));
+    checks.retain(|_, row| visible.uses_check(row));
+    let rows = matching(filter_of_checks(&call)?, checks, |(_, row)| convert::check(row))?;
+    let reply = Reply::json(&ById(rows, convert::check), api.layout(&call.params));
+    Ok(mark_filtered(reply, visible.is_filtered()))
+}
+
+/// Rows by id. Each row is converted when it is printed: all at once would take more memory than
+/// their text.
+struct ById<R, F>(BTreeMap<String, Arc<R>>, F);
+
+impl<R, T: Serialize, F: Fn(&R) -> T> Serialize for ById<R, F> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(id, row)| (id, (self.1)(row))))
+    }
+}
+
+/// One service. With the parameter `hash`, the answer waits until the service has another hash.
+pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let id = call.rest_text();
+    let limits = &api.config.limits;
+    let deadline = Instant::now() + wait_time(&call.params, limits, limits.query_time_max)?;
+    let mut changes = local.changed();
+    loop {
+        changes.mark_unchanged();
+        let rights = access::rights(&api, &call.caller).await?;
+        let found = local.service(&id);
+        let found = found.ok_or_else(|| {
+            HttpError::new(StatusCode::NOT_FOUND, messages::unknown_local_service(&id))
+        })?;
+        rights.require(Resource::Service.read(&found.service))?;
+        let mut shown = agent_service(&found, &api.config.node.datacenter);
+        let new_defaults = proxy::add_defaults(&api, &call.caller, &rights, &mut shown).await;
+        let hash = content_hash(&shown);
+        let is_known = hash == call.params.get("hash");
+        let new_rights = Box::pin(access::rights_change(api.clone(), call.caller.clone(), rights));
+        let other_change =
+            async { drop(futures_util::future::select(new_rights, new_defaults).await) };
+        if !is_known || !api.lifecycle.changed(deadline, &mut changes, other_change).await {
+            let shown = AgentService { content_hash: hash, ..shown };
+            let reply = Reply::json(&shown, api.layout(&call.params));
+            return Ok(reply.with_text(CONTENT_HASH, &shown.content_hash));
+        }
+    }
+}
+
+pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let replace = matches!(call.params.find("replace-existing-checks"), Some("" | "true"));
+    let mut definition: ServiceDefinition = json_body(call.body, BODY_BYTES_MAX).await?;
+    call.notes.name("service", &definition.name);
+    definition.token = sync_token(&api, &call.caller, &definition.token).expose().to_owned();
+    let (name, tags) = (definition.name.clone(), definition.tags.clone());
+    let definition = Box::new(definition);
+    let request = Request::RegisterService { definition, replace_existing_checks: replace };
+    change(&api, &call.caller, local, request).await?;
+    names::warn_of_service(&name, &tags.unwrap_or_default());
+    Ok(Reply::done())
+}
+
+/// Carries out the request, and answers without a body.
+async fn change(
+    api: &Api,
+    caller: &Caller,
+    local: &Local,
+    request: Request,
+) -> Result<Reply, HttpError> {
+    local.request_with(request, access::rights(api, caller).await?).await?;
+    Ok(Reply::done())
+}
+
+/// The token that writes a registration to the catalog. The default one is not kept: it may change.
+fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
+    if *caller == api.security.access.default_token() { in_body.into() } else { caller.clone() }
+}
+
+pub async fn deregister_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let id = call.rest_text().into();
+    change(&api, &call.caller, local(&api, &call)?, Request::DeregisterService(id)).await
+}
+
+pub async fn register_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let mut check: CheckRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
+    call.notes.name("check", &check.name);
+    check.token = sync_token(&api, &call.caller, &check.token).expose().to_owned();
+    change(&api, &call.caller, local, Request::RegisterCheck(Box::new(check))).await
+}
+
+pub async fn deregister_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let id = call.rest_text().into();
+    change(&api, &call.caller, local(&api, &call)?, Request::DeregisterCheck(id)).await
+}
+
+pub async fn pass(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    note(&api, &call, CheckStatus::Passing).await
+}
+
+pub async fn warn(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    note(&api, &call, CheckStatus::Warning).await
+}
+
+pub async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    note(&api, &call, CheckStatus::Critical).await
+}
+
+async fn note(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, HttpError> {
+    let (check, output) = (call.rest_text().into(), call.params.get("note").to_owned());
+    let request = Request::UpdateTtl(TtlUpdate { check, status, output });
+    change(api, &call.caller, local(api, call)?, request).await
+}
+
+pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let check = call.rest_text().into();
+    let CheckUpdate { status, output } = json_body(call.body, BODY_BYTES_MAX).await?;
+    let status = status.as_str().into();
+    change(&api, &call.caller, local, Request::UpdateTtl(TtlUpdate { check, status, output })).await
+}
+
+pub async fn maintain_node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    maintain(&api, local(&api, &call)?, &call, None).await
+}
+
+pub async fn maintain_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let id = call.rest_or(messages::MISSING_SERVICE_ID)?;
+    maintain(&api, local, &call, Some(id.into())).await
+}
+
+async fn maintain(
+    api: &Api,
+    local: &Local,
+    call: &Call,
+    service: Option<ServiceId>,
+) -> Result<Reply, HttpError> {
+    let (enable, reason) = (enable(call)?, call.params.public("reason").to_owned());
+    let token = sync_token(api, &call.caller, "");
+    change(api, &call.caller, local, Request::Maintain { service, enable, reason, token }).await
+}
+
+/// Source: transcripts/agent/maintenance.txt.
+pub fn enable(call: &Call) -> Result<bool, HttpError> {
+    let text = call.params.find("enable");
+    let text = text.ok_or_else(|| HttpError::bad(messages::MISSING_ENABLE))?;
+    parse_bool(text).ok_or_else(|| HttpError::bad(format!("Invalid value for enable: {text:?}")))
+}
+
+/// The health of a service as an HTTP status, for load balancers.
+pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let id = call.rest_text();
+    let rights = access::rights(&api, &call.caller).await?;
+    if let Some(service) = local.services().remove(&id) {
+        rights.require(Resource::Service.read(&service.service))?;
+        let found = health(&api, &local.checks_concerning(&id), &service);
+        return Ok(print(&api, &call, Ok(&found.aggregated_status), &found));
+    }
+    let aggregated_status = STATUS_CRITICAL.to_owned();
+    let missing = AgentServiceHealth { aggregated_status, ..AgentServiceHealth::default() };
+    Ok(print(&api, &call, Err(format!("ServiceId {id} not found")), &missing))
+}
+
+/// The health of all own instances of a service; the worst one determines the status. Each instance
+/// repeats the checks of the node, so the answer may be much longer than the registrations.
+pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let local = local(&api, &call)?;
+    let name = call.rest_text();
+    let instances =
+        local.services().into_values().filter(|service| service.service.as_str() == name);
+    let instances =
+        instances.map(|service| (local.checks_concerning(service.id.as_str()), service));
+    let instances: Vec<(Vec<Arc<CheckRow>>, Arc<ServiceRow>)> = instances.collect();
+    let checks = instances.iter().flat_map(|(checks, _)| checks);
+    let bytes = checks.map(|check| check_bytes(&check.output, &check.notes)).sum();
+    let (handle, transfer) = (api.clone(), call.transfer.clone());
+    let work = async move {
+        let found = instances.iter().map(|(checks, service)| health(&api, checks, service));
+        let found: Vec<AgentServiceHealth> = found.collect();
+        let states = found.iter().map(|health| health.aggregated_status.as_str());
+        let worst = states.max_by_key(|status| severity(status));
+        let worst = worst.ok_or_else(|| format!("ServiceName {name} Not Found"));
+        Ok(print(&api, &call, worst, &found))
+    };
+    handle.make_answer(&transfer, bytes, work).await
+}
+
+/// The approximate bytes of a check in an answer: once as a value, once as text.
+pub fn check_bytes(output: &str, notes: &str) -> usize {
+    const OTHER_FIELDS_BYTES: usize = 512;
+    2 * (OTHER_FIELDS_BYTES + output.len() + notes.len())
+}
+
+fn health(api: &Api, checks: &[Arc<CheckRow>], service: &ServiceRow) -> AgentServiceHealth {
+    let worst = checks.iter().map(|check| status_of(check)).max_by_key(|status| severity(status));
+    AgentServiceHealth {
+        aggregated_status: worst.unwrap_or(STATUS_PASSING).to_owned(),
+        service: Some(agent_service(service, &api.config.node.datacenter)),
+        checks: Some(
+            checks.iter().map(|check| AgentCheck::from(HealthCheck::from(&**check))).collect(),
+        ),
+    }
+}
+
+/// The status of a check. Here, maintenance is a separate status.
+fn status_of(check: &CheckRow) -> &str {
+    let id = check.id.as_str();
+    if id == messages::NODE_MAINTENANCE_CHECK || id.starts_with(messages::SERVICE_MAINTENANCE_CHECK)
+    {
+        return STATUS_MAINTENANCE;
+    }
+    check.status.as_str()
+}
+
+fn severity(status: &str) -> u8 {
+    match status {
+        STATUS_PASSING => 0,
+        STATUS_WARNING => 1,
+        STATUS_MAINTENANCE => 3,
+        _ => 2,
+    }
+}
+
+/// Source: Consul 2.1 documentation, "Agent HTTP API".
+fn status_code(status: &str) -> StatusCode {
+    match severity(status) {
+        0 => StatusCode::OK,
+        1 => StatusCode::TOO_MANY_REQUESTS,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}
+
+/// A status or an error as a header. If the client accepts only text, it is also the body.
+///
+/// Source: recordings agent/service, random/agent1.
+fn print<T: Serialize>(api: &Api, call: &Call, status: Result<&str, String>, found: &T) -> Reply {
+    let (code, reason, plain) = match &status {
+        Ok(status) => (status_code(status), *status, TYPE_PLAIN),
+        Err(missing) => (StatusCode::NOT_FOUND, missing.as_str(), TYPE_TEXT),
+    };
+    let accepts_text = call.headers.get(ACCEPT).is_some_and(|accept| accept == "text/plain");
+    let mut reply = if call.params.get("format") == "text" || accepts_text {
+        Reply::bytes(code, plain, reason.to_owned().into())
+    } else {
+        Reply::json(found, api.layout(&call.params))
+    };
+    reply.status = code;
+    reply.with_text(REASON, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maintenance_is_the_worst_status_and_a_warning_returns_429() {
+        let check = |id: &str, status: &str| CheckRow {
+            id: id.into(),
+            status: status.into(),
+            ..CheckRow::default()
+        };
+        assert_eq!(status_of(&check("_service_maintenance:a", "critical")), STATUS_MAINTENANCE);
+        assert_eq!(status_of(&check("a", "critical")), STATUS_CRITICAL);
+        for (status, code) in [("passing", 200), ("warning", 429), ("critical", 503)] {
+            assert_eq!(status_code(status).as_u16(), code);
+        }
+        assert!(severity(STATUS_MAINTENANCE) > severity(STATUS_CRITICAL));
+    }
+}

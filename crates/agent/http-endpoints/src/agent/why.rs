@@ -1,0 +1,266 @@
+//! `/v1/agent/why/service/<name>`: for each instance of a service, whether `passing` and DNS
+//! include it, and the reasons if not. The state decides this; the agent adds its own diagnostics.
+//! Consul has no such route.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
+use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
+use tribune_api::{messages, suggestions};
+use tribune_auth::missing_tokens;
+use tribune_cluster::Read;
+use tribune_dns::names;
+use tribune_dns::names::NameProblem;
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, access};
+use tribune_http_server::Reply;
+use tribune_http_server::params::Params;
+use tribune_local_services::Local;
+use tribune_state::acl::{Resource, Rights};
+use tribune_state::catalog::{
+    CheckRow, CheckStatus, Consumer, Instance, NodeRow, ServiceRead, has_tag, panic_threshold,
+};
+use tribune_state::{ServiceName, query};
+
+use super::local::check_bytes;
+use crate::catalog::tags_of;
+use crate::list::page_range;
+
+/// The most suggestions for an unknown name.
+const NEAREST_MAX: usize = 3;
+
+pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
+    let own_node = &api.config.node.name;
+    if call.rest.is_empty() {
+        access::rights(&api, &call.caller).await?.require(Resource::Service.read(&name))?;
+    }
+    let tags: Vec<String> = tags_of(&call)?.into_iter().filter(|tag| !tag.is_empty()).collect();
+    let wanted = ServiceRead { service: name.as_str().into(), ..ServiceRead::default() };
+    let all = api.read(query::instances(wanted), &options).await?;
+    let (found, total) = select(&all, &call.params)?;
+    // Each instance repeats the checks of its node.
+    let checks = found.iter().flat_map(|entry| &entry.checks);
+    let bytes = checks.map(|row| check_bytes(&row.output, &row.notes)).sum();
+    let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
+    let dns_only_passing = api.config.dns.only_passing;
+    let mut instances: Vec<WhyInstance> =
+        found.iter().map(|entry| instance(entry, &tags, dns_only_passing)).collect();
+    apply_panic_threshold(&all, &tags, dns_only_passing, &mut instances);
+    // The permissions may have changed during a wait.
+    let rights = access::rights(&api, &call.caller).await?;
+    let local = api.local.as_ref().filter(|_| rights.allows(Resource::Node.read(own_node)));
+    if let Some(local) = local {
+        if ["offset", "node", "service-id"].iter().all(|name| !call.params.has(name)) {
+            instances.extend(unsynced(&api, local, &rights, &name, &all));
+        }
+        add_runs(&api, local, &mut instances).await;
+    }
+    for instance in &mut instances {
+        add_names(&name, instance);
+    }
+    let known = !instances.is_empty() || !all.is_empty();
+    let nearest = if known { Vec::new() } else { nearest(&api, &name, &options).await? };
+    let removed = local.filter(|_| !known).and_then(|local| removal(local, &rights, &name));
+    let mut balancers = api.monitoring.load_balancers.status();
+    balancers.retain(|balanced| {
+        rights.allows(Resource::Agent.read(own_node))
+            && !api.membership.is_remote
+            && balanced.service.eq_ignore_ascii_case(&name)
+    });
+    if total.is_some() {
+        let ids: BTreeSet<_> = instances.iter().map(|it| (&it.node, &it.id)).collect();
+        balancers
+            .iter_mut()
+            .for_each(|it| it.instances.retain(|it| ids.contains(&(&it.node, &it.id))));
+    }
+    let (service, total) = (name, total.map(|total| total.max(instances.len())));
+    let why =
+        Why { service, known, nearest, removed, dns_only_passing, instances, total, balancers };
+    let effective = Some(options.read.consistency);
+    let meta = Meta { effective, ..api.meta(all.shared(), &options) };
+    let reply = Reply::json(&why, api.layout(&call.params));
+    Ok(meta.put(Reply { reservation, ..reply }))
+}
+
+/// The instances that the parameters select. With `limit`, a page of them, the worst first, and
+/// their number.
+fn select<'a>(
+    all: &'a [Instance],
+    params: &Params,
+) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
+    let is_wanted = |it: &&Instance| {
+        params.find("node").is_none_or(|name| name.eq_ignore_ascii_case(it.node.node.as_str()))
+            && params.find("service-id").is_none_or(|id| id == it.service.id.as_str())
+    };
+    let mut found: Vec<&Instance> = all.iter().filter(is_wanted).collect();
+    let (offset, Some(limit)) = page_range(params)? else { return Ok((found, None)) };
+    let is_critical =
+        |it: &Instance| it.checks.iter().any(|row| row.status == CheckStatus::Critical);
+    found.sort_by_cached_key(|it| (!is_critical(it), !it.is_failing()));
+    let total = found.len();
+    Ok((found.into_iter().skip(offset).take(limit).collect(), Some(total)))
+}
+
+fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInstance {
+    let outcome = |consumer: Consumer| {
+        let reasons = consumer.exclusion_reasons(instance, tags);
+        WhyEligibility { r#in: reasons.is_empty(), reasons, notes: Vec::new() }
+    };
+    let (node, service) = (&instance.node, &instance.service);
+    let mut dns = outcome(Consumer::Dns { only_passing });
+    if let Some(text) = panic_threshold(service).filter(|text| percentage(text).is_none()) {
+        dns.notes
+            .push(format!("its {PANIC_THRESHOLD} {text:?} is not a whole number from 0 to 100"));
+    }
+    let address = if service.address.is_empty() { &node.address } else { &service.address };
+    let all_pass = instance.checks.iter().all(|check| check.status == CheckStatus::Passing);
+    WhyInstance {
+        node: node.node.to_string(),
+        id: service.id.to_string(),
+        address: address.clone(),
+        port: service.port,
+        tags: service.tags.as_deref().unwrap_or_default().to_vec(),
+        weight: if all_pass { service.weights.passing } else { service.weights.warning },
+        passing: outcome(Consumer::Passing),
+        dns,
+        checks: instance.checks.iter().map(|row| check(row)).collect(),
+    }
+}
+
+/// While too few instances are healthy, DNS keeps those that only their checks would exclude.
+fn apply_panic_threshold(
+    all: &[Instance],
+    tags: &[String],
+    only_passing: bool,
+    shown: &mut [WhyInstance],
+) {
+    let tagged = all.iter().filter(|it| tags.iter().all(|tag| has_tag(&it.service, tag)));
+    let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else { return };
+    let is_check =
+        |reason: &Reason| matches!(reason, Reason::NodeCheck { .. } | Reason::ServiceCheck { .. });
+    for WhyInstance { dns, .. } in shown {
+        if !dns.r#in && dns.reasons.iter().all(is_check) {
+            (dns.r#in, dns.reasons) = (true, Vec::new());
+            dns.notes.push(format!("only because its checks are ignored: {failure}"));
+        }
+    }
+}
+
+/// The instances that this agent has registered, and that are not in the catalog yet.
+fn unsynced(
+    api: &Api,
+    local: &Local,
+    rights: &Rights,
+    name: &str,
+    in_catalog: &[Instance],
+) -> Vec<WhyInstance> {
+    let node = NodeRow { node: api.config.node.name.as_str().into(), ..NodeRow::default() };
+    let is_own = |found: &Instance| found.node.node.folded() == node.node.folded();
+    let mut instances = Vec::new();
+    let mut services = local.services();
+    services.retain(|_, row| rights.allows(Resource::Service.read(&row.service)));
+    let services = services.into_values();
+    for service in services.filter(|row| row.service.as_str().eq_ignore_ascii_case(name)) {
+        if in_catalog.iter().any(|found| found.service.id == service.id && is_own(found)) {
+            continue;
+        }
+        let out =
+            WhyEligibility { reasons: vec![Reason::NotInCatalog], ..WhyEligibility::default() };
+        let weight = service.weights.passing;
+        let checks = local.checks_concerning(service.id.as_str());
+        let local_instance =
+            instance(&Instance { node: node.clone().into(), service, checks }, &[], false);
+        instances.push(WhyInstance { weight, passing: out.clone(), dns: out, ..local_instance });
+    }
+    instances
+}
+
+/// Adds what only this agent knows of its own instances: the runs of their checks.
+async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
+    let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(&api.config.node.name);
+    let registrations = local.registrations().await;
+    for instance in instances.iter_mut().filter(|found| is_own(found)) {
+        for item in &registrations {
+            let is_about = item.service.as_ref().is_none_or(|row| row.id.as_str() == instance.id);
+            if is_about
+                && missing_tokens::is_refused(&*api.cluster, &api.config.node.name, item).await
+            {
+                instance.passing.notes.push(format!(
+                    "the catalog is not receiving updates for {}: register it again with a valid \
+                     token",
+                    item.label
+                ));
+            }
+        }
+        // An agent that is stopping adds no runs. The rest of the answer is still valid.
+        let mut runs = local.runs(&instance.id).await.unwrap_or_default();
+        let local_checks = local.checks_concerning(&instance.id);
+        for check in &mut instance.checks {
+            // The catalog gets a new output later if the status is the same.
+            let newer = local_checks.iter().find(|row| {
+                row.id.as_str() == check.check_id && row.status.as_str() == check.status
+            });
+            if let Some(newer) = newer {
+                check.output.clone_from(&newer.output);
+            }
+            check.runs = runs.remove(check.check_id.as_str());
+        }
+    }
+}
+
+fn removal(local: &Local, rights: &Rights, name: &str) -> Option<WhyRemoval> {
+    let removed =
+        local.removed(name).filter(|row| rights.allows(Resource::Service.read(&row.name)))?;
+    Some(WhyRemoval {
+        id: removed.id.to_string(),
+        check_id: removed.check.to_string(),
+        ago: removed.at.elapsed().into(),
+    })
+}
+
+/// Adds the reasons why DNS cannot return an instance that are unrelated to its checks.
+fn add_names(service: &str, instance: &mut WhyInstance) {
+    let dns = &mut instance.dns;
+    let mut refuse = |why: String| {
+        dns.r#in = false;
+        dns.reasons.push(Reason::NotForDns { why });
+    };
+    if !names::is_reachable(&instance.address) {
+        let address = &instance.address;
+        refuse(format!("its address {address:?} is neither an IP address nor a host name"));
+    }
+    match names::service_problem(service) {
+        Some(NameProblem::NotFound(why)) => refuse(format!("its name {why}")),
+        Some(NameProblem::Unusual(why)) => dns.notes.push(format!("its name {why}")),
+        None => {}
+    }
+    if let Some(NameProblem::NotFound(why)) = names::labels_problem(&instance.node) {
+        let why = format!("SRV records may leave it out: the name of its node {why}");
+        dns.notes.push(why);
+    }
+}
+
+fn check(row: &CheckRow) -> WhyCheck {
+    WhyCheck {
+        check_id: row.id.to_string(),
+        name: row.name.clone(),
+        kind: row.kind.clone(),
+        service_id: row.service_id.to_string(),
+        status: row.status.as_str().to_owned(),
+        output: row.output.clone(),
+        notes: row.notes.clone(),
+        runs: None,
+    }
+}
+
+/// The known names that are most similar to an unknown one.
+async fn nearest(api: &Api, name: &str, options: &Options) -> Result<Vec<String>, HttpError> {
+    let options = Options { read: Read { wait: None, ..options.read.clone() }, ..*options };
+    let known = api.read(query::services(), &options).await?;
+    let near = suggestions::nearest(name, known.keys().map(ServiceName::as_str));
+    Ok(near.into_iter().take(NEAREST_MAX).map(str::to_owned).collect())
+}

@@ -1,0 +1,339 @@
+//! `/v1/catalog/`: registered nodes and services, and the [`Read`] that the health endpoints also
+//! use.
+//! Invariant: an answer has the headers for its consistency and for the cache.
+
+mod register;
+pub mod rules;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::catalog::{NodeServiceList, NodeServices};
+use tribune_api::messages;
+use tribune_cluster::Consistency;
+use tribune_cluster::shared_answer::{FORMS, SharedAnswer};
+use tribune_http_api::api::cached_reads::Cached;
+use tribune_http_api::api::fragments;
+use tribune_http_api::api::fragments::Piece;
+use tribune_http_api::error::ANSWERS_BUSY;
+use tribune_http_api::filter::filter;
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, convert, options};
+use tribune_http_server::Reply;
+use tribune_http_server::encode::{encode, encode_with, plain_form};
+use tribune_http_server::reply::ANSWER_BYTES_FREE;
+use tribune_state::acl::Resource;
+use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead, ServiceRow};
+use tribune_state::feed::FeedTopic;
+use tribune_state::filter::{Model, NODE, NODE_SERVICE, SERVICE_NODE};
+use tribune_state::query::{self, TypedQuery};
+use tribune_state::{Body, NodeName, Query, ServiceName};
+
+pub use self::register::{deregister, register};
+
+/// The JSON forms of an answer: for the catalog, and for health or a list with the same query.
+const CATALOG_VIEW: usize = 0;
+pub const HEALTH_VIEW: usize = 1;
+const LIST_VIEW: usize = 1;
+/// Requests do not share this form.
+const UNSHARED_VIEW: usize = FORMS;
+
+const NODES: ReadSpec = ReadSpec { filter: Some(&NODE), node_meta: true, near: true };
+const SERVICES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: true, near: false };
+const INSTANCES: ReadSpec = ReadSpec { filter: Some(&SERVICE_NODE), node_meta: true, near: true };
+const OF_NODE: ReadSpec = ReadSpec { filter: Some(&NODE_SERVICE), node_meta: false, near: false };
+
+/// This datacenter first, and then the nearest.
+pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
+    let cached = match api.config.http.use_cache && call.params.has("cached") {
+        true => api.caches.reads.note(&"datacenters", revalidates),
+        false => Cached::No,
+    };
+    let names = api.datacenter_names().await;
+    Ok(cached.put(Reply::json(&names, api.layout(&call.params)), 0))
+}
+
+pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Read::begin(&api, &call, query::nodes(), NODES)?;
+    read.list(CATALOG_VIEW, Piece::Node).await
+}
+
+pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Read::begin(&api, &call, query::services(), SERVICES)?.from_agent_view();
+    let render = |found: &BTreeMap<ServiceName, Vec<String>>| -> BTreeMap<String, Vec<String>> {
+        found.iter().map(|(name, tags)| (name.to_string(), tags.clone())).collect()
+    };
+    read.one(CATALOG_VIEW, render).await
+}
+
+pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    instances(&api, &call, false).await
+}
+
+/// The endpoints of a service in the mesh.
+pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // A caller without the right to the service learns nothing of its proxies.
+    let rights = api.cluster.rights(call.caller.clone(), Consistency::Stale).await?;
+    if !call.rest.is_empty() && !rights.allows(Resource::Service.read(&*call.rest_text())) {
+        let effective = Some(Options::parse(&call, &api.config)?.read.consistency);
+        let nothing = Reply::json(&[(); 0], api.layout(&call.params));
+        return Ok(Meta { effective, ..Meta::unread() }.put(nothing));
+    }
+    instances(&api, &call, true).await
+}
+
+async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, HttpError> {
+    let what = query::instances(service_read(call, connect)?);
+    let read = Read::begin(api, call, what, INSTANCES)?.from_agent_view();
+    read.list(CATALOG_VIEW, Piece::Service).await
+}
+
+/// The tags that the request requires.
+///
+/// # Errors
+/// 400 for too many.
+pub fn tags_of(call: &Call) -> Result<Vec<String>, HttpError> {
+    let tags: Vec<String> = call.params.all("tag").map(str::to_owned).collect();
+    if tags.len() > TAGS_MAX {
+        let text = format!("more than {TAGS_MAX} tags in one request");
+        return Err(HttpError::bad(text));
+    }
+    Ok(tags)
+}
+
+/// The most tags of one read. Each is compared with every instance, and `why` lists the missing
+/// ones for each instance.
+const TAGS_MAX: usize = 64;
+
+/// The query for the instances that a path and its tags select.
+///
+/// # Errors
+/// 400 without a name.
+pub fn service_read(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
+    let service = call.rest_or(messages::MISSING_SERVICE_NAME)?;
+    Ok(ServiceRead { service: service.into(), tags: tags_of(call)?, passing: false, connect })
+}
+
+pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Read::begin(&api, &call, query::node(node_name(&call)?), OF_NODE)?;
+    let render = |found: &query::NodeServices| -> Option<NodeServices> {
+        let (node, services) = found.as_ref()?;
+        let by_id = |row: &Arc<ServiceRow>| (row.id.to_string(), convert::service(row));
+        Some(NodeServices {
+            node: Some(node.as_ref().into()),
+            services: Some(services.iter().map(by_id).collect()),
+        })
+    };
+    read.one(CATALOG_VIEW, render).await
+}
+
+pub async fn node_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Read::begin(&api, &call, query::node(node_name(&call)?), OF_NODE)?;
+    let is_filtered = read.query.filter.is_some();
+    let render = |found: &query::NodeServices| -> NodeServiceList {
+        let Some((node, services)) = found else { return NodeServiceList::default() };
+        let listed: Vec<_> = services.iter().map(|row| convert::service(row)).collect();
+        // With a filter, an empty list is `[]`, not `null`. Source: recordings random/catalog9,
+        // catalog10.
+        let services = (is_filtered || !listed.is_empty()).then_some(listed);
+        NodeServiceList { node: Some(node.as_ref().into()), services }
+    };
+    read.one(LIST_VIEW, render).await
+}
+
+fn node_name(call: &Call) -> Result<NodeName, HttpError> {
+    Ok(NodeName::from(call.rest_or(messages::MISSING_NODE_NAME)?))
+}
+
+/// The smallest step in which memory is reserved for a growing list.
+const RESERVED_BYTES_MIN: usize = 1 << 20;
+
+/// Longer lists are encoded on the threads for long work. This many rows take half a millisecond, a
+/// time that other requests can wait.
+const ROWS_QUICK_MAX: usize = 192;
+
+/// The parameters that an endpoint supports. It ignores the others, as in Consul.
+#[derive(Clone, Copy)]
+pub struct ReadSpec {
+    /// The fields for `filter`; None if the endpoint ignores it.
+    pub filter: Option<&'static Model>,
+    pub node_meta: bool,
+    pub near: bool,
+}
+
+const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
+    agent with keeper = true";
+
+/// The value of `near` that stands for this agent.
+const OWN_NODE: &str = "_agent";
+
+/// One read of the catalog or of health, from its parameters to its reply.
+pub struct Read<'a, T> {
+    api: &'a Arc<Api>,
+    call: &'a Call,
+    pub options: Options,
+    pub query: CatalogQuery,
+    rows: fn(&Body) -> Option<&T>,
+    /// True if a Consul agent would answer it from its streaming cache.
+    pub is_streamed: bool,
+    cached: Cached,
+    /// True if the answer has the header of the consistency mode.
+    has_mode: bool,
+    spec: ReadSpec,
+}
+
+impl<'a, T: Default> Read<'a, T> {
+    /// Reads the parameters of a call.
+    ///
+    /// # Errors
+    /// 400 for a mistake in them; 500 with the headers of a read for a refused filter or an unknown
+    /// datacenter.
+    pub fn begin(
+        api: &'a Arc<Api>,
+        call: &'a Call,
+        TypedQuery { query: what, rows }: TypedQuery<T, Catalog>,
+        spec: ReadSpec,
+    ) -> Result<Self, HttpError> {
+        let options = Options::parse(call, &api.config)?;
+        // Source for the headers of these errors: recordings catalog/basic, random/query7.
+        if options.read.datacenter.is_some() {
+            return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
+        }
+        let filter = spec.filter.map(|model| filter(call, model)).transpose();
+        let filter = filter.map_err(|error| HttpError {
+            has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
+            ..error
+        })?;
+        // Peers do not exist yet.
+        let has_peer = !call.params.get("peer").is_empty();
+        let mut query = CatalogQuery::from(if has_peer { Catalog::Nothing } else { what });
+        query.filter = filter.flatten();
+        if spec.node_meta {
+            query.node_meta = convert::node_meta(call.params.all("node-meta"));
+        }
+        query.near = match call.params.get("near") {
+            "" => None,
+            _ if !spec.near => None,
+            OWN_NODE => Some(api.config.node.name.as_str().into()),
+            name => Some(name.into()),
+        };
+        let (is_streamed, cached) = (false, Cached::No);
+        Ok(Read { api, call, options, query, rows, is_streamed, cached, has_mode: true, spec })
+    }
+
+    /// For an endpoint that a Consul agent can answer from its cache.
+    #[must_use]
+    pub fn from_agent_view(mut self) -> Self {
+        if self.options.cached {
+            // A streaming cache is never too old.
+            let read = (self.spec.filter.map(|model| model.name), &self.query, &self.call.caller);
+            self.cached = self.api.caches.reads.note(&read, false);
+        }
+        self
+    }
+
+    /// For an endpoint without the header of the consistency mode.
+    #[must_use]
+    pub fn without_mode(self) -> Self {
+        Read { has_mode: false, ..self }
+    }
+
+    /// The answer as a list of rows. A long one is encoded on the threads for long work, unless
+    /// another request has already encoded it.
+    pub async fn list<R: Clone>(
+        self,
+        view: usize,
+        piece: fn(R) -> Piece,
+    ) -> Result<Reply, HttpError>
+    where
+        T: AsRef<[R]>,
+    {
+        let shared = self.ask().await?;
+        let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
+        let pieces = match shared.is_encoded(plain_form(view, layout)) {
+            true => Vec::new(),
+            false => {
+                self.with_rows(&shared, |rows| rows.as_ref().iter().cloned().map(piece).collect())
+            }
+        };
+        let is_quick = pieces.iter().flat_map(Piece::rows).nth(ROWS_QUICK_MAX).is_none();
+        let (api, answer) = (self.api.clone(), shared.clone());
+        let transfer = self.call.transfer.clone();
+        let render = move || {
+            encode_with(&answer, view, layout, || {
+                // The length is unknown, so the memory is reserved while the list grows.
+                let (mut reservation, mut reserved_bytes) = (None, ANSWER_BYTES_FREE);
+                let mut has_room = |bytes: usize| {
+                    if bytes <= reserved_bytes {
+                        return true;
+                    }
+                    reserved_bytes = bytes.next_multiple_of(RESERVED_BYTES_MIN);
+                    let new = || api.budgets.answer_reservation(&transfer);
+                    reservation.get_or_insert_with(new).grow_to(reserved_bytes)
+                };
+                // A server sends new rows with each answer.
+                let keeps = answer.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
+                let list = api.caches.fragments.list(pieces, layout, keeps, &mut has_room);
+                list.map(|list| (list, reservation)).ok_or(HttpError::busy(ANSWERS_BUSY))
+            })
+        };
+        let reply = match is_quick {
+            true => render()?,
+            false => self.api.long_work.run(async move { render() }).await??,
+        };
+        Ok(self.finish(&shared, reply))
+    }
+
+    /// The answer as one value.
+    pub async fn one<J: serde::Serialize>(
+        self,
+        view: usize,
+        render: impl FnOnce(&T) -> J,
+    ) -> Result<Reply, HttpError> {
+        let shared = self.ask().await?;
+        let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
+        let reply = encode(&shared, view, layout, || self.with_rows(&shared, render));
+        Ok(self.finish(&shared, reply))
+    }
+
+    /// A read at a peer has asked for nothing, and has no rows.
+    fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
+        then((self.rows)(&shared.answer().body).unwrap_or(&T::default()))
+    }
+
+    /// All endpoints have the same query for rows that never exist, but not the same empty answer.
+    fn view(&self, view: usize) -> usize {
+        if self.query.what == Catalog::Nothing { UNSHARED_VIEW } else { view }
+    }
+
+    async fn ask(&self) -> Result<Arc<SharedAnswer>, HttpError> {
+        let (api, read) = (self.api, &self.options.read);
+        let mut error = match api.ask(Query::Catalog(self.query.clone()), &self.options).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error.with_meta(),
+        };
+        let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
+        let topic = FeedTopic::of(&Query::Catalog(self.query.clone()));
+        let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
+        let has_copies = !api.config.role.server && !api.membership.is_remote;
+        if error.lacks_leader && accepts_copy && is_of_service && has_copies {
+            // It is explained here.
+            error.lacks_leader = false;
+            let causes =
+                Box::pin(api.why_no_leader()).await.into_iter().chain([NO_COPY.to_owned()]);
+            error.text = messages::no_leader(&Vec::from_iter(causes).join(". Also, ")).into();
+        }
+        Err(error)
+    }
+
+    fn finish(&self, shared: &SharedAnswer, reply: Reply) -> Reply {
+        let effective = self.has_mode.then_some(self.options.read.consistency);
+        let meta = self.api.meta(shared, &self.options);
+        let meta = Meta { effective, is_streamed: self.is_streamed, ..meta };
+        let age_s = if meta.known_leader { 0 } else { meta.last_contact_ms / 1000 };
+        self.cached.put(meta.put(reply), age_s)
+    }
+}

@@ -1,0 +1,122 @@
+//! `/v1/coordinate/`: the network coordinates of nodes.
+//! Invariant: a coordinate that reaches the cluster has eight dimensions and finite numbers.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::{coordinate as wire, messages};
+use tribune_cluster::Signal;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, json_body, options};
+use tribune_http_server::Reply;
+use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow, DIMENSIONS};
+use tribune_state::{NodeName, query};
+
+/// An update is one node and a dozen numbers.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// The pool of servers across datacenters, as Consul names it.
+const AREA_WAN: &str = "wan";
+
+/// The coordinates of each datacenter's servers, as one server of this datacenter knows them.
+pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    enabled(&api)?;
+    // Names lack the datacenter, so that clients find them among the nodes. `rtt -wan` adds it.
+    let of_node = |node: &str, coordinate| {
+        entry(&CoordinateRow { node: node.into(), segment: String::new(), coordinate })
+    };
+    let map = |datacenter: &str, coordinates| wire::DatacenterMap {
+        datacenter: datacenter.to_owned(),
+        area_id: AREA_WAN.to_owned(),
+        coordinates,
+    };
+    let mut maps = Vec::new();
+    for datacenter in api.membership.datacenters().await.iter() {
+        let servers = datacenter.servers.iter();
+        let measured = servers.filter_map(|it| Some(of_node(&it.node, it.coordinate.clone()?)));
+        maps.push(map(&datacenter.name, measured.collect()));
+    }
+    if maps.is_empty() {
+        let own = &api.config.node;
+        maps.push(map(&own.datacenter, vec![of_node(&own.name, Coordinate::default())]));
+    }
+    Ok(Reply::json(&maps, api.layout(&call.params)))
+}
+
+pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let query = CoordinateQuery::Nodes(segment(&call));
+    read(&api, &call, query, false).await
+}
+
+pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let node = NodeName::from(call.rest_text());
+    let query = CoordinateQuery::Node(node, segment(&call));
+    read(&api, &call, query, true).await
+}
+
+fn segment(call: &Call) -> Option<String> {
+    call.params.find("segment").filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+async fn read(
+    api: &Api,
+    call: &Call,
+    query: CoordinateQuery,
+    missing_is_404: bool,
+) -> Result<Reply, HttpError> {
+    enabled(api)?;
+    let options = Options::parse(call, &api.config)?;
+    let rows = api.read(query::coordinates(query), &options).await?;
+    if missing_is_404 && rows.is_empty() {
+        return Ok(Reply::status(StatusCode::NOT_FOUND));
+    }
+    let listed: Vec<wire::CoordinateEntry> = rows.iter().map(|row| entry(row)).collect();
+    let reply = Reply::json(&listed, api.layout(&call.params));
+    Ok(api.meta(rows.shared(), &options).put(reply))
+}
+
+fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
+    let coordinate = &row.coordinate;
+    wire::CoordinateEntry {
+        node: row.node.to_string(),
+        segment: row.segment.clone(),
+        coord: Some(wire::Coordinate {
+            vec: coordinate.vec.to_vec(),
+            error: coordinate.error,
+            adjustment: coordinate.adjustment,
+            height: coordinate.height,
+        }),
+    }
+}
+
+pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    enabled(&api)?;
+    options::refuse_tenancy(&call)?;
+    options::own_datacenter(&call.params, &api.config)?;
+    let entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
+    let coordinate = coordinate(entry.coord)?;
+    let node = NodeName::from(entry.node);
+    let update = CoordinateRow { node, segment: entry.segment, coordinate };
+    api.cluster.signal(Signal::Coordinate(Box::new(update)), call.caller).await?;
+    Ok(Reply::done())
+}
+
+/// Source: transcripts/status/paths.txt.
+fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
+    let sent = sent.ok_or(HttpError::hang_up(messages::MISSING_COORDINATE))?;
+    let vec: [f64; DIMENSIONS] =
+        sent.vec.try_into().map_err(|_| HttpError::internal(messages::INCOMPATIBLE_COORDINATE))?;
+    let wire::Coordinate { error, adjustment, height, .. } = sent;
+    let found = Coordinate { vec, error, adjustment, height };
+    if found.is_finite() {
+        return Ok(found);
+    }
+    Err(HttpError::internal(messages::INVALID_COORDINATE))
+}
+
+fn enabled(api: &Api) -> Result<(), HttpError> {
+    if api.config.role.disable_coordinates {
+        return Err(HttpError::new(StatusCode::UNAUTHORIZED, messages::COORDINATES_DISABLED));
+    }
+    Ok(())
+}

@@ -1,0 +1,300 @@
+//! `/v1/event/`: events of users, which all agents get through the gossip pool. Each one remembers
+//! the last events that concern it.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tribune_api::event::UserEvent;
+use tribune_api::json::{Base64, Layout, to_json};
+use tribune_api::messages;
+use tribune_backup::resync;
+use tribune_cluster::server_call::ServerCall;
+use tribune_cluster::{ClusterError, Read};
+use tribune_gossip::EVENT_BYTES_MAX;
+use tribune_http_api::meta::{INDEX, mark_filtered};
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, access, lookup, options, relay};
+use tribune_http_server::Reply;
+use tribune_replica::agents::{ROLE, ROLE_SERVER, has_acl};
+use tribune_state::acl::{Resource, RowFilter};
+use tribune_state::catalog::ServiceRow;
+use tribune_state::filter::{Budget, FilterError, Pattern};
+use tribune_state::{Caller, query};
+
+/// Source: transcripts/event/more.txt.
+const PAYLOAD_BYTES_MAX: usize = 300;
+/// The version of the event's encoding.
+const VERSION: u64 = 1;
+/// The index of a list without events.
+const INDEX_NONE: u64 = 1;
+
+pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::refuse_tenancy(&call)?;
+    let name = call.rest_or(messages::MISSING_EVENT_NAME)?;
+    let layout = api.layout(&call.params);
+    let filter = |name: &str| call.params.get(name).to_owned();
+    let mut event = UserEvent {
+        name,
+        node_filter: filter("node"),
+        service_filter: filter("service"),
+        tag_filter: filter("tag"),
+        version: VERSION,
+        ..UserEvent::default()
+    };
+    let own_datacenter = options::own_datacenter(&call.params, &api.config);
+    event.payload = Base64(call.body.read(PAYLOAD_BYTES_MAX, messages::event_too_large).await?);
+    let filters = filters(&event)?;
+    own_datacenter?;
+    ask_server(&api, &call.caller, &event.name).await?;
+    event.id = uuid::Uuid::new_v4().to_string();
+    // The message has the name already.
+    let encoded = to_json(&UserEvent { name: String::new(), ..event.clone() }, Layout::Compact);
+    let bytes = event.name.len() + encoded.len();
+    if bytes > EVENT_BYTES_MAX {
+        return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, too_long(bytes)));
+    }
+    if api.membership.is_remote {
+        let send = ServerCall::SendEvent { name: event.name.clone(), payload: encoded };
+        api.cluster.call(send, call.caller).await?;
+        return Ok(Reply::json(&event, layout));
+    }
+    let is_wanted = is_wanted(&api, &filters).await?;
+    let sent = api.membership.lan.send_event(event.name.clone(), encoded).await;
+    let ltime = sent.map_err(|_| ClusterError::Stopping)?;
+    if is_wanted {
+        api.events.push(UserEvent { ltime, ..event.clone() });
+    }
+    Ok(Reply::json(&event, layout))
+}
+
+/// An event passes no server, and starts programs on other nodes. So neither the settings of this
+/// agent nor the permissions that it remembers suffice.
+async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
+    let is_server = |member: &&tribune_gossip::Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
+    if !api.membership.agents().iter().filter(is_server).any(has_acl) {
+        return Ok(());
+    }
+    let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
+        Err(ClusterError::UnknownRequest) => None,
+        rules => rules?.clone(),
+    };
+    let rights = rules.map(|rules| api.security.access.resolver.compile(caller, rules));
+    Ok(rights.map_or(Ok(()), |rights| rights.require(Resource::Event.write(name)))?)
+}
+
+fn too_long(bytes: usize) -> String {
+    format!(
+        "the event has {bytes} bytes with its name and filters, but the limit is {EVENT_BYTES_MAX}"
+    )
+}
+
+/// Remembers the events of other agents that concern this one, until the shutdown.
+pub async fn receive(api: Api, shutdown: CancellationToken) {
+    let Some(mut events) = api.membership.lan.events() else { return };
+    while let Some(received) = shutdown.run_until_cancelled(events.recv()).await {
+        match received {
+            Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
+                resync::begin(&api.membership.lan, api.local.clone())
+            }
+            Ok(event) if event.name == relay::EVENT && !event.payload.starts_with(b"{") => {
+                if event.payload.eq_ignore_ascii_case(api.config.node.name.as_bytes()) {
+                    api.relays.has_request.notify_one();
+                }
+            }
+            Ok(event) => remember(&api, event).await,
+            Err(RecvError::Lagged(lost)) => {
+                tracing::warn!(lost, "this agent missed user events: too many arrived at once");
+            }
+            Err(RecvError::Closed) => return,
+        }
+    }
+}
+
+async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
+    let tribune_gossip::UserEvent { time, name, payload } = received;
+    // Other programs in the pool have events of their own.
+    let event = serde_json::from_slice::<UserEvent>(&payload).ok();
+    let Some(event) = event.filter(|event| event.version == VERSION) else { return };
+    let is_wanted = async { is_wanted(api, &filters(&event)?).await };
+    match is_wanted.await {
+        Ok(true) => api.events.push(UserEvent { name, ltime: time, ..event }),
+        Ok(false) => {}
+        Err(error) => {
+            let error = &*error.text;
+            tracing::warn!(name, error, "ignored a user event: its filters cannot be applied");
+        }
+    }
+}
+
+/// True if an event with these filters is for this agent.
+async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
+    let own_name = &api.config.node.name;
+    let [_, of_service, _] = filters;
+    let services = match (of_service, &api.local) {
+        (None, _) => Vec::new(),
+        // A client agent has all its services itself, and needs no server for them.
+        (_, Some(local)) if !api.config.role.server => local.services().values().cloned().collect(),
+        _ => {
+            let node =
+                lookup::node(api, &api.security.access.agent_token(), own_name.as_str().into())
+                    .await?;
+            node.map(|(_, services)| services).unwrap_or_default()
+        }
+    };
+    matches(filters, own_name, &services)
+}
+
+/// The expressions for node, service and tag that select the agents for an event. An absent one
+/// matches everything.
+type Filters = [Option<Pattern>; 3];
+
+fn filters(event: &UserEvent) -> Result<Filters, HttpError> {
+    if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
+        return Err(HttpError::internal(messages::TAG_WITHOUT_SERVICE));
+    }
+    Ok([
+        expression("node", &event.node_filter)?,
+        expression("service", &event.service_filter)?,
+        expression("tag", &event.tag_filter)?,
+    ])
+}
+
+/// True if an event is for this node, which has these services.
+///
+/// # Errors
+/// 400 if the expressions take too many steps.
+fn matches(
+    [of_node, of_service, of_tag]: &Filters,
+    node: &str,
+    services: &[Arc<ServiceRow>],
+) -> Result<bool, HttpError> {
+    let budget = Budget::default();
+    let is_match = |pattern: &Option<Pattern>, text: &str| {
+        pattern.as_ref().is_none_or(|pattern| pattern.is_match(text, &budget))
+    };
+    let is_wanted = |row: &Arc<ServiceRow>| {
+        let tags = row.tags.as_deref().unwrap_or_default();
+        is_match(of_service, row.service.as_str())
+            && (of_tag.is_none() || tags.iter().any(|tag| is_match(of_tag, tag)))
+    };
+    let found = is_match(of_node, node) && (of_service.is_none() || services.iter().any(is_wanted));
+    if budget.is_exceeded() { Err(FilterError::TooCostly.into()) } else { Ok(found) }
+}
+
+/// Source: transcripts/event/more.txt for the text.
+fn expression(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    Pattern::new(text).map(Some).map_err(|error| match error {
+        FilterError::Regex { why, .. } => {
+            HttpError::internal(format!("Invalid {kind} filter: {why}"))
+        }
+        other => other.into(),
+    })
+}
+
+/// `GET /v1/event/list`. Blocking queries use a pseudo-index, which may also fall.
+pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let name = call.params.get("name");
+    let deadline = options.read.wait.map(|wait| (wait.index.0, Instant::now() + wait.max));
+    let mut changes = api.events.0.subscribe();
+    let (events, is_filtered) = loop {
+        changes.mark_unchanged();
+        let rights = access::rights(&api, &call.caller).await?;
+        let need = Resource::Event.read(name);
+        rights.count(if name.is_empty() { need.and_below() } else { need });
+        let (mut events, visible) = (api.events.list(name), RowFilter::new(&rights));
+        events.retain(|event| visible.shows(Resource::Event, &event.name));
+        let is_filtered = visible.is_filtered();
+        let Some((index, deadline)) = deadline else { break (events, is_filtered) };
+        let new_rights = access::rights_change(api.clone(), call.caller.clone(), rights.clone());
+        if pseudo_index(&events) != index
+            || !api.lifecycle.changed(deadline, &mut changes, new_rights).await
+        {
+            break (events, is_filtered);
+        }
+    };
+    let index = HeaderValue::from(pseudo_index(&events));
+    let reply = Reply::json(&events, api.layout(&call.params)).with(INDEX, index);
+    Ok(mark_filtered(reply, is_filtered))
+}
+
+/// The two halves of the newest event's id, xor-ed.
+///
+/// Source: Consul 2.1 documentation, "Event HTTP API".
+fn pseudo_index(events: &[UserEvent]) -> u64 {
+    let newest = events.last().and_then(|event| event.id.parse::<uuid::Uuid>().ok());
+    newest.map_or(INDEX_NONE, |id| {
+        let (high, low) = id.as_u64_pair();
+        high ^ low
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_http_api::api::events::{EVENTS_MAX, EventRing};
+
+    use super::*;
+
+    fn event(name: &str) -> UserEvent {
+        let id = uuid::Uuid::new_v4().to_string();
+        UserEvent { id, name: name.into(), ..UserEvent::default() }
+    }
+
+    #[test]
+    fn the_ring_drops_the_oldest_events() {
+        let ring = EventRing::default();
+        ring.push(event("first"));
+        for _ in 0..EVENTS_MAX {
+            ring.push(event("a"));
+        }
+        assert_eq!(ring.list("").len(), EVENTS_MAX);
+        assert!(ring.list("first").is_empty());
+    }
+
+    #[test]
+    fn the_index_of_a_list_is_derived_from_its_newest_id() {
+        let id = "00000000-0000-0003-0000-000000000005";
+        let event = UserEvent { id: id.into(), ..UserEvent::default() };
+        assert_eq!(pseudo_index(&[event]), 3 ^ 5);
+        assert_eq!(pseudo_index(&[]), INDEX_NONE);
+    }
+
+    #[test]
+    fn filters_choose_by_node_service_and_tag() {
+        let service = Arc::new(ServiceRow {
+            service: "web".into(),
+            tags: Some(["v1".into()].into()),
+            ..ServiceRow::default()
+        });
+        for (node, name, tag, expected) in [
+            ("", "", "", true),
+            ("node", "", "", true),
+            ("^x$", "", "", false),
+            ("", "w.b", "", true),
+            ("", "db", "", false),
+            ("", "web", "v1", true),
+            ("", "web", "v2", false),
+        ] {
+            let event = UserEvent {
+                node_filter: node.into(),
+                service_filter: name.into(),
+                tag_filter: tag.into(),
+                ..UserEvent::default()
+            };
+            let filters = filters(&event).unwrap();
+            let found = matches(&filters, "node1", std::slice::from_ref(&service)).unwrap();
+            assert_eq!(found, expected, "{node} {name} {tag}");
+        }
+        let text = "Invalid node filter: error parsing regexp: missing closing ): `(`";
+        assert_eq!(expression("node", "(").unwrap_err(), HttpError::internal(text));
+        let bomb = expression("node", r"(\pL{20}){20}").unwrap_err();
+        assert_eq!(bomb.status, hyper::StatusCode::BAD_REQUEST, "{bomb:?}");
+    }
+}

@@ -1,0 +1,205 @@
+//! The parameters of `/v1/feed`, and the ids of its events.
+
+use tribune_http_api::filter::filter;
+use tribune_http_api::options::parse_u64;
+use tribune_http_api::{Api, Call, HttpError, access};
+use tribune_state::feed::{FeedTopic, Position, Scope};
+use tribune_state::filter::{CHECK, Filter, INSTANCE, NODE};
+use tribune_state::{Index, NodeName, ServiceName};
+
+/// The most topics of one stream. Each change is compared with all of them.
+const TOPICS_MAX: usize = 64;
+
+const TOPICS: &str = "service:NAME, services, nodes, kv:PREFIX, key:NAME, checks, \
+    checks:node:NAME, checks:service:NAME, config, config:KIND, intentions or \
+                      ca-roots";
+
+/// What an event has of its row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Values {
+    New,
+    Both,
+    Hash,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Snapshot,
+    Now,
+    After(Position),
+}
+
+/// The filter for each kind of row but keys.
+#[derive(Clone, Debug, Default)]
+pub struct Filters {
+    pub instances: Option<Filter>,
+    pub nodes: Option<Filter>,
+    pub checks: Option<Filter>,
+}
+
+#[derive(Debug)]
+pub struct FeedRequest {
+    pub topics: Vec<FeedTopic>,
+    pub start: Start,
+    pub values: Values,
+    pub filters: Option<Box<Filters>>,
+}
+
+impl FeedRequest {
+    /// # Errors
+    /// 400 for a mistake; 403 if `block_endpoints` has a route with the same data.
+    pub fn parse(api: &Api, call: &Call) -> Result<FeedRequest, HttpError> {
+        let topics = call.params.all("topic").map(|text| {
+            topic(text)
+                .ok_or_else(|| HttpError::bad(format!("unknown topic {text:?}: use {TOPICS}")))
+        });
+        let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
+        topics.sort();
+        topics.dedup();
+        if !(1..=TOPICS_MAX).contains(&topics.len()) {
+            return Err(HttpError::bad(format!("give topic= 1 to {TOPICS_MAX} times: {TOPICS}")));
+        }
+        let mut filters = Filters::default();
+        for topic in &topics {
+            let (same_data, filtered): (&[&str], _) = match topic {
+                FeedTopic::Key(_) | FeedTopic::Prefix(_) => (&["/v1/kv/"], None),
+                FeedTopic::Service(_) | FeedTopic::Services => (
+                    &["/v1/health/service/", "/v1/catalog/service/"],
+                    Some((&mut filters.instances, &INSTANCE)),
+                ),
+                FeedTopic::Entries(_) => (&["/v1/config/", "/v1/connect/intentions"], None),
+                FeedTopic::CaRoots => (&["/v1/connect/ca/roots"], None),
+                FeedTopic::Nodes => (&["/v1/catalog/nodes"], Some((&mut filters.nodes, &NODE))),
+                _ => (
+                    &["/v1/health/state/", "/v1/health/node/", "/v1/health/checks/"],
+                    Some((&mut filters.checks, &CHECK)),
+                ),
+            };
+            same_data.iter().try_for_each(|path| access::refuse_blocked(api, path))?;
+            if let Some((slot @ None, model)) = filtered {
+                *slot = filter(call, model).map_err(|error| HttpError::bad(error.text))?;
+            }
+        }
+        let has_filter =
+            [&filters.instances, &filters.nodes, &filters.checks].iter().any(|it| it.is_some());
+        if !has_filter && !call.params.get("filter").is_empty() {
+            return Err(HttpError::bad(match topics.iter().any(FeedTopic::has_keys) {
+                true => "keys cannot be filtered: use a longer prefix",
+                false => "these topics cannot be filtered",
+            }));
+        }
+        let values = match call.params.get("values") {
+            "" | "new" => Values::New,
+            "both" => Values::Both,
+            "hash" => Values::Hash,
+            text => {
+                return Err(HttpError::bad(format!(
+                    "unknown values {text:?}: use new, both or hash"
+                )));
+            }
+        };
+        // A browser that connects again sends the header, and the parameter of its first request.
+        let header =
+            call.headers.get("last-event-id").map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let from = header.filter(|it| !it.is_empty()).unwrap_or(call.params.get("from").into());
+        let start = start(&from).ok_or_else(|| {
+            HttpError::bad(format!(
+                "cannot start from {from:?}: use the id of an event, an index or now"
+            ))
+        })?;
+        Ok(FeedRequest { topics, start, values, filters: has_filter.then(|| Box::new(filters)) })
+    }
+}
+
+fn topic(text: &str) -> Option<FeedTopic> {
+    let service = |name: &str| (!name.is_empty()).then(|| ServiceName::from(name).folded());
+    let (kind, name) = text.split_once(':').unwrap_or((text, ""));
+    // A path of the API has no slash before its key either.
+    let key = name.trim_start_matches('/');
+    Some(match (kind, name.split_once(':')) {
+        ("service", _) => FeedTopic::Service(service(name)?),
+        ("kv", _) => FeedTopic::Prefix(key.into()),
+        ("key", _) if !key.is_empty() => FeedTopic::Key(key.into()),
+        ("checks", Some(("service", name))) => FeedTopic::ServiceChecks(service(name)?),
+        ("checks", Some(("node", name))) if !name.is_empty() => {
+            FeedTopic::NodeChecks(NodeName::from(name).folded())
+        }
+        ("config", _) if name.is_empty() || tribune_mesh::entry::is_kind(name) => {
+            FeedTopic::Entries(name.to_owned())
+        }
+        _ if !name.is_empty() => return None,
+        ("intentions", _) => FeedTopic::Entries(tribune_mesh::kind::INTENTIONS.to_owned()),
+        ("ca-roots", _) => FeedTopic::CaRoots,
+        ("services", _) => FeedTopic::Services,
+        ("nodes", _) => FeedTopic::Nodes,
+        ("checks", _) => FeedTopic::Checks,
+        _ => return None,
+    })
+}
+
+/// `INDEX[.PLACE]-CLUSTER[-RIGHTS]`
+pub fn id(Position { index, place, scope }: Position) -> String {
+    let Scope { cluster, rights } = scope.unwrap_or_default();
+    let place = place.map(|place| format!(".{place}")).unwrap_or_default();
+    let rights = if rights == 0 { String::new() } else { format!("-{rights:x}") };
+    format!("{}{place}-{cluster:x}{rights}", index.0)
+}
+
+fn start(text: &str) -> Option<Start> {
+    match text {
+        "" | "0" => return Some(Start::Snapshot),
+        "now" => return Some(Start::Now),
+        _ => {}
+    }
+    let mut parts = text.splitn(3, '-');
+    let mut numbers = parts.next()?.splitn(2, '.');
+    let index = Index(parse_u64(numbers.next()?)?);
+    let place = match numbers.next() {
+        Some(place) => Some(parse_u64(place)?.try_into().ok()?),
+        None => None,
+    };
+    let scope = match parts.next() {
+        Some(cluster) => Some(Scope {
+            cluster: u32::from_str_radix(cluster, 16).ok()?,
+            rights: u64::from_str_radix(parts.next().unwrap_or("0"), 16).ok()?,
+        }),
+        None => None,
+    };
+    Some(Start::After(Position { index, place, scope }))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn topics_are_read_and_their_names_folded() {
+        assert_eq!(topic("service:Web"), Some(FeedTopic::Service("web".into())));
+        assert_eq!(topic("kv:/a:B/"), Some(FeedTopic::Prefix("a:B/".into())));
+        assert_eq!(topic("checks:node:N:1"), Some(FeedTopic::NodeChecks("n:1".into())));
+        assert_eq!((topic("kv"), topic("checks:")), (topic("kv:"), Some(FeedTopic::Checks)));
+        for text in ["", "service", "service:", "key:/", "nodes:a", "checks:a", "checks:node:"] {
+            assert_eq!(topic(text), None, "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn an_id_leads_to_its_position(index: u64, place: Option<u32>, cluster: u32, rights: u64) {
+            for rights in [0, rights] {
+                let scope = Some(Scope { cluster, rights });
+                let position = Position { index: Index(index), place, scope };
+                prop_assert_eq!(start(&id(position)), Some(Start::After(position)));
+            }
+        }
+
+        #[test]
+        fn any_text_is_refused_or_has_an_id(text in "[0-9a-g.+ -]{0,24}") {
+            if let Some(Start::After(position @ Position { scope: Some(_), .. })) = start(&text) {
+                prop_assert_eq!(start(&id(position)), Some(Start::After(position)));
+            }
+        }
+    }
+}

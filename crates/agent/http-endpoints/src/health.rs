@@ -1,0 +1,86 @@
+//! `/v1/health/`: instances with their checks, and checks. The state decides which ones are
+//! passing.
+//! Invariant: answers that a Consul agent would take from its streaming cache have the header
+//! `X-Consul-Query-Backend: streaming`.
+
+use std::sync::Arc;
+
+use tribune_api::flags::parse_bool;
+use tribune_api::messages;
+use tribune_http_api::api::fragments::Piece;
+use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_server::Reply;
+use tribune_state::catalog::{Catalog, CheckRow, ServiceRead};
+use tribune_state::filter::{CHECK, INSTANCE};
+use tribune_state::query::{self, TypedQuery};
+use tribune_state::{NodeName, ServiceName};
+
+use crate::catalog::{HEALTH_VIEW, Read, ReadSpec, service_read};
+
+const INSTANCES: ReadSpec = ReadSpec { filter: Some(&INSTANCE), node_meta: true, near: true };
+const CHECKS: ReadSpec = ReadSpec { filter: Some(&CHECK), node_meta: true, near: true };
+const NODE_CHECKS: ReadSpec = ReadSpec { filter: Some(&CHECK), node_meta: false, near: false };
+
+pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    instances(&api, &call, false).await
+}
+
+/// The endpoints of a service in the mesh.
+pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    instances(&api, &call, true).await
+}
+
+async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, HttpError> {
+    let wanted = wanted(call, connect)?;
+    if !call.params.get("sg").is_empty() {
+        return Err(HttpError::internal(messages::SAMENESS_GROUPS_ENTERPRISE));
+    }
+    // Consul's streaming cache refuses a bad filter: the error has no headers of a read.
+    let read = Read::begin(api, call, query::instances(wanted), INSTANCES);
+    let mut read = read.map_err(|error| HttpError { has_meta: false, ..error })?;
+    let polled = ["near", "merge-central-config"].iter().any(|name| call.params.has(name));
+    let waits = read.options.cached || read.options.read.wait.is_some();
+    read.is_streamed = !polled && waits;
+    read.from_agent_view().list(HEALTH_VIEW, Piece::Health).await
+}
+
+fn wanted(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
+    let mut wanted = service_read(call, connect)?;
+    wanted.passing = match call.params.find("passing") {
+        None => false,
+        Some("") => true,
+        Some(text) => parse_bool(text).ok_or_else(|| HttpError::bad(messages::INVALID_PASSING))?,
+    };
+    Ok(wanted)
+}
+
+/// The ingress gateways of a service.
+pub async fn ingress(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    Read::begin(&api, &call, query::ingress(wanted(&call, false)?), INSTANCES)?
+        .list(HEALTH_VIEW, Piece::Health)
+        .await
+}
+
+pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = call.rest_or(messages::MISSING_NODE_NAME)?;
+    checks(&api, &call, query::node_checks(NodeName::from(name)), NODE_CHECKS).await
+}
+
+pub async fn checks_of(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
+    checks(&api, &call, query::service_checks(ServiceName::from(name)), CHECKS).await
+}
+
+pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let state = call.rest_or(messages::MISSING_CHECK_STATE)?;
+    checks(&api, &call, query::checks_in(state), CHECKS).await
+}
+
+async fn checks(
+    api: &Arc<Api>,
+    call: &Call,
+    what: TypedQuery<Vec<Arc<CheckRow>>, Catalog>,
+    spec: ReadSpec,
+) -> Result<Reply, HttpError> {
+    Read::begin(api, call, what, spec)?.list(HEALTH_VIEW, Piece::Check).await
+}

@@ -1,0 +1,231 @@
+//! `/v1/internal/ui/`: summaries of the catalog for Consul's UI.
+//! Invariant: reads of peers and of the topology are empty. If Consul's answer would not be, they
+//! return 501.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use tokio::time::Instant;
+use tribune_api::catalog::Node;
+use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
+use tribune_api::proxy::Upstream;
+use tribune_api::version::CONSUL_VERSION;
+use tribune_api::{internal as wire, messages};
+use tribune_http_api::api::fragments::Piece;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, convert, lookup, options};
+use tribune_http_server::Reply;
+use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo, ServiceRow};
+use tribune_state::filter::{INSTANCE, NODE_INFO};
+use tribune_state::{NodeName, ServiceName, query};
+
+use crate::catalog::{Read, ReadSpec};
+
+const NODES: ReadSpec = ReadSpec { filter: Some(&NODE_INFO), node_meta: false, near: false };
+const ONE_NODE: ReadSpec = ReadSpec { filter: None, node_meta: false, near: false };
+const INSTANCES: ReadSpec = ReadSpec { filter: Some(&INSTANCE), node_meta: false, near: false };
+
+const VIEW: usize = 0;
+/// The form of a single node, which is not in a list.
+const ONE_VIEW: usize = 1;
+
+pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Read::begin(&api, &call, query::node_infos(), NODES)?.without_mode();
+    read.one(VIEW, |found| found.iter().map(|node| info(&api, node)).collect::<Vec<_>>()).await
+}
+
+pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = NodeName::from(call.rest_or(messages::MISSING_NODE_NAME)?);
+    let what = query::node_info(name.clone());
+    let read = Read::begin(&api, &call, what, ONE_NODE)?.without_mode();
+    if read.options.read.wait.is_none() && lookup::node(&api, &call.caller, name).await?.is_none() {
+        return Ok(Reply::status(StatusCode::NOT_FOUND));
+    }
+    read.one(ONE_VIEW, |found| found.first().map(|node| info(&api, node))).await
+}
+
+fn info(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
+    let mut node = Node::from(&*node_info.node);
+    // The agent's own node has its version here, even if another client wrote the node.
+    // Source: recordings random/catalog5, random/query10.
+    if node_info.node.node.folded() == NodeName::from(api.config.node.name.as_str()).folded() {
+        let meta = node.meta.get_or_insert_default();
+        meta.entry(META_VERSION.to_owned()).or_insert_with(|| CONSUL_VERSION.to_owned());
+    }
+    wire::NodeInfo {
+        id: node.id,
+        node: node.node,
+        peer_name: node.peer_name,
+        address: node.address,
+        tagged_addresses: node.tagged_addresses,
+        meta: node.meta,
+        services: node_info.services.iter().map(|row| (&**row).into()).collect(),
+        checks: node_info.checks.iter().map(|row| (&**row).into()).collect(),
+    }
+}
+
+/// The key of the agent's version in a node's metadata.
+const META_VERSION: &str = "consul-version";
+
+pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Read::begin(&api, &call, query::all_instances(), INSTANCES)?.without_mode();
+    let datacenter = api.config.node.datacenter.clone();
+    read.one(VIEW, |found| summaries(found, &datacenter)).await
+}
+
+/// The key of the system that registered an instance, in the instance's metadata.
+const EXTERNAL_SOURCE: &str = "external-source";
+
+const MODE_TRANSPARENT: &str = "transparent";
+
+/// A summary of each service, by name. It includes the checks of the service's proxies.
+///
+/// Source: transcripts/internal/ui.txt.
+pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
+    let mut services: BTreeMap<&str, Vec<&Instance>> = BTreeMap::new();
+    let mut proxies = services.clone();
+    for instance in found {
+        services.entry(instance.service.service.as_str()).or_default().push(instance);
+        if instance.service.kind == KIND_CONNECT_PROXY {
+            proxies.entry(instance.service.proxy_destination.as_str()).or_default().push(instance);
+        }
+    }
+    let named = |(name, instances): (&str, Vec<&Instance>)| wire::ServiceSummary {
+        name: name.to_owned(),
+        datacenter: datacenter.to_owned(),
+        ..summary(&instances, &proxies.remove(name).unwrap_or_default())
+    };
+    services.into_iter().map(named).collect()
+}
+
+fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
+    let texts = |set: BTreeSet<&str>| set.into_iter().map(str::to_owned).collect::<Vec<_>>();
+    let some = |list: Vec<String>| (!list.is_empty()).then_some(list);
+    let services = || instances.iter().map(|instance| &instance.service);
+    let tags =
+        services().filter_map(|service| service.tags.as_deref()).flatten().map(String::as_str);
+    let sources = services().filter_map(|service| service.meta.as_ref()?.get(EXTERNAL_SOURCE));
+    let all = || instances.iter().chain(proxies);
+    let checks = all().flat_map(|instance| &instance.checks);
+    let checks: BTreeMap<_, _> =
+        checks.map(|row| ((row.node.as_str(), row.id.as_str()), &row.status)).collect();
+    let count = |wanted: &CheckStatus| checks.values().filter(|status| **status == wanted).count();
+    wire::ServiceSummary {
+        kind: instances.last().map(|instance| instance.service.kind.clone()).unwrap_or_default(),
+        tags: some(texts(tags.collect())),
+        nodes: texts(instances.iter().map(|instance| instance.node.node.as_str()).collect()),
+        external_sources: some(texts(sources.collect())),
+        instance_count: instances.len(),
+        checks_passing: count(&CheckStatus::Passing),
+        checks_warning: count(&CheckStatus::Warning),
+        checks_critical: count(&CheckStatus::Critical),
+        transparent_proxy: all()
+            .any(|instance| convert::proxy(&instance.service).mode == MODE_TRANSPARENT),
+        connect_native: services().any(|service| service.connect_native),
+        connected_with_proxy: !proxies.is_empty(),
+        ..wire::ServiceSummary::default()
+    }
+}
+
+/// How long an overview is valid. Consul computes the first one after one period, and so do we.
+const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
+
+pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let is_due = api.caches.summaries.overview.lock().0.elapsed() >= OVERVIEW_PERIOD;
+    if is_due {
+        let counted = overview(&lookup::ask(&api, &call.caller, lookup::census(&api)).await?);
+        *api.caches.summaries.overview.lock() = (Instant::now(), counted);
+    }
+    Ok(Reply::json(&api.caches.summaries.overview.lock().1, api.layout(&call.params)))
+}
+
+fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
+    let checks = infos.iter().flat_map(|info| &info.checks);
+    let mut services: BTreeMap<&str, Vec<&CheckStatus>> = BTreeMap::new();
+    for info in infos {
+        // The node's own checks have the empty id.
+        let mut by_id: BTreeMap<&str, &CheckStatus> = BTreeMap::new();
+        for row in &info.checks {
+            let status = by_id.entry(row.service_id.as_str()).or_insert(&row.status);
+            *status = (*status).max(&row.status);
+        }
+        let of_id = |id: &str| by_id.get(id).copied().unwrap_or(&CheckStatus::Passing);
+        for row in &info.services {
+            let states = services.entry(row.service.as_str()).or_default();
+            states.push(of_id("").max(of_id(row.id.as_str())));
+        }
+    }
+    let service = |(name, states)| wire::HealthSummary { name: str::to_owned(name), ..sum(states) };
+    wire::CatalogOverview {
+        nodes: Some(vec![sum(infos.iter().map(|info| worst(&info.checks)))]),
+        services: Some(services.into_iter().map(service).collect()),
+        checks: Some(vec![sum(checks.map(|row| &row.status))]),
+    }
+}
+
+/// The worst status of these checks.
+fn worst<'a>(checks: impl IntoIterator<Item = &'a Arc<CheckRow>>) -> &'a CheckStatus {
+    checks.into_iter().map(|row| &row.status).max().unwrap_or(&CheckStatus::Passing)
+}
+
+fn sum<'a>(states: impl IntoIterator<Item = &'a CheckStatus>) -> wire::HealthSummary {
+    let mut sum = wire::HealthSummary::default();
+    for status in states {
+        sum.total += 1;
+        match status {
+            CheckStatus::Passing => sum.passing += 1,
+            CheckStatus::Warning => sum.warning += 1,
+            CheckStatus::Critical | CheckStatus::Other(_) => sum.critical += 1,
+        }
+    }
+    sum
+}
+
+/// The services that a peer exports: none, because there are no peers.
+pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    if call.params.get("peer").is_empty() {
+        return Err(HttpError::internal(messages::MUST_PROVIDE_PEER).with_meta());
+    }
+    let read = Read::begin(&api, &call, query::nothing(), INSTANCES)?.without_mode();
+    read.list(VIEW, Piece::Service).await
+}
+
+/// The kinds of services that have a topology.
+const TOPOLOGY_KINDS: [&str; 3] = ["", "typical", "ingress-gateway"];
+
+/// The neighbours of a service in the mesh: none, unless proxies name each other.
+pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = ServiceName::from(call.rest_or(messages::MISSING_SERVICE_NAME)?);
+    let kind = call.params.find("kind");
+    let kind = kind.ok_or_else(|| HttpError::bad(messages::MISSING_SERVICE_KIND))?;
+    if !TOPOLOGY_KINDS.contains(&kind) {
+        return Err(HttpError::bad(messages::unsupported_service_kind(kind)));
+    }
+    let options = Options::parse(&call, &api.config)?;
+    let found = api.read(query::all_instances(), &options).await?;
+    if found.iter().any(|instance| names_neighbour(&instance.service, &name)) {
+        return Err(HttpError::not_yet("the topology of services whose proxies have upstreams"));
+    }
+    let topology =
+        wire::ServiceTopology { protocol: PROTOCOL_DEFAULT.to_owned(), ..Default::default() };
+    let reply = Reply::json(&topology, api.layout(&call.params));
+    Ok(api.meta(found.shared(), &options).put(reply))
+}
+
+/// The default protocol of a service.
+const PROTOCOL_DEFAULT: &str = "tcp";
+
+/// True if `service` is a proxy that connects `name` with another service.
+fn names_neighbour(service: &ServiceRow, name: &ServiceName) -> bool {
+    let upstreams = convert::proxy(service).upstreams.unwrap_or_default();
+    let is_own = service.proxy_destination.folded() == name.folded();
+    let names = |upstream: &Upstream| is_own || upstream.destination_name == name.as_str();
+    service.kind == KIND_CONNECT_PROXY && upstreams.iter().any(names)
+}
+
+pub async fn metrics_proxy(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
+    Err(HttpError::new(StatusCode::NOT_FOUND, messages::METRICS_PROXY_DISABLED))
+}

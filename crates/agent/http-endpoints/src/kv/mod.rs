@@ -1,0 +1,354 @@
+//! `/v1/kv/`: keys in, rows out. It does not know what a lock or a tombstone is.
+//! Invariant: a key is bytes; only its JSON form replaces what is not UTF-8.
+
+mod applied;
+pub mod changed;
+pub mod dry_run;
+pub mod history;
+pub mod node;
+mod own;
+pub mod push;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use serde::ser::{Serialize, SerializeStruct, Serializer};
+use tribune_api::json::{Layout, to_json};
+use tribune_api::messages;
+use tribune_cluster::Write;
+use tribune_http_api::api::reports::ListenerKey;
+use tribune_http_api::options::{Options, parse_u64};
+use tribune_http_api::route::OWN_READS;
+use tribune_http_api::{Api, Call, HttpError, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::RequestBody;
+use tribune_http_server::encode::{encode, encode_with};
+use tribune_http_server::mux::clean;
+use tribune_http_server::reply::TYPE_TEXT;
+use tribune_state::kv::{KvCommand, KvRow, KvSet};
+use tribune_state::{Command, Index, Key, Outcome, Refusal, query};
+
+use self::changed::ChangedKeys;
+
+/// `GET`: one key, its raw value, all keys with a prefix, or only their names.
+pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    if OWN_READS.iter().any(|name| call.params.has(name)) {
+        return Box::pin(own_read(&api, &call, &options)).await;
+    }
+    let key = Key::from(clean(&call.rest).as_ref());
+    let (keys, recurse) = (call.params.has("keys"), call.params.has("recurse"));
+    let _listening = options.read.wait.and_then(|_| {
+        let (key, address, recurse) = (key.clone(), call.transfer.client, keys || recurse);
+        api.reports.listen(ListenerKey { key, address, recurse, feed: false })
+    });
+    if keys {
+        return names(&api, &call, &options, key).await;
+    }
+    if key.is_empty() && !recurse {
+        return Err(HttpError::bad(messages::MISSING_KEY));
+    }
+    let query = if recurse { query::kv_list(key) } else { query::kv_get(key) };
+    let rows = api.read(query, &options).await?;
+    let meta = api.meta(rows.shared(), &options);
+    let Some(first) = rows.first() else {
+        return Ok(meta.put(Reply::status(StatusCode::NOT_FOUND)));
+    };
+    if call.params.has("raw") && !recurse {
+        return Ok(meta.put(raw(first)));
+    }
+    let bytes: usize = rows.iter().map(|row| row.key().len() + row.value().len() / 3 * 4).sum();
+    let reservation = match bytes > LIST_BYTES_SHARED {
+        true => api.budgets.reserve_answer(&call.transfer, bytes).await?,
+        false => None,
+    };
+    let layout = api.layout(&call.params);
+    let reply = encode_with(rows.shared(), 0, layout, || {
+        Ok::<_, HttpError>((to_json(&RowsJson(&rows), layout), reservation))
+    })?;
+    Ok(meta.put(reply))
+}
+
+async fn own_read(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
+    refuse_conflicts(call, &OWN_READS)?;
+    match OWN_READS.into_iter().find(|name| call.params.has(name)) {
+        Some("history") => history::versions(api, call, options).await,
+        Some("at") => history::at(api, call, options).await,
+        Some("diff") => history::diff(api, call, options).await,
+        _ => applied::show(api, call, options).await,
+    }
+}
+
+/// Lists up to this length are encoded once for all concurrent requests.
+const LIST_BYTES_SHARED: usize = 4 << 20;
+
+/// The raw value, with headers that prevent a browser from executing it.
+///
+/// Source: transcripts/kv/basic.txt.
+fn raw(row: &KvRow) -> Reply {
+    Reply::bytes(StatusCode::OK, TYPE_TEXT, Bytes::copy_from_slice(row.value()))
+        .with(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))
+        .with(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"))
+}
+
+async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result<Reply, HttpError> {
+    // Old clients misspell it, and Consul accepts that.
+    let separator = call.params.find("separator").or_else(|| call.params.find("seperator"));
+    let separator = separator.unwrap_or_default().as_bytes().to_vec();
+    let whole = prefix.is_empty();
+    let found = api.read(query::kv_keys(prefix, separator), options).await?;
+    let meta = api.meta(found.shared(), options);
+    if found.is_empty() && !whole {
+        return Ok(meta.put(Reply::status(StatusCode::NOT_FOUND)));
+    }
+    let render = || found.iter().map(Key::to_string).collect::<Vec<_>>();
+    Ok(meta.put(encode(found.shared(), 0, api.layout(&call.params), render)))
+}
+
+/// `PUT`: writes a key, optionally with a condition or a lock.
+///
+/// Its future holds only what is parsed: the allocator is much slower above 1 KiB.
+pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, HttpError>> {
+    let parsed = Put::parse(&api, call);
+    async move {
+        let Put { key, flags, condition, complaint, write, layout, body } = parsed?;
+        let bytes_max = api.config.limits.kv_value_bytes_max;
+        let value = body.read(bytes_max, messages::kv_value_too_large).await?;
+        let command = Command::Kv(condition.command(KvSet { key, value, flags }));
+        let proposed = api.cluster.propose(command, write);
+        let reply = flag(proposed.await?, layout)?;
+        let Some(why) = complaint else { return Ok(reply) };
+        let warning = format!(
+            "KV key validation bypassed: {why}. Consider enabling key validation for security."
+        );
+        Ok(reply.with_text(WARNING, &warning))
+    }
+}
+
+struct Put {
+    key: Key,
+    flags: u64,
+    condition: Condition,
+    /// Why the key is invalid, if the configuration accepts it all the same.
+    complaint: Option<&'static str>,
+    write: Write,
+    layout: Layout,
+    body: RequestBody,
+}
+
+enum Condition {
+    None,
+    Index(u64),
+    Acquire(String),
+    Release(String),
+}
+
+impl Put {
+    fn parse(api: &Api, call: Call) -> Result<Put, HttpError> {
+        let write = options::write_of_keys(&call, &api.config)?;
+        let complaint = key_complaint(&call.rest);
+        if let Some(why) = complaint.filter(|_| !api.config.http.disable_kv_key_validation) {
+            return Err(HttpError::internal(why));
+        }
+        let key = Key::from(clean(&call.rest).as_ref());
+        if key.is_empty() {
+            return Err(HttpError::bad(messages::MISSING_KEY));
+        }
+        refuse_conflicts(&call, &["cas", "acquire", "release"])?;
+        let flags = number(&call, "flags")?.unwrap_or_default();
+        let session = |name: &str| call.params.find(name).map(str::to_owned);
+        let condition = (number(&call, "cas")?.map(Condition::Index))
+            .or_else(|| session("acquire").map(Condition::Acquire))
+            .or_else(|| session("release").map(Condition::Release))
+            .unwrap_or(Condition::None);
+        let layout = api.layout(&call.params);
+        Ok(Put { key, flags, condition, complaint, write, layout, body: call.body })
+    }
+}
+
+impl Condition {
+    fn command(self, set: KvSet) -> KvCommand {
+        match self {
+            Condition::None => KvCommand::Set(set),
+            Condition::Index(index) => KvCommand::Cas(set, Index(index)),
+            Condition::Acquire(session) => KvCommand::Lock(set, session),
+            Condition::Release(session) => KvCommand::Unlock(set, session),
+        }
+    }
+}
+
+/// `DELETE`: removes a key, optionally with a condition, or all keys with a prefix.
+pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (command, write) = parse_delete(&api, &call)?;
+    let keys = match &command {
+        KvCommand::DeleteTree(prefix) => {
+            Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await)
+        }
+        _ => None,
+    };
+    let outcome = api.cluster.propose(Command::Kv(command), write).await?;
+    if let Some(keys) = keys {
+        keys.name(&api).await;
+    }
+    flag(outcome, api.layout(&call.params))
+}
+
+fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError> {
+    let write = options::write_of_keys(call, &api.config)?;
+    refuse_conflicts(call, &["recurse", "cas"])?;
+    let recurse = call.params.has("recurse");
+    let key = Key::from(clean(&call.rest).as_ref());
+    if key.is_empty() && !recurse {
+        return Err(HttpError::bad(messages::MISSING_KEY));
+    }
+    let command = match number(call, "cas")? {
+        _ if recurse => KvCommand::DeleteTree(key),
+        Some(index) => KvCommand::DeleteCas(key, Index(index)),
+        None => KvCommand::Delete(key),
+    };
+    Ok((command, write))
+}
+
+/// The outcome of a conditional write as Consul prints it.
+fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
+    match outcome {
+        Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
+        Outcome::Refused(why @ Refusal::Conflict(_)) => Err(own::refused(why)),
+        Outcome::Refused(why) => Err(HttpError::internal(format!("raft apply failed: {why}"))),
+        _ => Ok(Reply::flag(true, layout)),
+    }
+}
+
+fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
+    let Some(text) = call.params.find(name) else { return Ok(None) };
+    parse_u64(text).map(Some).ok_or_else(|| HttpError::internal(messages::not_a_u64(text)))
+}
+
+/// Refuses a request with more than one of these parameters. The error lists them.
+///
+/// Source: transcripts/kv/errors.txt.
+fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
+    let given = names.iter().filter(|name| call.params.has(name)).count();
+    if given < 2 {
+        return Ok(());
+    }
+    Err(HttpError::bad(format!("Conflicting flags: {}", call.params.encode())))
+}
+
+/// The reason why a key is invalid, if it is.
+fn key_complaint(sent: &[u8]) -> Option<&'static str> {
+    if sent.starts_with(b" ") || sent.ends_with(b" ") {
+        Some(KEY_BLANKS)
+    } else if sent.split(|byte| *byte == b'/').any(|segment| segment == b"..") {
+        Some(KEY_PARENTS)
+    } else {
+        None
+    }
+}
+
+/// Source: transcripts/kv/names.txt.
+const KEY_BLANKS: &str = "invalid key name, leading/trailing spaces are not allowed";
+const KEY_PARENTS: &str = "invalid key name, '..' segments are not allowed";
+const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
+
+/// Rows as JSON, without copying them.
+struct RowsJson<'a>(&'a [Arc<KvRow>]);
+
+impl Serialize for RowsJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|row| RowJson(row)))
+    }
+}
+
+/// A row as JSON, without copying its value.
+pub struct RowJson<'a>(pub &'a KvRow);
+
+impl Serialize for RowJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let row = self.0;
+        let key: Cow<'_, str> = String::from_utf8_lossy(row.key());
+        let mut fields = serializer.serialize_struct("KvPair", 7)?;
+        fields.serialize_field("LockIndex", &row.lock().lock_index)?;
+        fields.serialize_field("Key", &key)?;
+        fields.serialize_field("Flags", &row.flags())?;
+        fields.serialize_field("Value", &BytesJson(row.value()))?;
+        if let Some(session) = row.session() {
+            fields.serialize_field("Session", &session.to_string())?;
+        }
+        fields.serialize_field("CreateIndex", &row.create_index.0)?;
+        fields.serialize_field("ModifyIndex", &row.modify_index.0)?;
+        fields.end()
+    }
+}
+
+/// Bytes that `to_json` writes as base64 without scanning them for escapes.
+struct BytesJson<'a>(&'a [u8]);
+
+impl Serialize for BytesJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Method;
+    use tribune_api::json::to_json;
+    use tribune_state::kv::Lock;
+    use tribune_state::{SessionId, Tenancy};
+
+    use super::*;
+    use crate::tests::memory::{api, send};
+
+    fn row(key: &[u8], value: &[u8]) -> KvRow {
+        KvRow::new(Tenancy::default(), key, value, 7, Lock::default(), Index(3))
+    }
+
+    #[test]
+    fn keys_are_cleaned_like_paths_but_keep_a_final_slash() {
+        for (sent, expected) in [
+            ("a/b", "a/b"),
+            ("", ""),
+            ("web/", "web/"),
+            ("a//b", "a/b"),
+            ("a/./b", "a/b"),
+            ("a/../b", "b"),
+            ("a//", "a/"),
+            ("/a", "/a"),
+            ("/", "/"),
+        ] {
+            assert_eq!(clean(sent.as_bytes()), expected.as_bytes(), "{sent}");
+        }
+        assert_eq!(*clean(b"a\xff"), *b"a\xff");
+    }
+
+    #[tokio::test]
+    async fn invalid_keys_are_refused_or_accepted_with_a_warning() {
+        for (setting, status) in [("false", 500), ("true", 200)] {
+            let api = api(&format!("disable_kv_key_validation = {setting}"));
+            for key in ["%20lead", "trail%20", "a/..%2Fb"] {
+                let reply = send(&api, Method::PUT, &format!("/v1/kv/{key}"), b"").await;
+                assert_eq!(reply.status, status, "{key}");
+                let text = "KV key validation bypassed: invalid key name";
+                let warning = reply.headers.get(WARNING).map(|value| value.to_str().unwrap());
+                assert_eq!(warning.is_some_and(|warning| warning.starts_with(text)), status == 200);
+            }
+            let reply = send(&api, Method::PUT, "/v1/kv/in%20ner", b"").await;
+            assert_eq!((reply.status.as_u16(), reply.headers.get(WARNING)), (200, None));
+        }
+    }
+
+    #[test]
+    fn a_row_has_the_json_of_the_api_type() {
+        let lock = Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 };
+        let locked = KvRow::new(Tenancy::default(), "café".as_bytes(), b"1", 7, lock, Index(3));
+        for row in [row(b"a<\xff", b""), locked] {
+            let pair = own::pair(&row);
+            let printed = to_json(&RowJson(&row), Layout::Pretty);
+            assert_eq!(printed, to_json(&pair, Layout::Pretty));
+        }
+    }
+}

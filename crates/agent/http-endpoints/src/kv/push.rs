@@ -1,0 +1,264 @@
+//! `/v1/kv-push/`: writes many keys at one index, at once or in steps.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::push::{
+    self as wire, KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, RolloutState, Written,
+};
+use tribune_api::time::GoTime;
+use tribune_base::entropy::random_u64;
+use tribune_cluster::{Read, Write};
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, json_body, options};
+use tribune_http_server::Reply;
+use tribune_http_server::mux::clean;
+use tribune_http_server::params::is_printable;
+use tribune_state::catalog::{Catalog, CatalogQuery};
+use tribune_state::filter::{Filter, NODE};
+use tribune_state::history::Trial;
+use tribune_state::kv::{KvRow, Lock};
+use tribune_state::push::{
+    self, Edit, End, Follower, Plan, PushCommand, Rollout, STOPPED_BY_HAND, check_edits,
+};
+use tribune_state::query::TypedQuery;
+use tribune_state::{Command, Index, Key, NodeName, Query, Tenancy, query};
+
+use super::changed::ChangedKeys;
+use super::own::{self, duration, number};
+
+/// The values in base64, and keys of 500 bytes.
+const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
+/// Longer than the usual interval of a health check.
+const HOLD_MS_DEFAULT: u64 = 15_000;
+const TIMEOUT_MS_DEFAULT: u64 = 120_000;
+const STEPS_MAX: usize = 20;
+/// The longest path of Linux. A much longer key could not be read: it would not fit in a request.
+const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
+
+const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
+const ALL_CRITICAL: &str = "already have a critical check, so a step would prove nothing. Repair \
+                            one, or push without steps";
+
+/// A push, or its dry run.
+struct Push {
+    prefix: Key,
+    edits: Vec<Edit>,
+    plan: Option<Arc<Plan>>,
+    cas: Option<Index>,
+    write: Write,
+}
+
+impl Push {
+    async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
+        let (prefix, write) =
+            (own::allowed_target(api, &call)?.key, options::write_of_keys(&call, &api.config)?);
+        let (steps, cas) = (Steps::parse(&call)?, number(&call, "cas")?.map(Index));
+        if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
+            return Err(HttpError::bad("the prefix of a staged rollout must end with a slash"));
+        }
+        let sent: Vec<KeyEdit> = json_body(call.body, BODY_BYTES_MAX).await?;
+        sent.iter().for_each(|it| {
+            call.notes.name(if it.delete { "delete key" } else { "set key" }, &it.key)
+        });
+        let edits = edits(api, sent)?;
+        let plan = match steps {
+            Some(steps) => {
+                Some(Arc::new(steps.plan(api, own::read_before(&write), &prefix, &edits).await?))
+            }
+            None => None,
+        };
+        Ok(Push { prefix, edits, plan, cas, write })
+    }
+}
+
+/// The names of the keys that the push would change.
+pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let layout = api.layout(&call.params);
+    let Push { prefix, mut edits, cas, write, .. } = Push::parse(&api, call).await?;
+    own::try_out(&api, Trial::Push { prefix: prefix.clone(), cas }, &write).await?;
+    if !edits.is_empty() {
+        let rows =
+            api.cluster.read(query::kv_list(prefix.clone()), own::read_before(&write)).await?;
+        edits = changing(&prefix, edits, &rows)?;
+    }
+    Ok(Reply::json(&Vec::from_iter(edits.iter().map(|it| it.row.key_owned().to_string())), layout))
+}
+
+/// The edits that change one of these rows, or add one.
+fn changing(prefix: &Key, edits: Vec<Edit>, rows: &[Arc<KvRow>]) -> Result<Vec<Edit>, HttpError> {
+    let row_of = |key: &Key| rows.get(rows.binary_search_by(|row| row.key().cmp(&key.0)).ok()?);
+    check_edits(prefix, edits, row_of).map_err(own::refused)
+}
+
+pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let layout = api.layout(&call.params);
+    let Push { prefix, edits, plan, cas, write } = Push::parse(&api, call).await?;
+    let mut written = Written::default();
+    for command in push::commands(random_u64(), prefix, edits, plan) {
+        written = own::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
+    }
+    Ok(Reply::json(&written, layout))
+}
+
+/// Refuses what `/v1/kv/` would refuse, or could not read.
+fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
+    let too_large = |text: String| HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text);
+    let bytes: usize = sent.iter().map(|edit| edit.value.0.len()).sum();
+    if sent.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
+        let limits = format!("{PUSH_KEYS_MAX} keys and {PUSH_BYTES_MAX} bytes");
+        let have = format!("{} keys and {bytes} bytes", sent.len());
+        return Err(too_large(format!("the push has {have}: the limits are {limits}")));
+    }
+    let edit = |KeyEdit { key, value, flags, delete, index }| {
+        let (name, bytes_max) = (key.as_bytes(), api.config.limits.kv_value_bytes_max);
+        own::refuse_blocked(api, &key)?;
+        let is_plain = *clean(name) == *name && !key.starts_with('/') && is_printable(name);
+        let complaint = super::key_complaint(name).or((!is_plain).then_some("invalid key name"));
+        if let Some(why) = complaint.filter(|_| !delete) {
+            return Err(HttpError::bad(format!("{key:?}: {why}")));
+        }
+        if name.len() > PUSH_KEY_BYTES_MAX && !delete {
+            let begin = key.chars().take(80).collect::<String>();
+            return Err(too_large(format!("the key {begin:?}... is longer than 4 KiB")));
+        }
+        if value.0.len() > bytes_max {
+            let have = value.0.len();
+            return Err(too_large(format!("{key:?} has {have} bytes: the limit is {bytes_max}")));
+        }
+        let value = if delete { &[][..] } else { &value.0 };
+        let row =
+            Arc::new(KvRow::new(Tenancy::default(), name, value, flags, Lock::default(), Index(0)));
+        Ok(Edit { row, is_delete: delete, expected: index.map(Index) })
+    };
+    sent.into_iter().map(edit).collect()
+}
+
+/// The parameters of a staged rollout.
+struct Steps {
+    filter: Option<Filter>,
+    /// Of the nodes that match the filter. The last step, for all nodes, is not among them.
+    percents: Vec<usize>,
+    hold_ms: u64,
+    timeout_ms: u64,
+}
+
+impl Steps {
+    /// None for a push at once.
+    fn parse(call: &Call) -> Result<Option<Steps>, HttpError> {
+        let (to, percent) = (call.params.find("to"), call.params.find("percent"));
+        let (hold_ms, timeout_ms) = (duration(call, "hold")?, duration(call, "timeout")?);
+        if to.is_none() && percent.is_none() {
+            let why = "hold and timeout are for a staged rollout: give to or percent";
+            return hold_ms.or(timeout_ms).map_or(Ok(None), |_| Err(HttpError::bad(why)));
+        }
+        if to.is_some_and(|text| text.trim().is_empty()) {
+            return Err(HttpError::bad("to is empty, which would select all nodes: give a filter"));
+        }
+        let filter = to.map(|text| Filter::new(text, &NODE)).transpose();
+        let filter = filter.map_err(|error| HttpError::bad(format!("to: {error}")))?;
+        let percents = percent.unwrap_or("100").split(',').map(|text| text.trim().parse().ok());
+        let is_valid = |all: &Vec<usize>| {
+            all.is_sorted_by(|one, next| one < next)
+                && all.len() <= STEPS_MAX
+                && all.iter().all(|percent| (1..=100).contains(percent))
+        };
+        let why =
+            "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
+        let percents = percents.collect::<Option<_>>().filter(is_valid);
+        let mut percents = percents.ok_or(HttpError::bad(why))?;
+        percents.retain(|percent| filter.is_some() || *percent < 100);
+        let hold_ms = hold_ms.unwrap_or(HOLD_MS_DEFAULT);
+        let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
+        Ok(Some(Steps { filter, percents, hold_ms, timeout_ms }))
+    }
+
+    /// Selects among the nodes that apply a changed key, in the order of their names. One that has
+    /// a critical check already could not show that the push is bad.
+    async fn plan(
+        self,
+        api: &Api,
+        read: Read,
+        prefix: &Key,
+        edits: &[Edit],
+    ) -> Result<Plan, HttpError> {
+        let rows = api.cluster.read(query::kv_list(prefix.clone()), read.clone()).await?;
+        let changed = changing(prefix, edits.to_vec(), &rows)?;
+        let changed: BTreeSet<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
+        let concerns = |prefix: &Key| {
+            let first = changed.range(prefix.as_bytes()..).next();
+            first.is_some_and(|key| key.starts_with(&prefix.0))
+        };
+        let query = Query::Catalog(CatalogQuery { filter: self.filter, ..Catalog::Nodes.into() });
+        let matching = TypedQuery { query, rows: query::nodes().rows };
+        let options = Options { read: read.clone(), ..Options::default() };
+        let matching = api.read(matching, &options).await?;
+        let matching: BTreeSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
+        let followers = api.cluster.read(query::followers(prefix.clone()), read).await?;
+        if followers.iter().any(Follower::is_hidden) {
+            let why = "a staged rollout needs to read all nodes that apply these keys, and their \
+                       prefixes";
+            return Err(HttpError::new(StatusCode::FORBIDDEN, why));
+        }
+        let nodes = followers.iter().filter(|it| {
+            !it.is_down && it.prefixes.keys().any(concerns) && matching.contains(&it.node.folded())
+        });
+        let (critical, healthy): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_critical);
+        let nodes = Vec::from_iter(healthy.iter().map(|it| it.node.folded()));
+        if nodes.is_empty() && !changed.is_empty() {
+            return Err(HttpError::bad(critical.first().map_or(NO_NODE.to_owned(), |it| {
+                format!("{} and all other selected nodes {ALL_CRITICAL}", it.node)
+            })));
+        }
+        let (mut steps, mut taken) = (Vec::new(), 0);
+        for count in self.percents.iter().map(|percent| (nodes.len() * percent).div_ceil(100)) {
+            steps.extend(
+                (count > taken).then(|| nodes.iter().take(count).skip(taken).cloned().collect()),
+            );
+            taken = count;
+        }
+        Ok(Plan { steps, hold_ms: self.hold_ms, timeout_ms: self.timeout_ms })
+    }
+}
+
+/// The staged rollouts that overlap a prefix, the newest first. It can wait for a change.
+pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let found = api.read(query::rollouts(own::target(&call).key), &options).await?;
+    let shown: Vec<_> = found.iter().map(|rollout| shown(rollout)).collect();
+    Ok(api.meta(found.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
+}
+
+fn shown(rollout: &Rollout) -> wire::Rollout {
+    let names = |nodes: &BTreeSet<NodeName>| nodes.iter().map(ToString::to_string).collect();
+    wire::Rollout {
+        id: rollout.id.0,
+        prefix: rollout.prefix.to_string(),
+        time: GoTime::from_unix_ms(rollout.wall_ms),
+        author: rollout.by.author.to_string(),
+        reason: rollout.by.reason.clone(),
+        keys: rollout.keys,
+        steps: rollout.plan.steps.iter().map(names).collect(),
+        step: rollout.begun.len(),
+        written: rollout.written().unwrap_or_default().0,
+        state: match &rollout.end {
+            None => RolloutState::Running,
+            Some(End { is_undone: true, .. }) => RolloutState::Undone,
+            Some(End { error, .. }) if error.is_empty() => RolloutState::Done,
+            Some(_) => RolloutState::Failed,
+        },
+        error: rollout.end.iter().map(|end| end.error.as_str()).collect(),
+    }
+}
+
+/// Stops and undoes the staged rollout of a prefix.
+pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (prefix, id) = (own::allowed_target(&api, &call)?.key, number(&call, "id")?.map(Index));
+    let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
+    let stop = PushCommand::Stop { prefix, id, why: STOPPED_BY_HAND.to_owned() };
+    let write = options::write_of_keys(&call, &api.config)?;
+    let written = own::propose(&api, Command::Push(stop), &write).await?;
+    keys.name(&api).await;
+    Ok(Reply::json(&written, api.layout(&call.params)))
+}

@@ -1,0 +1,31 @@
+//! The routes of the HTTP API, and their handlers by noun. A new endpoint is a function here, and a
+//! row in `routes.rs`.
+//!
+//! A handler decides nothing about replicated data: it makes a command or a query, and prints the
+//! answer.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+pub mod acl;
+pub mod agent;
+pub mod catalog;
+pub mod coordinate;
+pub mod event;
+pub mod feed;
+pub mod health;
+pub mod internal;
+pub mod kv;
+pub mod list;
+pub mod mesh;
+pub mod node;
+pub mod operator;
+pub mod prepared_query;
+mod routes;
+pub mod session;
+pub mod status;
+#[cfg(test)]
+mod tests;
+pub mod txn;
+pub mod unsupported;
+
+pub use self::routes::ROUTES;

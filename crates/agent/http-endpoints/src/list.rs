@@ -1,0 +1,172 @@
+//! `/v1/list/`: pages of lists, with a search. Consul has no such routes.
+//!
+//! A list walks a whole table, and in a busy cluster it changes all the time. So a blocking query
+//! waits only for the index, and readers who ask for `cached` share one answer: while it is
+//! current, and for a second longer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tribune_api::listing::Health;
+use tribune_cluster::{ClusterError, Consistency, Read};
+use tribune_http_api::filter::filter;
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::{Options, parse_u64};
+use tribune_http_api::{Api, Call, HttpError, access, options};
+use tribune_http_server::Reply;
+use tribune_http_server::encode::encode;
+use tribune_http_server::params::Params;
+use tribune_state::filter::{CHECK, INSTANCE, NODE};
+use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
+use tribune_state::{Index, query};
+
+/// How long an answer is shared although the data has changed.
+const SHARED_TIME: Duration = Duration::from_secs(1);
+/// A longer answer is not shared.
+const SHARED_BYTES_MAX: usize = 64 << 10;
+/// Longer than any name that people paste.
+const SEARCH_BYTES_MAX: usize = 1024;
+/// The time in a query moves in these steps, so that queries stay equal for a while.
+const TIME_STEP_S: u32 = 60;
+
+const VIEW: usize = 0;
+
+pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Services).await
+}
+
+pub async fn instances(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Instances).await
+}
+
+pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Nodes).await
+}
+
+pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Checks).await
+}
+
+pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Keys(call.params.get("prefix").into())).await
+}
+
+pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    page(&api, &call, List::Folder(call.params.get("prefix").into())).await
+}
+
+/// It needs no server. The number of views limits its length.
+pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    access::refuse_blocked(&api, "/v1/health/service/")?;
+    options::own_datacenter(&call.params, &api.config)?;
+    // This renews the permissions. After a restart without servers, the caller's own views remain.
+    let has_leader = api.cluster.contact().known_leader;
+    let consistency = if has_leader { Consistency::Default } else { Consistency::Stale };
+    let checked = api.cluster.rights(call.caller.clone(), consistency).await;
+    let found = api.cluster.memory(&call.caller).known_services();
+    match checked {
+        Err(ClusterError::NoLeader | ClusterError::LeadershipLost) if !found.is_empty() => {}
+        checked => drop(checked?),
+    }
+    Ok(Reply::json(&found, api.layout(&call.params)))
+}
+
+async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
+    let same_data = match list {
+        List::Services | List::Instances => "/v1/health/service/",
+        List::Nodes => "/v1/catalog/nodes",
+        List::Checks => "/v1/health/state/",
+        List::Keys(_) | List::Folder(_) => "/v1/kv/",
+    };
+    access::refuse_blocked(api, same_data)?;
+    let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
+    let newest = api.read(query::list_index(wanted.source()), &options).await?;
+    let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
+    let slot = api.caches.summaries.lists.slot(&wanted, &at_once);
+    let mut shared = slot.lock().await;
+    let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
+    let listed = match shared.take() {
+        Some((_, listed)) if listed.shared().answer().index >= *newest => (Instant::now(), listed),
+        // An older answer must still be news to a reader who waited.
+        Some((at, listed))
+            if at.elapsed() < SHARED_TIME && listed.shared().answer().index > seen =>
+        {
+            (at, listed)
+        }
+        _ => (Instant::now(), api.read(query::list(wanted), &at_once).await?),
+    };
+    let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
+    let reply = match &*listed.1 {
+        Listed::Services(page) => encode(answer, VIEW, layout, || page),
+        Listed::Instances(page) => encode(answer, VIEW, layout, || page),
+        Listed::Nodes(page) => encode(answer, VIEW, layout, || page),
+        Listed::Checks(page) => encode(answer, VIEW, layout, || page),
+        Listed::Keys(page) => encode(answer, VIEW, layout, || page),
+    };
+    let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
+    *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
+    Ok(Meta { index, is_filtered, ..api.meta(newest.shared(), &at_once) }.put(reply))
+}
+
+fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
+    let params = &call.params;
+    let given = |name| params.find(name).filter(|text| !text.is_empty());
+    let (model, foreign): (_, &[&str]) = match list {
+        List::Services | List::Instances => (&INSTANCE, &["prefix"]),
+        List::Nodes => (&NODE, &["prefix", "service"]),
+        List::Checks => (&CHECK, &["prefix"]),
+        List::Keys(_) => (&CHECK, &["filter", "status", "node", "service"]),
+        List::Folder(_) => (&CHECK, &["filter", "status", "node", "service", "search"]),
+    };
+    if let Some(name) = foreign.iter().find(|name| given(name).is_some()) {
+        return Err(HttpError::bad(format!("this list has no parameter {name:?}")));
+    }
+    let status = match params.get("status") {
+        "" => None,
+        "passing" => Some(StatusSelection::Only(Health::Passing)),
+        "warning" => Some(StatusSelection::Only(Health::Warning)),
+        "critical" => Some(StatusSelection::Only(Health::Critical)),
+        "failing" => Some(StatusSelection::Failing),
+        "flapping" if list == List::Checks => Some(StatusSelection::Flapping),
+        other => {
+            return Err(HttpError::bad(format!(
+                "status is {other:?}: use passing, warning, critical, failing, or for checks \
+                 flapping"
+            )));
+        }
+    };
+    let search = params.get("search").to_owned();
+    if search.len() > SEARCH_BYTES_MAX {
+        return Err(HttpError::bad(format!("search is longer than {SEARCH_BYTES_MAX} bytes")));
+    }
+    let (first, (offset, limit)) = (ListQuery::of(list), page_range(params)?);
+    let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
+    Ok(ListQuery {
+        search,
+        filter: filter(call, model)?,
+        status,
+        node: given("node").map(Into::into),
+        service: given("service").map(Into::into),
+        offset,
+        limit: limit.unwrap_or(first.limit),
+        now_s: now_s - now_s % TIME_STEP_S,
+        ..first
+    })
+}
+
+/// The parameters `offset` and `limit`.
+///
+/// # Errors
+/// 400 if one is not a number, or too large.
+pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> {
+    let number = |name: &str, max: usize| match params.get(name) {
+        "" => Ok(None),
+        text => parse_u64(text)
+            .and_then(|number| usize::try_from(number).ok())
+            .filter(|number| *number <= max)
+            .map(Some)
+            .ok_or_else(|| HttpError::bad(format!("{name} is {text:?}: use 0 to {max}"))),
+    };
+    Ok((number("offset", u32::MAX as usize)?.unwrap_or(0), number("limit", ROWS_MAX)?))
+}

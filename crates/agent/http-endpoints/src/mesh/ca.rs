@@ -1,0 +1,160 @@
+//! The built-in CA: its roots, its settings, and the certificates of services.
+//!
+//! Invariant: a key that a server has made never leaves the state. Source: recording connect/ca.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until};
+use tribune_api::connect::CaRoots;
+use tribune_api::flags::parse_bool;
+use tribune_api::messages;
+use tribune_api::time::GoTime;
+use tribune_cluster::server_call::{MeshCall, MeshOutcome};
+use tribune_cluster::{ClusterError, Consistency, Read};
+use tribune_http_api::api::cached_reads::Cached;
+use tribune_http_api::mesh::leaves;
+use tribune_http_api::mesh::leaves::CurrentLeaf;
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, convert, lookup, mesh, options};
+use tribune_http_server::Reply;
+use tribune_mesh::Fields;
+use tribune_pki::built_in::cluster_of;
+use tribune_state::connect::Trust;
+use tribune_state::{Caller, Secret, query};
+
+use super::{fields, reply};
+
+const TYPE_PEM: HeaderValue = HeaderValue::from_static("application/pem-certificate-chain");
+
+pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    mesh::require_enabled(&api).map_err(HttpError::with_meta)?;
+    let is_pem = match call.params.get("pem") {
+        "" => false,
+        text => parse_bool(text).ok_or_else(|| HttpError::bad(messages::PEM_NOT_BOOLEAN))?,
+    };
+    let (meta, roots) = read_roots(&api, options).await?;
+    if is_pem {
+        let chain: String = roots.roots.iter().map(|root| root.root_cert.as_str()).collect();
+        return Ok(meta.put(Reply::bytes(StatusCode::OK, TYPE_PEM, chain.into())));
+    }
+    Ok(meta.put(Reply::json(&roots, api.layout(&call.params))))
+}
+
+/// The same roots, also while no server answers.
+pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let mut options = Options::parse(&call, &api.config)?;
+    options::own_datacenter(&call.params, &api.config)?;
+    mesh::require_enabled(&api)?;
+    options.read.is_cached =
+        options.read.consistency != Consistency::Consistent && !api.config.role.server;
+    let (meta, roots) = read_roots(&api, options).await?;
+    Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
+}
+
+async fn read_roots(api: &Api, mut options: Options) -> Result<(Meta, CaRoots), HttpError> {
+    options.read.caller = Caller::Anonymous;
+    let own = api.read(query::ca_roots(), &options).await?;
+    let trust =
+        match api.cluster.read(query::trust(), Read { wait: None, ..options.read.clone() }).await {
+            Err(ClusterError::UnknownRequest) => Trust { roots: own.to_vec(), chain: Vec::new() },
+            trust => Trust::clone(&*trust?),
+        };
+    let cluster_id = match trust.active().and_then(|root| cluster_of(&root.root_cert)) {
+        Some(id) => id,
+        None => lookup::system(api).await?.cluster_id,
+    };
+    // In a secondary datacenter, clients of HTTPS need the roots that sign for `auto_encrypt`.
+    let has_agents = api.config.security.signs_certificates || api.config.security.gets_certificate;
+    let for_agents =
+        own.iter().filter(|root| has_agents && trust.roots.iter().all(|it| it.id != root.id));
+    let active_root_id = trust.active().map(|root| root.id.clone()).unwrap_or_default();
+    let mut roots =
+        Vec::from_iter(trust.roots.iter().chain(for_agents).map(|row| convert::ca_root(row)));
+    for root in &mut roots {
+        root.active = root.id == active_root_id;
+        root.intermediate_certs = (root.active && !trust.chain.is_empty())
+            .then(|| trust.chain.iter().rev().cloned().collect());
+    }
+    Ok((
+        api.meta(own.shared(), &options),
+        CaRoots { active_root_id, trust_domain: format!("{cluster_id}.consul"), roots },
+    ))
+}
+
+pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    mesh::require_enabled(&api)?;
+    let MeshOutcome::CaConfig(json) = mesh::call(&api, &call.caller, MeshCall::CaConfig).await?
+    else {
+        return Err(ClusterError::UnknownRequest.into());
+    };
+    Ok(reply(&api, &call, &json.expose().parse().unwrap_or_default()))
+}
+
+pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let sent =
+        fields(&mut call, "Provider Config State ForceWithoutCrossSigning CreateIndex ModifyIndex")
+            .await?;
+    options::own_datacenter(&call.params, &api.config)?;
+    mesh::require_enabled(&api)?;
+    if sent.has("State") && sent.at("State") != sent.at("Config.test_state") {
+        return Err(HttpError::bad(
+            "Provider State is read-only. It must be omitted or identical to the current value",
+        ));
+    }
+    match sent.text("Provider") {
+        "consul" => {}
+        name @ ("vault" | "aws-pca") => {
+            return Err(HttpError::not_yet(&format!("the CA provider {name}")));
+        }
+        name => {
+            return Err(HttpError::internal(format!(
+                "could not initialize provider: unknown CA provider {name:?}"
+            )));
+        }
+    }
+    let mut config = sent.at("Config").clone();
+    if !config.is_object() && !config.is_null() {
+        return Err(HttpError::bad("Request decode failed: json: Config is not an object"));
+    }
+    config.sort_all_objects();
+    mesh::call(&api, &call.caller, MeshCall::SetCaConfig(Secret::new(config.to_string()))).await?;
+    Ok(Reply::done())
+}
+
+pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (wait, service) = (Options::parse(&call, &api.config)?.read.wait, call.rest_text());
+    mesh::require_enabled(&api)?;
+    let until = Instant::now() + wait.map(|wait| wait.max).unwrap_or_default();
+    let (leaf, is_new) = loop {
+        let CurrentLeaf { leaf, is_new, change, .. } =
+            leaves::current(&api, &call.caller, &service, &[]).await?;
+        let is_over = Instant::now() >= until || api.lifecycle.ending.is_cancelled();
+        if is_over || is_new || wait.is_none_or(|wait| wait.index.0 != leaf.index) {
+            break (leaf, is_new);
+        }
+        tokio::select! {
+            () = change => {}
+            () = sleep_until(until) => {}
+            () = api.lifecycle.ending.cancelled() => {}
+        }
+    };
+    let shown = json!({
+        "SerialNumber": leaf.info.serial,
+        "CertPEM": leaf.chain,
+        "PrivateKeyPEM": leaf.key.expose(),
+        "Service": service,
+        "ServiceURI": leaf.info.uris.concat(),
+        "ValidAfter": GoTime::from_unix_secs(leaf.info.not_before_s),
+        "ValidBefore": GoTime::from_unix_secs(leaf.info.not_after_s),
+        "CreateIndex": leaf.index,
+        "ModifyIndex": leaf.index,
+    });
+    let cached = if is_new { Cached::Miss } else { Cached::Hit };
+    Ok(cached.put(Meta { index: leaf.index, ..Meta::default() }.put(reply(&api, &call, &shown)), 0))
+}

@@ -1,0 +1,185 @@
+//! `/v1/config`: configuration entries, and what they say about exports and virtual addresses.
+//!
+//! Source: recordings config_entry/, random/config_entry*.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tribune_api::proxy::MeshGateway;
+use tribune_cluster::server_call::{MeshCall, MeshOutcome};
+use tribune_http_api::filter::{filter, matching};
+use tribune_http_api::options::{Options, parse_u64};
+use tribune_http_api::{Api, Call, HttpError, access, lookup, mesh};
+use tribune_http_server::Reply;
+use tribune_mesh::write::EntryWrite;
+use tribune_mesh::{Fields, entry, kind};
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::filter::Model;
+use tribune_state::query;
+
+use super::{Entries, body, fields, reply, write};
+
+const UNDECODABLE: &str = "Request decoding failed";
+
+/// The fields of `service-defaults` that a filter can select.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Selectors {
+    kind: String,
+    name: String,
+    protocol: String,
+    mode: String,
+    #[serde(rename = "MutualTLSMode")]
+    mutual_tls_mode: String,
+    #[serde(rename = "ExternalSNI")]
+    external_sni: String,
+    mesh_gateway: MeshGateway,
+    meta: BTreeMap<String, String>,
+}
+
+static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
+
+pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let row = entry::decode(&body(&mut call, UNDECODABLE).await?);
+    let row = row.map_err(|why| HttpError::bad(format!("{UNDECODABLE}: {why}")))?;
+    call.notes.name(&row.kind, &row.name);
+    if row.kind == "bound-api-gateway" {
+        return Err(HttpError::new(
+            StatusCode::FORBIDDEN,
+            "Permission denied: only writeable by controller",
+        ));
+    }
+    let is_written =
+        write(&api, &call, EntryWrite::Put { json: row.json.clone(), cas: cas(&call)? }).await?;
+    let warnings = if is_written { entry::support::warnings(&row) } else { Vec::new() };
+    Ok(warn(
+        reply(&api, &call, &is_written.into()),
+        &format!("{}/{}", row.kind, row.name),
+        &warnings.join("; "),
+    ))
+}
+
+pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
+    if why.is_empty() {
+        return reply;
+    }
+    tracing::warn!(entry, why, "a configuration entry asks for something that Tribune does not do");
+    access::with_warning(reply, why)
+}
+
+pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let path = call.rest_text();
+    let incomplete =
+        || HttpError::new(StatusCode::NOT_FOUND, "Must provide both a kind and name to delete");
+    let (kind, name) = path.split_once('/').ok_or_else(incomplete)?;
+    check_kind(kind, HttpError::bad)?;
+    let (kind, name, cas) = (kind.to_owned(), name.to_owned(), cas(&call)?);
+    let is_deleted = write(&api, &call, EntryWrite::Delete { kind, name, cas }).await?;
+    Ok(reply(&api, &call, &cas.map_or(json!({}), |_| is_deleted.into())))
+}
+
+pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    Options::parse(&call, &api.config)?;
+    tribune_http_api::options::own_datacenter(&call.params, &api.config)?;
+    let path = call.rest_text();
+    let Some((kind, name)) = path.split_once('/') else { return list(&api, &call, &path).await };
+    check_kind(kind, HttpError::internal)?;
+    let found = Entries::read(
+        &api,
+        &call,
+        EntryQuery::Get { kind: kind.to_owned(), name: name.to_owned() },
+    )
+    .await?;
+    Ok(match found.rows.first() {
+        Some(row) => found.reply(&api, &call, &entry::shown(row)),
+        None => found.meta.put(Reply::text(
+            StatusCode::NOT_FOUND,
+            format!("Config entry not found for {kind:?} / {name:?}"),
+        )),
+    })
+}
+
+async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
+    if !kind.is_empty() {
+        check_kind(kind, HttpError::internal)?;
+    }
+    if kind != kind::DEFAULTS && !call.params.get("filter").is_empty() {
+        return Err(HttpError::internal(format!(
+            "filtering not supported for config entry kind={kind}"
+        )));
+    }
+    let filter = filter(call, &DEFAULTS)?;
+    let found = Entries::read(api, call, EntryQuery::List(kind.to_owned())).await?;
+    let all = found.rows.iter().map(|row| entry::shown(row));
+    Ok(found.reply(
+        api,
+        call,
+        &matching(filter, all, |it| Selectors::deserialize(it).unwrap_or_default())?,
+    ))
+}
+
+fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {
+    if entry::is_kind(kind) {
+        Ok(())
+    } else {
+        Err(error(format!("invalid config entry kind: {kind}")))
+    }
+}
+
+fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
+    let invalid =
+        |text| HttpError::internal(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"));
+    call.params.find("cas").map(|text| parse_u64(text).ok_or_else(|| invalid(text))).transpose()
+}
+
+pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let found = Entries::read(&api, &call, EntryQuery::List(kind::EXPORTS.to_owned())).await?;
+    let (entry, mut all) =
+        (found.rows.first().map(|row| row.fields()).unwrap_or_default(), Vec::new());
+    for service in entry.list("Services") {
+        let peers = Vec::from_iter(
+            service.list("Consumers").iter().filter_map(|it| it.get("Peer")).cloned(),
+        );
+        all.push(json!({ "Service": service.text("Name"), "Consumers": { "Peers": peers } }));
+    }
+    Ok(found.reply(&api, &call, &all.into()))
+}
+
+/// The services of other clusters: none, since there are no peerings.
+pub async fn imported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let shared = api.ask(tribune_state::Query::System, &options).await?;
+    Ok(api.meta(&shared, &options).put(reply(&api, &call, &json!([]))))
+}
+
+pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let sent = fields(&mut call, "Service ManualVIPs").await?;
+    let (service, addresses) = (sent.text("Service"), sent.texts("ManualVIPs"));
+    if let Some(text) = addresses.iter().find(|text| text.parse::<IpAddr>().is_err()) {
+        return Err(HttpError::internal(format!("{text:?} is not an IP address")));
+    }
+    if lookup::ask(&api, &call.caller, query::virtual_address(service.into())).await?.is_none() {
+        return Ok(reply(&api, &call, &json!({ "Found": false, "UnassignedFrom": null })));
+    }
+    let write = EntryWrite::Addresses(
+        service.to_owned(),
+        addresses.into_iter().map(str::to_owned).collect(),
+    );
+    let mut others = Vec::new();
+    if let MeshOutcome::Written(keys) =
+        mesh::call(&api, &call.caller, MeshCall::Write(write)).await?
+    {
+        let keys = keys.iter().filter(|key| !key.name.eq_ignore_ascii_case(service));
+        others.extend(keys.map(|key| json!({ "ServiceName": { "Name": key.name }, "Peer": "" })));
+    }
+    let done = json!({ "Found": true, "UnassignedFrom": (!others.is_empty()).then_some(others) });
+    Ok(warn(
+        reply(&api, &call, &done),
+        service,
+        "these addresses have no effect: Tribune has no transparent proxy",
+    ))
+}

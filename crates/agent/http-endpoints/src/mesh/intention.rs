@@ -1,0 +1,273 @@
+//! `/v1/connect/intentions` in both forms, by names and by id, and the agent's `authorize`.
+//!
+//! Source: recordings intention/basic, agent/node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::{Method, StatusCode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tribune_api::time::GoTime;
+use tribune_base::clock::wall_ms;
+use tribune_base::entropy::random_uuid;
+use tribune_http_api::filter::{filter, matching};
+use tribune_http_api::mesh::{allows_by_default, require_enabled};
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, access, lookup};
+use tribune_http_server::Reply;
+use tribune_mesh::identity::ServiceIdentity;
+use tribune_mesh::intention::Intention;
+use tribune_mesh::write::{EntryWrite, IntentionWrite};
+use tribune_mesh::{EntryTables, Fields, kind};
+use tribune_state::acl::{Resource, is_uuid};
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::filter::Model;
+use tribune_state::query;
+
+use super::{Entries, fields, reply, write};
+
+const FIELDS: &str = "ID Description SourceNS SourceName DestinationNS DestinationName \
+    SourcePartition DestinationPartition SourcePeer SourceSamenessGroup SourceType Action \
+    Permissions DefaultAddr DefaultPort Meta Precedence CreatedAt UpdatedAt Hash CreateIndex \
+    ModifyIndex";
+const NOT_AN_ID: &str = "failed config entry lookup: index error: UUID must be 36 characters";
+/// The most names of one `match`.
+const NAMES_MAX: usize = 256;
+
+/// The fields that a filter can select.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Selectors {
+    #[serde(rename = "ID")]
+    id: String,
+    description: String,
+    #[serde(rename = "SourceNS")]
+    source_ns: String,
+    source_name: String,
+    #[serde(rename = "DestinationNS")]
+    destination_ns: String,
+    destination_name: String,
+    source_peer: String,
+    source_type: String,
+    action: String,
+    meta: BTreeMap<String, String>,
+    precedence: i64,
+}
+
+static MODEL: Model = Model::new::<Selectors>("intention", |name| vec![name]);
+
+pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let filter =
+        require_enabled(&api).and_then(|()| filter(&call, &MODEL)).map_err(HttpError::with_meta)?;
+    let found = Entries::read(&api, &call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
+    let all = Intention::all(&found.rows).into_iter().map(|it| it.shown());
+    Ok(found.reply(
+        &api,
+        &call,
+        &matching(filter, all, |it| Selectors::deserialize(it).unwrap_or_default())?,
+    ))
+}
+
+pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let sent = sent_intention(&mut call).await?;
+    if sent.has("ID") {
+        return Err(HttpError::internal("ID must be empty when creating a new intention"));
+    }
+    change(&api, &call, IntentionWrite::Put, sent, &random_uuid().to_string()).await
+}
+
+pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let id = &call.rest_text().to_lowercase();
+    match call.method {
+        Method::GET if is_uuid(id) => {
+            one(&api, &call, id, &|it| it.source.text("LegacyID") == id).await
+        }
+        Method::GET => Err(HttpError::bad(NOT_AN_ID)),
+        _ if !is_uuid(id) => {
+            Err(HttpError::internal(format!("Intention lookup failed: {NOT_AN_ID}")))
+        }
+        Method::DELETE => change(&api, &call, IntentionWrite::Delete, Value::Null, id).await,
+        _ => {
+            let sent = sent_intention(&mut call).await?;
+            change(&api, &call, IntentionWrite::Update, sent, id).await
+        }
+    }
+}
+
+pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let [source, destination] = pair(&call)?;
+    let peer = call
+        .params
+        .get("source")
+        .strip_prefix("peer:")
+        .and_then(|it| it.split('/').next())
+        .unwrap_or_default()
+        .to_owned();
+    let (write, mut sent) = match call.method {
+        Method::GET => {
+            let is_it = |it: &Intention| {
+                it.source.text("Name") == source
+                    && it.source.text("Peer") == peer
+                    && it.entry.name.eq_ignore_ascii_case(&destination)
+            };
+            return one(&api, &call, &json!(source).to_string(), &is_it).await;
+        }
+        Method::DELETE => (IntentionWrite::Delete, Value::Null),
+        _ => (IntentionWrite::Put, sent_intention(&mut call).await?),
+    };
+    sent.set("SourceName", source.into());
+    sent.set("DestinationName", destination.into());
+    if !peer.is_empty() {
+        sent.set("SourcePeer", peer.into());
+    }
+    change(&api, &call, write, sent, "").await
+}
+
+/// Only the entries whose JSON contains `hint` are parsed.
+async fn one(
+    api: &Api,
+    call: &Call,
+    hint: &str,
+    is_it: &(dyn Fn(&Intention) -> bool + Sync),
+) -> Result<Reply, HttpError> {
+    require_enabled(api)?;
+    let mut found = Entries::read(api, call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
+    found.rows.retain(|row| row.json.expose().contains(hint));
+    let intention = Intention::all(&found.rows).into_iter().find(is_it);
+    let intention =
+        intention.ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "Intention not found"))?;
+    Ok(found.reply(api, call, &intention.shown()))
+}
+
+/// The id is empty in the form by names.
+async fn change(
+    api: &Api,
+    call: &Call,
+    kind: IntentionWrite,
+    mut sent: Value,
+    id: &str,
+) -> Result<Reply, HttpError> {
+    require_enabled(api)?;
+    let now =
+        if id.is_empty() { String::new() } else { GoTime::from_unix_ms(wall_ms()).to_string() };
+    for (name, text) in [("ID", id), ("CreatedAt", &now), ("UpdatedAt", &now)] {
+        sent.set(name, text.into());
+    }
+    for (label, name) in
+        [("source", "SourceName"), ("destination", "DestinationName"), ("action", "Action")]
+    {
+        call.notes.name(label, sent.text(name));
+    }
+    if sent.list("Permissions").iter().any(|it| it.has("JWT")) {
+        return Err(HttpError::internal("Tribune cannot verify a JWT in the mesh"));
+    }
+    write(api, call, EntryWrite::Intention(kind, sent.to_string())).await?;
+    let done = if id.is_empty() || kind == IntentionWrite::Delete {
+        true.into()
+    } else {
+        json!({ "ID": id })
+    };
+    Ok(reply(api, call, &done))
+}
+
+pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    require_enabled(&api)?;
+    let by_source = match required(&call, "by")? {
+        "source" => true,
+        "destination" => false,
+        _ => {
+            return Err(HttpError::internal(
+                "'by' parameter must be one of 'source' or 'destination'",
+            ));
+        }
+    };
+    required(&call, "name")?;
+    let services =
+        call.params.all("name").map(|it| service("name", it)).collect::<Result<Vec<_>, _>>()?;
+    if services.len() > NAMES_MAX {
+        return Err(HttpError::bad(format!("more than {NAMES_MAX} names in one request")));
+    }
+    let which = EntryQuery::Intentions { services: services.clone(), by_source };
+    let mut found = Entries::read(&api, &call, which).await?;
+    found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
+    let (all, mut lists) = (Intention::all(&found.rows), Value::Null);
+    for (given, name) in call.params.all("name").zip(&services) {
+        let is_match = |it: &&Intention| if by_source { it.is_from(name) } else { it.is_to(name) };
+        lists.set(given, all.iter().filter(is_match).map(Intention::shown).collect());
+    }
+    Ok(found.reply(&api, &call, &lists))
+}
+
+pub async fn check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    require_enabled(&api)?;
+    let ([source, destination], source_type) = (pair(&call)?, call.params.get("source-type"));
+    if !["", "consul"].contains(&source_type) {
+        return Err(HttpError::internal(format!("unsupported SourceType: {source_type:?}")));
+    }
+    let found = Entries::read(&api, &call, of_destination(&destination)).await?;
+    let allowed = match Intention::find(&EntryTables::of(&found.rows), [&source, &destination]) {
+        Some(intention) => intention.allows(),
+        None => allows_by_default(&api).await?,
+    };
+    Ok(reply(&api, &call, &json!({ "Allowed": allowed })))
+}
+
+/// The caller has verified the certificate, so only the name of its service counts here.
+pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    let sent = fields(&mut call, "Target ClientCertURI ClientCertSerial").await?;
+    let target = Some(sent.text("Target"))
+        .filter(|it| !it.is_empty())
+        .ok_or(HttpError::bad("Target service must be specified"))?;
+    let client = ServiceIdentity::parse(sent.text("ClientCertURI"))
+        .ok_or(HttpError::bad("ClientCertURI not a valid Connect identifier"))?;
+    access::rights(&api, &call.caller).await?.require(Resource::Service.write(target))?;
+    require_enabled(&api).map_err(|why| {
+        HttpError::internal(format!("failed getting intention match: {}", why.text))
+    })?;
+    let rows = lookup::ask(&api, &call.caller, query::entries(of_destination(target))).await?;
+    let (is_authorized, reason) =
+        match Intention::find(&EntryTables::of(&rows), [&client.service, target]) {
+            Some(intention) => (intention.allows(), intention.reason()),
+            None => {
+                (allows_by_default(&api).await?, "Default behavior configured by ACLs".to_owned())
+            }
+        };
+    let cached = api.caches.reads.note(&(&of_destination(target), &call.caller), false);
+    Ok(cached.put(reply(&api, &call, &json!({ "Authorized": is_authorized, "Reason": reason })), 0))
+}
+
+fn of_destination(name: &str) -> EntryQuery {
+    EntryQuery::Related { chains: Vec::new(), destinations: vec![name.to_owned()] }
+}
+
+fn pair(call: &Call) -> Result<[String; 2], HttpError> {
+    let (source, destination) = (required(call, "source")?, required(call, "destination")?);
+    Ok([service("source", source)?, service("destination", destination)?])
+}
+
+fn required<'a>(call: &'a Call, name: &str) -> Result<&'a str, HttpError> {
+    call.params
+        .find(name)
+        .ok_or_else(|| HttpError::internal(format!("required query parameter '{name}' not set")))
+}
+
+/// The name after a partition and a namespace, which mean nothing here.
+fn service(parameter: &str, text: &str) -> Result<String, HttpError> {
+    if text.matches('/').count() > 2 {
+        return Err(HttpError::internal(format!(
+            "{parameter} {text:?} is invalid: input can contain at most two '/'"
+        )));
+    }
+    Ok(text.rsplit('/').next().unwrap_or_default().to_owned())
+}
+
+/// One for another namespace must not apply to this one's service of the same name.
+async fn sent_intention(call: &mut Call) -> Result<Value, HttpError> {
+    let sent = fields(call, FIELDS).await?;
+    let scopes = ["SourceNS", "DestinationNS", "SourcePartition", "DestinationPartition"];
+    match scopes.into_iter().find(|it| !["", "default", "*"].contains(&sent.text(it))) {
+        Some(name) => Err(HttpError::bad(format!("{name} can only be \"default\""))),
+        None => Ok(sent),
+    }
+}

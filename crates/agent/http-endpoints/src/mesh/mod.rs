@@ -1,0 +1,102 @@
+//! The routes of the service mesh, and the reads and writes of entries that they share.
+
+pub mod ca;
+pub mod chain;
+pub mod config;
+pub mod gateway;
+pub mod intention;
+pub mod proxy;
+pub mod resource;
+pub mod traffic;
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use tribune_api::decode::parse::{parse, shown};
+use tribune_base::task::BoxFuture;
+use tribune_cluster::server_call::{MeshCall, MeshOutcome};
+use tribune_http_api::api::cached_reads::Cached;
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, mesh, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::{RequestBody, too_large};
+use tribune_mesh::write::EntryWrite;
+use tribune_mesh::{EntryRow, Fields};
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::query;
+
+/// Twice the largest entry, which may be sent with indentation.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The entries of an answer, and its headers.
+struct Entries {
+    rows: Vec<Arc<EntryRow>>,
+    meta: Meta,
+    cached: Cached,
+}
+
+impl Entries {
+    fn read<'a>(
+        api: &'a Api,
+        call: &'a Call,
+        which: EntryQuery,
+    ) -> BoxFuture<'a, Result<Entries, HttpError>> {
+        Box::pin(async move {
+            let options = Options::parse(call, &api.config)?;
+            let cached = if options.cached {
+                api.caches.reads.note(&(&which, &call.caller), false)
+            } else {
+                Cached::No
+            };
+            let rows =
+                api.read(query::entries(which), &options).await.map_err(HttpError::with_meta)?;
+            Ok(Entries { rows: rows.to_vec(), meta: api.meta(rows.shared(), &options), cached })
+        })
+    }
+
+    fn reply(&self, api: &Api, call: &Call, value: &Value) -> Reply {
+        self.cached.put(self.meta.put(reply(api, call, value)), 0)
+    }
+}
+
+fn reply(api: &Api, call: &Call, value: &Value) -> Reply {
+    Reply::json(value, api.layout(&call.params))
+}
+
+/// False if the `cas` of the write does not hold. The primary datacenter carries it out.
+async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpError> {
+    options::refuse_tenancy(call)?;
+    let MeshOutcome::Written(keys) = mesh::call(api, &call.caller, MeshCall::Write(write)).await?
+    else {
+        return Ok(false);
+    };
+    keys.iter().for_each(|key| call.notes.name("changed", &format!("{}/{}", key.kind, key.name)));
+    Ok(true)
+}
+
+/// The JSON of a request. An error begins with `prefix`.
+fn body(call: &mut Call, prefix: &'static str) -> BoxFuture<'static, Result<Value, HttpError>> {
+    let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
+    Box::pin(async move {
+        parse(&body.read(BODY_BYTES_MAX, too_large).await?)
+            .map_err(|why| HttpError::bad(format!("{prefix}: {why}")))
+    })
+}
+
+/// An object with only these fields, which have blanks between them and match in any case.
+async fn fields(call: &mut Call, names: &'static str) -> Result<Value, HttpError> {
+    const PREFIX: &str = "Request decode failed";
+    let (sent, mut known) = (body(call, PREFIX).await?, Value::Null);
+    if !sent.is_object() && !sent.is_null() {
+        return Err(HttpError::bad(format!("{PREFIX}: json: the body is not an object")));
+    }
+    for (name, value) in sent.pairs("") {
+        let unknown = || HttpError::bad(format!("{PREFIX}: json: unknown field {:?}", shown(name)));
+        known.set(
+            names.split(' ').find(|it| it.eq_ignore_ascii_case(name)).ok_or_else(unknown)?,
+            value.clone(),
+        );
+    }
+    Ok(known)
+}

@@ -1,0 +1,257 @@
+//! `/v1/operator/autopilot/`: the settings of autopilot, and the health of the servers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use jiff::Timestamp;
+use tribune_api::decode::{Unknown, decode};
+use tribune_api::duration::GoDuration;
+use tribune_api::time::GoTime;
+use tribune_api::version::CONSUL_VERSION;
+use tribune_api::{messages, operator as wire};
+use tribune_cluster::MemberStatus;
+use tribune_config::runtime::AutopilotConfig;
+use tribune_gossip::Member;
+use tribune_http_api::options::{Options, parse_u64};
+use tribune_http_api::{Api, Call, HttpError, lookup, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::too_large;
+use tribune_replica::disk_health::DiskHealth;
+use tribune_state::system::{AutopilotRow, AutopilotSet, AutopilotSettings, SystemCommand};
+use tribune_state::{Command, Index, Outcome, query};
+
+use super::members;
+
+/// The limit of a request body: the settings are a few numbers and two tags.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// The settings. Those of the configuration are shown until the cluster has some.
+///
+/// Source: transcripts status/basic, status/paths.
+pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let row = api.read(query::autopilot(), &options).await?;
+    let row = row.clone().unwrap_or_else(|| AutopilotRow {
+        settings: first_settings(&api.config.autopilot),
+        create_index: Index(0),
+        modify_index: Index(0),
+    });
+    Ok(Reply::json(&to_wire(row), api.layout(&call.params)))
+}
+
+/// Replaces the settings; with `cas`, only if their last change has that index. A field that is
+/// absent gets the default.
+///
+/// Source: transcripts status/basic, status/paths.
+pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let write = options::write(&call, &api.config)?;
+    let layout = api.layout(&call.params);
+    let cas = match call.params.find("cas").map(|text| (text, parse_u64(text))) {
+        Some((text, None)) => {
+            let why = messages::not_a_u64(text);
+            return Err(HttpError::bad(format!("Error parsing cas value: {why}")));
+        }
+        cas => cas.and_then(|(_, index)| index).map(Index),
+    };
+    let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
+    let settings: wire::AutopilotConfiguration = decode(&body, Unknown::Refuse)
+        .map_err(|error| HttpError::bad(format!("Error parsing autopilot config: {error}")))?;
+    let set = AutopilotSet { settings: settings.into(), cas };
+    let command = Command::System(SystemCommand::Autopilot(Box::new(set)));
+    match api.cluster.propose(command, write).await? {
+        Outcome::Flag(is_done) => Ok(Reply::json(&is_done, layout)),
+        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
+    }
+}
+
+fn to_wire(row: AutopilotRow) -> wire::AutopilotConfiguration {
+    let AutopilotRow { settings, create_index, modify_index } = row;
+    wire::AutopilotConfiguration {
+        cleanup_dead_servers: settings.cleanup_dead_servers,
+        last_contact_threshold: settings.last_contact_threshold.into(),
+        max_trailing_logs: settings.max_trailing_logs,
+        min_quorum: settings.min_quorum,
+        server_stabilization_time: settings.server_stabilization_time.into(),
+        redundancy_zone_tag: settings.redundancy_zone_tag,
+        disable_upgrade_migration: settings.disable_upgrade_migration,
+        upgrade_version_tag: settings.upgrade_version_tag,
+        create_index: create_index.0,
+        modify_index: modify_index.0,
+    }
+}
+
+/// The settings of the configuration, which a new cluster gets.
+pub fn first_settings(config: &AutopilotConfig) -> AutopilotSettings {
+    AutopilotSettings {
+        cleanup_dead_servers: config.cleanup_dead_servers,
+        last_contact_threshold: config.last_contact_threshold,
+        max_trailing_logs: config.max_trailing_logs.into(),
+        min_quorum: config.min_quorum.into(),
+        server_stabilization_time: config.server_stabilization_time,
+        redundancy_zone_tag: config.redundancy_zone_tag.clone(),
+        disable_upgrade_migration: config.disable_upgrade_migration,
+        upgrade_version_tag: config.upgrade_version_tag.clone(),
+    }
+}
+
+/// The health of the servers. The status is 429 if one of them is not healthy.
+///
+/// Source: transcripts/status/basic.txt; Consul 2.1 documentation, "Operator HTTP API".
+pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let members = members(&api, &call, false).await?;
+    let failure_tolerance = failure_tolerance(&members);
+    let reasons = Reasons::new(&api, &members);
+    let term = api.cluster.status().term;
+    let now = Timestamp::now();
+    let server = |member: MemberStatus| wire::ServerHealth {
+        id: member.server.node_id.to_string(),
+        name: member.server.name.to_string(),
+        serf_status: node_status(&member),
+        version: version(&api, &member),
+        leader: member.is_leader,
+        last_contact: last_contact(&member),
+        last_term: term,
+        last_index: member.last,
+        healthy: member.stable_ms.is_some(),
+        voter: member.is_voter,
+        stable_since: stable_since(&member, now),
+        reason: reasons.of(&member),
+        address: member.server.address,
+    };
+    let servers: Vec<wire::ServerHealth> = members.into_iter().map(server).collect();
+    let healthy = servers.iter().all(|server| server.healthy);
+    let answer = wire::ClusterHealth { healthy, failure_tolerance, servers };
+    let mut reply = Reply::json(&answer, api.layout(&call.params));
+    if !answer.healthy {
+        reply.status = StatusCode::TOO_MANY_REQUESTS;
+    }
+    Ok(reply)
+}
+
+/// The same with the role of each server. The status is always 200.
+///
+/// Source: transcripts/status/paths.txt.
+pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let mut members = members(&api, &call, false).await?;
+    // The leader is the first of the voters.
+    members.sort_by_key(|member| !member.is_leader);
+    let id = |member: &MemberStatus| member.server.node_id.to_string();
+    let voters = members.iter().filter(|member| member.is_voter).map(id).collect();
+    let leader = members.iter().find(|member| member.is_leader).map(id).unwrap_or_default();
+    let failure_tolerance = failure_tolerance(&members);
+    let reasons = Reasons::new(&api, &members);
+    let mut nodes = BTreeMap::new();
+    for member in &members {
+        let node = lookup::node(&api, &call.caller, member.server.name.clone()).await?;
+        nodes.insert(id(member), node);
+    }
+    let (term, now) = (api.cluster.status().term, Timestamp::now());
+    let server = |member: &MemberStatus| {
+        let node = nodes.get(&id(member)).and_then(Option::as_ref);
+        let meta = node.and_then(|(node, _)| node.meta.as_ref()).map(Into::into);
+        let status = match (member.is_leader, member.is_voter) {
+            (true, _) => "leader",
+            (false, true) => "voter",
+            (false, false) => "non-voter",
+        };
+        wire::ServerState {
+            id: id(member),
+            name: member.server.name.to_string(),
+            address: member.server.address.clone(),
+            node_status: node_status(member),
+            version: version(&api, member),
+            last_contact: last_contact(member),
+            last_term: term,
+            last_index: member.last,
+            healthy: member.stable_ms.is_some(),
+            stable_since: stable_since(member, now),
+            read_replica: false,
+            status: status.to_owned(),
+            meta: meta.unwrap_or_default(),
+            node_type: "voter".to_owned(),
+            reason: reasons.of(member),
+            disk: reasons.disk(member).and_then(DiskHealth::tag).unwrap_or_default().to_owned(),
+        }
+    };
+    let servers: BTreeMap<String, wire::ServerState> =
+        members.iter().map(|member| (id(member), server(member))).collect();
+    let answer = wire::AutopilotState {
+        healthy: servers.values().all(|server| server.healthy),
+        failure_tolerance,
+        optimistic_failure_tolerance: failure_tolerance,
+        servers,
+        leader,
+        voters,
+    };
+    Ok(Reply::json(&answer, api.layout(&call.params)))
+}
+
+/// The release of a server; one that the pool does not know has that of this one.
+fn version(api: &Api, member: &MemberStatus) -> String {
+    let members = api.membership.agents();
+    let found = members.iter().find(|agent| *agent.name == *member.server.name.as_str());
+    let build = found.and_then(|agent| agent.tags.get("build"));
+    build.and_then(|build| build.split(':').next()).unwrap_or(CONSUL_VERSION).to_owned()
+}
+
+/// The number of voters that may fail now.
+pub fn failure_tolerance(members: &[MemberStatus]) -> u64 {
+    let voters = members.iter().filter(|member| member.is_voter);
+    let healthy = voters.clone().filter(|member| member.stable_ms.is_some()).count();
+    healthy.saturating_sub(voters.count() / 2 + 1) as u64
+}
+
+/// Why servers are not healthy.
+struct Reasons {
+    /// The disks of the servers, by the ids of their nodes.
+    disks: BTreeMap<String, DiskHealth>,
+    /// The last entry of the leader.
+    last: u64,
+}
+
+impl Reasons {
+    fn new(api: &Api, members: &[MemberStatus]) -> Reasons {
+        let id = |member: &Member| member.tags.get("id").unwrap_or_default().to_owned();
+        let pool = api.membership.agents();
+        let disks = pool.iter().map(|member| (id(member), DiskHealth::of(member))).collect();
+        let last = members.iter().map(|member| member.last).max().unwrap_or(0);
+        Reasons { disks, last }
+    }
+
+    fn disk(&self, member: &MemberStatus) -> Option<DiskHealth> {
+        self.disks.get(&member.server.node_id.to_string()).copied()
+    }
+
+    /// Empty for a healthy server.
+    fn of(&self, member: &MemberStatus) -> String {
+        let missing = self.last.saturating_sub(member.last);
+        match self.disk(member) {
+            _ if member.stable_ms.is_some() => String::new(),
+            _ if !member.is_alive => "it does not answer: check its machine and network".to_owned(),
+            Some(DiskHealth::Full) => "its disk is full: free some space".to_owned(),
+            Some(DiskHealth::Unwritable) => {
+                "its data directory cannot be written: see its log".to_owned()
+            }
+            Some(DiskHealth::Stalled) => "its disk does not finish writes: check it".to_owned(),
+            _ if missing > 0 => format!("it lacks the last {missing} entries of the log"),
+            _ => "it answered late, or has just started".to_owned(),
+        }
+    }
+}
+
+fn node_status(member: &MemberStatus) -> String {
+    if member.is_alive { "alive" } else { "failed" }.to_owned()
+}
+
+fn last_contact(member: &MemberStatus) -> GoDuration {
+    Duration::from_millis(member.silence_ms).into()
+}
+
+fn stable_since(member: &MemberStatus, now: Timestamp) -> GoTime {
+    GoTime(member.stable_ms.map(|ms| now - Duration::from_millis(ms)))
+}

@@ -1,0 +1,86 @@
+//! `/v1/operator/copies` and `/v1/operator/promote/`: where a datacenter's copies differ from their
+//! sources, and the move of the primary. Consul has no such routes.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::json::Layout;
+use tribune_api::operator::copies::Settlement;
+use tribune_client_agent::promotion;
+use tribune_client_agent::promotion::PromotionError;
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{
+    CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
+};
+use tribune_http_api::{Api, Call, HttpError, options};
+use tribune_http_server::Reply;
+
+/// Enough for thousands of names.
+const BODY_BYTES_MAX: usize = 512 << 10;
+
+pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let outcome = api.cluster.call(server_call(CopyCall::Differences), call.caller).await;
+    reply(outcome, api.layout(&call.params))
+}
+
+/// The response has the differences that were settled.
+pub async fn settle(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let too_large = |_, _| "the body is too large: settle fewer names at once".to_owned();
+    let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
+    let settlement: Settlement = serde_json::from_slice(&body)
+        .map_err(|error| HttpError::bad(format!("Request decode failed: {error}")))?;
+    let outcome = api.cluster.call(server_call(CopyCall::Settle(settlement)), call.caller).await;
+    reply(outcome, api.layout(&call.params))
+}
+
+fn server_call(call: CopyCall) -> ServerCall {
+    ServerCall::Copies(Box::new(call))
+}
+
+fn reply(outcome: Result<CallOutcome, ClusterError>, layout: Layout) -> Result<Reply, HttpError> {
+    match outcome? {
+        CallOutcome::Copies(CopyOutcome::Differences(all)) => Ok(Reply::json(&all, layout)),
+        CallOutcome::Failed(why) => Err(HttpError::bad(why)),
+        _ => Err(ClusterError::UnknownRequest.into()),
+    }
+}
+
+/// 409 if it is refused, or has not ended in time.
+pub async fn promote(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    run_promotion(&api, call, false).await
+}
+
+pub async fn try_promotion(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    run_promotion(&api, call, true).await
+}
+
+async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let name = call.rest_or("Missing datacenter name")?.to_lowercase();
+    let federation = api.membership.federation.as_ref().ok_or(ClusterError::UnknownRequest)?;
+    let options = PromoteOptions { is_forced: call.params.is_on("force"), is_dry_run };
+    let report = match promotion::promote(federation, &name, options, call.caller).await {
+        Err(PromotionError::Cluster(ClusterError::NoPathToDatacenter)) => {
+            return Err(HttpError::bad(format!("there is no datacenter {name:?}")));
+        }
+        Err(PromotionError::Cluster(
+            why @ (ClusterError::NoLeader | ClusterError::LeadershipLost),
+        )) => {
+            return Err(HttpError::internal(format!(
+                "{name} has not answered ({why}): see `tribune operator datacenters`"
+            )));
+        }
+        Err(PromotionError::Cluster(error)) => return Err(error.into()),
+        report => report.map_err(|why| HttpError::new(StatusCode::CONFLICT, why.to_string()))?,
+    };
+    if is_dry_run || report.is_done {
+        return Ok(Reply::json(&report, api.layout(&call.params)));
+    }
+    let why = match options.is_forced || report.obstacles.is_empty() {
+        true => format!("{name} has not taken over yet: see the log of its leader"),
+        false => format!("{}. Nothing was changed", report.obstacles.join("; ")),
+    };
+    Err(HttpError::new(StatusCode::CONFLICT, why))
+}

@@ -1,0 +1,129 @@
+//! `/v1/operator/features` and `/v1/operator/feature/NAME`: the feature gates of the cluster.
+//!
+//! Source: Consul 2.1 documentation, "Feature gate operator HTTP API".
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::{HeaderName, HeaderValue};
+use tribune_api::decode::{Unknown, decode};
+use tribune_api::messages;
+use tribune_api::operator::feature::{
+    FeatureGate, FeatureGateChange, FeatureGateChanged, GATES, is_known,
+};
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::{Options, parse_u64};
+use tribune_http_api::{Api, Call, HttpError, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::too_large;
+use tribune_state::system::{FeatureGates, FeatureGatesSet, GateSource, SystemCommand};
+use tribune_state::{Command, Index, Outcome, query};
+
+/// The limit of a request body, which has one field.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// Present while the cluster has no gates yet.
+const UNINITIALIZED: HeaderName = HeaderName::from_static("x-consul-feature-gates-uninitialized");
+
+/// All gates.
+pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let (meta, gates) = gates(&api, &options).await?;
+    let all = |gates: &FeatureGates| GATES.map(|(name, _)| shown(name, gates)).to_vec();
+    let shown = gates.as_ref().map(all).unwrap_or_default();
+    let mut reply = meta.put(Reply::json(&shown, api.layout(&call.params)));
+    if gates.is_none() {
+        reply.headers.insert(UNINITIALIZED, HeaderValue::from_static("true"));
+    }
+    Ok(reply)
+}
+
+/// One gate.
+pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let name = name(&call)?;
+    let (meta, gates) = gates(&api, &options).await?;
+    let gate = shown(&name, &gates.ok_or_else(uninitialized)?);
+    Ok(meta.put(Reply::json(&gate, api.layout(&call.params))))
+}
+
+/// Sets a gate; with `cas` other than 0, only if the last change of any gate has that index.
+pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let write = options::write(&call, &api.config)?;
+    let (layout, name) = (api.layout(&call.params), name(&call)?);
+    let cas = match call.params.get("cas") {
+        "" => 0,
+        text => parse_u64(text).ok_or_else(|| {
+            HttpError::bad(format!("error parsing cas value: {}", messages::not_a_u64(text)))
+        })?,
+    };
+    let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
+    let change: FeatureGateChange = decode(&body, Unknown::Refuse)
+        .map_err(|error| HttpError::bad(format!("error parsing the feature gate: {error}")))?;
+    let options = Options::default();
+    gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
+    let set = FeatureGatesSet {
+        gates: BTreeMap::from([(name.clone(), change.enabled)]),
+        source: GateSource::Operator,
+        cas: Some(Index(cas)).filter(|cas| cas.0 > 0),
+    };
+    let command = Command::System(SystemCommand::FeatureGates(Box::new(set)));
+    let applied = match api.cluster.propose(command, write).await? {
+        Outcome::Flag(is_done) => is_done,
+        Outcome::Refused(why) => return Err(HttpError::internal(why.to_string())),
+        other => return Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
+    };
+    let gates = gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
+    Ok(Reply::json(&FeatureGateChanged { applied, feature: shown(&name, &gates) }, layout))
+}
+
+/// The name at the end of the path.
+fn name(call: &Call) -> Result<String, HttpError> {
+    let name = call.rest_or("the path must end with the name of a feature gate")?;
+    if is_known(&name) {
+        return Ok(name);
+    }
+    Err(HttpError::internal(format!("unknown feature gate {name:?}")))
+}
+
+fn uninitialized() -> HttpError {
+    let why = "there are no feature gates until all servers have version 2.1: try again later";
+    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, why)
+}
+
+async fn gates(api: &Api, options: &Options) -> Result<(Meta, Option<FeatureGates>), HttpError> {
+    let gates = api.read(query::feature_gates(), options).await?;
+    Ok((api.meta(gates.shared(), options), gates.clone()))
+}
+
+/// A gate with its state. The cluster only has gates if all servers are new enough for them.
+fn shown(name: &str, gates: &FeatureGates) -> FeatureGate {
+    let setting = gates.gates.get(name);
+    let is_enabled = setting.is_some_and(|setting| setting.is_enabled);
+    let (source, reason) = match setting.map(|setting| setting.source) {
+        None => ("registry-default", "default"),
+        Some(GateSource::Bootstrap) => ("bootstrap", "bootstrap"),
+        Some(GateSource::Operator) => ("operator", "operator"),
+    };
+    let description = GATES.iter().find(|(gate, _)| *gate == name).map(|(_, text)| *text);
+    FeatureGate {
+        name: name.to_owned(),
+        stage: "experimental".to_owned(),
+        min_version: MIN_VERSION.to_owned(),
+        default_enabled: false,
+        before_minimum_version: "disabled".to_owned(),
+        description: description.unwrap_or_default().to_owned(),
+        owner: "mesh".to_owned(),
+        desired_enabled: is_enabled,
+        effective_enabled: is_enabled,
+        eligible: true,
+        source: source.to_owned(),
+        reason: format!("{reason}-{}", if is_enabled { "enabled" } else { "disabled" }),
+        policy_index: gates.index.0,
+        status_index: gates.index.0,
+    }
+}
+
+/// The first version with feature gates.
+const MIN_VERSION: &str = "2.1.0";

@@ -1,0 +1,146 @@
+//! `/v1/operator/`: the servers of the cluster, for its operators.
+
+pub mod autopilot;
+pub mod certificates;
+pub mod copies;
+pub mod datacenter;
+pub mod feature;
+pub mod keyring;
+pub mod snapshot;
+pub mod trends;
+pub mod usage;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_api::time::GoTime;
+use tribune_api::{messages, operator as wire};
+use tribune_cluster::{ClusterError, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome};
+use tribune_http_api::{Api, Call, HttpError, lookup, options};
+use tribune_http_server::Reply;
+use tribune_state::system::{LeaveReason, SystemCommand};
+use tribune_state::{Command, Outcome};
+
+/// The version of Raft in Consul's cluster, which clients check.
+const RAFT_PROTOCOL: &str = "3";
+
+/// The members, as the leader knows them; with `stale`, as this server does.
+///
+/// Source: transcripts/status/basic.txt.
+pub async fn raft_configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let members = members(&api, &call, call.params.has("stale")).await?;
+    let server = |MemberStatus { server, is_voter, is_leader, last, .. }| wire::RaftServer {
+        id: server.node_id.to_string(),
+        node: server.name.to_string(),
+        address: server.address,
+        leader: is_leader,
+        protocol_version: RAFT_PROTOCOL.to_owned(),
+        voter: is_voter,
+        last_index: last,
+    };
+    let servers = members.into_iter().map(server).collect();
+    let answer = wire::RaftConfiguration { servers, index: 0 };
+    Ok(Reply::json(&answer, api.layout(&call.params)))
+}
+
+/// Lets another server lead, that with the node id `id` if it is given.
+///
+/// Source: transcripts/status/paths.txt, cli/operator.txt.
+pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let to = match call.params.get("id") {
+        "" => None,
+        id => {
+            let system = lookup::system(&api).await?;
+            let server = system.servers.iter().find(|row| row.node_id.to_string() == id);
+            let raft_id = server.map(|row| row.raft_id);
+            Some(raft_id.ok_or_else(|| HttpError::internal(messages::no_address_of_server(id)))?)
+        }
+    };
+    let term = api.cluster.status().term;
+    match api.cluster.signal(Signal::TransferLeadership { term, to }, call.caller.clone()).await {
+        Ok(SignalOutcome::NotFound) => Err(HttpError::internal(messages::NO_PEER)),
+        // The request waited for the next leader.
+        Err(ClusterError::LeadershipLost) => Err(HttpError::internal(
+            "the other server did not take over in time: check its health, or choose another one",
+        )),
+        Err(error) => Err(error.into()),
+        Ok(_) => Ok(Reply::json(&wire::TransferLeader { success: true }, api.layout(&call.params))),
+    }
+}
+
+/// Removes the server with this node id or address from the cluster.
+///
+/// Source: transcripts status/basic, status/paths.
+pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let (id, address) = (call.params.get("id"), call.params.get("address"));
+    let (name, wanted) = match (id, address) {
+        ("", "") => return Err(HttpError::bad(messages::PEER_MISSING)),
+        (id, "") => ("id", id),
+        ("", address) => ("address", address),
+        _ => return Err(HttpError::bad(messages::PEER_AMBIGUOUS)),
+    };
+    let system = lookup::system(&api).await?;
+    let server = system.current_servers().find(|row| match name {
+        "id" => row.node_id.to_string() == wanted,
+        _ => row.address == wanted,
+    });
+    let raft_id = server.map(|row| row.raft_id);
+    let raft_id = raft_id.ok_or_else(|| HttpError::internal(messages::no_peer(name, wanted)))?;
+    let_leave(&api, &call, raft_id, LeaveReason::Removed).await?;
+    Ok(Reply::done())
+}
+
+/// Lets a server leave the cluster.
+///
+/// # Errors
+/// If the others need it, and those of writes.
+pub async fn let_leave(
+    api: &Api,
+    call: &Call,
+    raft_id: u64,
+    reason: LeaveReason,
+) -> Result<(), HttpError> {
+    let write = options::write(call, &api.config)?;
+    let command = Command::System(SystemCommand::Leave { raft_id, reason });
+    match api.cluster.propose(command, write).await? {
+        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        _ => Ok(()),
+    }
+}
+
+/// How the leader came to lead. Consul has no such route.
+pub async fn election(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let SignalOutcome::Election(election) =
+        api.cluster.signal(Signal::Election, call.caller).await?
+    else {
+        return Err(ClusterError::UnknownRequest.into());
+    };
+    let cause = match election.cause {
+        ElectionCause::Start => "start",
+        ElectionCause::Silence => "silence",
+        ElectionCause::HandOver(None) => "handed-over",
+        ElectionCause::HandOver(Some(HandOver::Requested)) => "requested",
+        ElectionCause::HandOver(Some(HandOver::Leaves)) => "leaves",
+        ElectionCause::HandOver(Some(HandOver::StalledDisk)) => "stalled-disk",
+        ElectionCause::HandOver(Some(HandOver::FullDisk)) => "full-disk",
+        ElectionCause::HandOver(Some(HandOver::UnwritableDisk)) => "unwritable-disk",
+    };
+    let since = jiff::Timestamp::now().checked_sub(Duration::from_millis(election.age_ms));
+    let answer = wire::Election {
+        leader: election.leader.to_string(),
+        previous: election.previous.to_string(),
+        since: GoTime(since.ok()),
+        cause: cause.to_owned(),
+    };
+    Ok(Reply::json(&answer, api.layout(&call.params)))
+}
+
+/// The members by name.
+async fn members(api: &Api, call: &Call, is_stale: bool) -> Result<Vec<MemberStatus>, HttpError> {
+    let outcome = api.cluster.signal(Signal::Members { is_stale }, call.caller.clone()).await?;
+    let SignalOutcome::Members(mut members) = outcome else { return Ok(Vec::new()) };
+    members.sort_by(|one, other| one.server.name.cmp(&other.server.name));
+    Ok(members)
+}

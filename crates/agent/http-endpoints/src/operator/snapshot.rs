@@ -1,0 +1,185 @@
+//! `/v1/snapshot` saves and restores, and `/v1/operator/backup` says how scheduled backups go.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt as _;
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio_util::io::{StreamReader, SyncIoBridge};
+use tribune_api::duration::GoDuration;
+use tribune_api::operator::backup::{BackupStatus, RestoreReport};
+use tribune_api::time::GoTime;
+use tribune_backup::restore::CheckedArchive;
+use tribune_backup::{archive, resync};
+use tribune_base::clock::wall_ms;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::server_call::ServerCall;
+use tribune_cluster::{Read, Write};
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, access, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::RequestBody;
+use tribune_state::backup::RestoreScope;
+use tribune_state::history::Trial;
+use tribune_state::{Index, Key, Refusal, query};
+
+use crate::kv::changed::ChangedKeys;
+
+/// The most archives that an agent unpacks at a time.
+const RESTORES_MAX: usize = 2;
+
+/// Source: Consul 2.1 documentation, "Snapshots API"; transcripts/status/paths.txt.
+pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let read = Options::parse(&call, &api.config)?.read;
+    let consistency = read.consistency;
+    let export = api.cluster.export(read).await?;
+    let meta = Meta::new(export.head.index, api.cluster.contact(), consistency);
+    let parts = archive(export, api.long_work.0.clone())?;
+    let parts = parts.inspect_err(|error| {
+        tracing::warn!(%error, "a snapshot for a client is incomplete: save it again");
+    });
+    Ok(meta.put(Reply::download(HeaderValue::from_static("application/x-gzip"), parts)))
+}
+
+/// Source: transcripts/status/basic.txt.
+pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    restore_rows(api, call, RestoreScope::All(Index(0))).await
+}
+
+/// It has a path of its own: an agent that ignored a parameter would replace everything.
+pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let prefix = prefix(&call)?;
+    restore_rows(api, call, RestoreScope::Keys(prefix)).await
+}
+
+fn prefix(call: &Call) -> Result<Key, HttpError> {
+    let prefix = call.params.find("prefix").filter(|text| !text.is_empty()).map(Key::from);
+    prefix.ok_or(HttpError::bad("the parameter prefix is missing"))
+}
+
+/// Tribune's own route: replaces only the tokens, policies and so on.
+pub async fn restore_acl(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    restore_rows(api, call, RestoreScope::Acl(Index(0))).await
+}
+
+/// The report of a restore that does not happen. `prefix` and `only=acl` select its scope.
+pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let scope = match (call.params.find("only"), call.params.has("prefix")) {
+        (None, false) => RestoreScope::All(Index(0)),
+        (None, true) => RestoreScope::Keys(prefix(&call)?),
+        (Some("acl"), false) => RestoreScope::Acl(Index(0)),
+        _ => {
+            return Err(HttpError::bad("`only` must be acl, and cannot be combined with `prefix`"));
+        }
+    };
+    let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await?;
+    if let RestoreScope::Keys(prefix) = scope {
+        let push = query::kv_trial(Trial::Push { prefix, cas: None });
+        let trial = api.cluster.read(push, Read::of(&call.caller)).await;
+        if let Ok(Err(Refusal::Conflict(why))) = trial.as_deref() {
+            return Err(HttpError::new(StatusCode::CONFLICT, why.clone()));
+        }
+    }
+    let warning = origin_warning(&api, &checked.report).await;
+    let report = checked.dry_run(&*api.cluster, &call.caller).await?;
+    let reply = Reply::json(&report, api.layout(&call.params));
+    Ok(warning.as_deref().into_iter().fold(reply, access::with_warning))
+}
+
+/// The backup of a datacenter that still runs was more likely meant for that one.
+async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
+    let name = report.other_datacenter.as_ref()?;
+    let all = api.membership.datacenters().await;
+    let origin = all.iter().find(|datacenter| datacenter.is_named(name))?;
+    let here = &api.config.node.datacenter;
+    origin.servers.iter().any(|server| server.is_alive).then(|| {
+        format!(
+            "this snapshot is from the datacenter {name:?}, which is running, and not from {here:?}"
+        )
+    })
+}
+
+async fn read_archive(
+    api: &Api,
+    body: RequestBody,
+    scope: RestoreScope,
+) -> Result<(CheckedArchive, SemaphorePermit<'static>), HttpError> {
+    static RUNNING: Semaphore = Semaphore::const_new(RESTORES_MAX);
+    let busy = |_| HttpError::busy("other restores are in progress: try again later");
+    let permit = RUNNING.try_acquire().map_err(busy)?;
+    let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
+    let folder = data_dir.unwrap_or_else(std::env::temp_dir);
+    let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
+    let datacenter = api.config.node.datacenter.clone();
+    let read = move || Ok((CheckedArchive::read(&mut body, scope, &folder, &datacenter)?, permit));
+    spawn_blocking(read).await.map_err(io::Error::from)?
+}
+
+async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    // The rate limits of one client must not break a restore off.
+    let mut write = Write { client: None, ..options::write_of_keys(&call, &api.config)? };
+    let (replaced, shown_prefix) = match &scope {
+        RestoreScope::Keys(prefix) => (Some(prefix.clone()), Some(prefix.to_string())),
+        RestoreScope::All(_) => (Some(Key::from("")), None),
+        _ => (None, None),
+    };
+    let (checked, _permit) = read_archive(&api, call.body, scope).await?;
+    let warning = origin_warning(&api, &checked.report).await;
+    if let Some(warning) = &warning {
+        tracing::warn!(client = %call.transfer.client, "a restore begins, but {warning}");
+    }
+    if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
+        note.reason = format!("restore of the backup with index {}", checked.report.index);
+    }
+    let saves = shown_prefix.is_none() && !call.params.is_off("save");
+    let keys = match &replaced {
+        Some(prefix) => Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await),
+        None => None,
+    };
+    let report = checked.restore(&*api.cluster, &write, saves).await;
+    if let Some(keys) = keys {
+        keys.name(&api).await;
+    }
+    let report =
+        report.map_err(|why| HttpError::internal(format!("failed to restore snapshot: {why}")))?;
+    if shown_prefix.is_none() && api.membership.is_remote {
+        let announce = ServerCall::SendEvent { name: resync::EVENT.into(), payload: Vec::new() };
+        // Without the event, the agents there register their services at their next full sync.
+        let _ = api.cluster.call(announce, call.caller.clone()).await;
+    } else if shown_prefix.is_none() {
+        resync::announce(&api.membership.lan, api.local.clone()).await;
+    }
+    let client = call.transfer.client;
+    tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
+    for (what, left) in &report.left_out {
+        tracing::warn!(count = left.count, "{what} of the snapshot are left out: {}", left.reason);
+    }
+    let wants_report = call.params.is_on("report");
+    let reply =
+        if wants_report { Reply::json(&report, api.layout(&call.params)) } else { Reply::done() };
+    Ok(warning.as_deref().into_iter().fold(reply, access::with_warning))
+}
+
+/// `null` without scheduled backups.
+pub async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let found = api.read(query::backup_schedule(), &Options::parse(&call, &api.config)?).await?;
+    let status = found.as_deref().map(|schedule| {
+        let (node, name) = schedule.last.clone().unwrap_or_default();
+        let seconds = schedule.last.as_ref().map(|_| (schedule.since_ms / 1000).cast_signed());
+        let interval = std::time::Duration::from_millis(schedule.interval_ms);
+        BackupStatus {
+            interval: GoDuration::from(interval).to_string(),
+            last_success: seconds.map(GoTime::from_unix_secs).unwrap_or_default(),
+            node,
+            name,
+            is_late: schedule.is_late(wall_ms()),
+            error: schedule.error.clone(),
+        }
+    });
+    Ok(Reply::json(&status, api.layout(&call.params)))
+}

@@ -1,0 +1,69 @@
+//! `/v1/operator/usage`: how much is in the catalog.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_api::operator as wire;
+use tribune_api::txn::QueryMeta;
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, lookup, options};
+use tribune_http_server::Reply;
+use tribune_state::catalog::{SERVER_SERVICE, ServiceRow};
+
+/// Instances that support the mesh themselves. They also count as instances without a kind.
+const CONNECT_NATIVE: &str = "connect-native";
+
+/// The kinds of instances that are counted separately.
+const KINDS: [&str; 7] = [
+    "api-gateway",
+    CONNECT_NATIVE,
+    "connect-proxy",
+    "inference-gateway",
+    "ingress-gateway",
+    "mesh-gateway",
+    "terminating-gateway",
+];
+
+/// Source: transcripts/status/paths.txt.
+pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let options = Options::parse(&call, &api.config)?;
+    let nodes = api.read(lookup::census(&api), &options).await?;
+    let services = nodes.iter().flat_map(|node| &node.services);
+    let usage = wire::CatalogUsage { nodes: nodes.len(), ..count(services.map(|row| &**row)) };
+    let effective = Some(options.read.consistency);
+    let meta = Meta { effective, ..api.meta(nodes.shared(), &options) };
+    let answer = wire::Usage {
+        usage: [(api.config.node.datacenter.clone(), usage)].into(),
+        meta: QueryMeta {
+            index: meta.index,
+            last_contact: meta.last_contact_ms,
+            known_leader: meta.known_leader,
+            consistency_level: meta.mode().unwrap_or_default().to_owned(),
+            ..QueryMeta::default()
+        },
+    };
+    Ok(meta.put(Reply::json(&answer, api.layout(&call.params))))
+}
+
+/// Counts instances. The number of nodes stays 0.
+pub fn count<'a>(services: impl IntoIterator<Item = &'a ServiceRow>) -> wire::CatalogUsage {
+    let mut usage = wire::CatalogUsage::default();
+    let mut names = BTreeSet::new();
+    let mut by_kind = KINDS.map(|kind| (kind, 0));
+    for row in services {
+        usage.service_instances += 1;
+        names.insert(row.service.folded());
+        for (kind, number) in &mut by_kind {
+            let is_native = *kind == CONNECT_NATIVE && row.connect_native;
+            *number += usize::from(*kind == row.kind || is_native);
+        }
+        let is_billable = row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE;
+        usage.billable_service_instances += usize::from(is_billable);
+    }
+    usage.services = names.len();
+    usage.connect_service_instances =
+        by_kind.into_iter().map(|(kind, number)| (kind.to_owned(), number)).collect();
+    usage
+}

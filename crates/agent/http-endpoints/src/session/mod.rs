@@ -1,0 +1,293 @@
+//! `/v1/session/`: creates, renews, lists and ends sessions. The state decides when one expires.
+//! Invariant: a command holds only checked values; the refusals have Consul's texts.
+
+mod registering;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde_json::{Map, Value};
+use tribune_api::decode::parse::parse;
+use tribune_api::decode::{DecodeError, Unknown, from_value};
+use tribune_api::duration::GoDuration;
+use tribune_api::messages;
+use tribune_api::session::{ServiceCheck, SessionCreate as SessionRequest, SessionCreated};
+use tribune_cluster::{Read, Signal, SignalOutcome};
+use tribune_http_api::error::undecodable;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, convert, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::too_large;
+use tribune_http_server::encode::encode;
+use tribune_state::catalog::SERF_HEALTH;
+use tribune_state::ids::CheckId;
+use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery, SessionRow};
+use tribune_state::{Command, NodeName, Outcome, Refusal, SessionId, query};
+
+/// Source: Consul 2.1 documentation, "Session HTTP API".
+const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
+const LOCK_DELAY_DEFAULT: GoDuration = GoDuration::from_secs(15);
+/// The default check of a session.
+const CHECK_DEFAULT: &str = SERF_HEALTH;
+/// The limit of a request body: a session has a few names and lists of checks.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let write = options::write(&call, &api.config)?;
+    let layout = api.layout(&call.params);
+    let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
+    let request = read(&body, &api.config.node.name).map_err(undecodable)?;
+    options::own_datacenter(&call.params, &api.config)?;
+    let command = to_command(request, api.config.limits.session_ttl_min)?;
+    match registering::propose(&api, command, write).await? {
+        Outcome::SessionCreated(id) => {
+            call.notes.name("session", &id.to_string());
+            Ok(Reply::json(&SessionCreated { id: id.to_string() }, layout))
+        }
+        Outcome::Refused(why) => Err(refused(&why)),
+        other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
+    }
+}
+
+fn refused(why: &Refusal) -> HttpError {
+    HttpError::internal(format!("apply failed: {why}"))
+}
+
+/// Decodes a body over its defaults, as Consul does: a field that is absent differs from one that
+/// is empty or `null`.
+///
+/// Source: recordings random/session1, random/session5, random/session7.
+fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
+    let value = if body.is_empty() { Value::Null } else { parse(body)? };
+    let mut value = if value.is_null() { Value::Object(Map::new()) } else { value };
+    if let Value::Object(fields) = &mut value {
+        fields.retain(|name, value| !value.is_null() || !name.eq_ignore_ascii_case("Node"));
+        let checks = Value::from(vec![CHECK_DEFAULT]);
+        let defaults =
+            [("Node", own_node.into()), ("Checks", checks.clone()), ("NodeChecks", checks)];
+        for (name, default) in defaults {
+            if !fields.keys().any(|key| key.eq_ignore_ascii_case(name)) {
+                fields.insert(name.to_owned(), default);
+            }
+        }
+    }
+    from_value(value, Unknown::Ignore)
+}
+
+fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
+    if request.node.is_empty() {
+        return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
+    }
+    let behavior = match request.behavior.as_str() {
+        "" | "release" => Behavior::Release,
+        "delete" => Behavior::Delete,
+        other => {
+            return Err(HttpError::internal(format!("Invalid Behavior setting '{other}'")));
+        }
+    };
+    let ttl_ms = ttl_ms(&request.ttl, ttl_min)?;
+    let lock_delay = request.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
+    // An empty `Checks` empties `NodeChecks`; otherwise an empty `NodeChecks` empties `Checks`.
+    // `Checks` with the default alone counts as absent.
+    let has_none = request.checks.as_ref().is_none_or(Vec::is_empty);
+    let has_none_of_node = request.node_checks.as_ref().is_none_or(Vec::is_empty);
+    let checks =
+        request.checks.filter(|checks| !has_none_of_node && checks.as_slice() != [CHECK_DEFAULT]);
+    let node_checks = if has_none { Some(Vec::new()) } else { request.node_checks };
+    let ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
+    let service_check = |check: ServiceCheck| (CheckId::from(check.id), check.namespace);
+    Ok(SessionCommand::Create(SessionCreate {
+        name: request.name,
+        node: request.node.into(),
+        lock_delay_ns: u64::try_from(lock_delay.0).unwrap_or_default(),
+        behavior,
+        ttl: request.ttl,
+        ttl_ms,
+        checks: checks.map(ids).unwrap_or_default(),
+        node_checks: node_checks.map(ids),
+        service_checks: request
+            .service_checks
+            .map(|checks| checks.into_iter().map(service_check).collect()),
+        ..SessionCreate::default()
+    }))
+}
+
+/// Source: transcripts/session/basic.txt.
+fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
+    if text.is_empty() {
+        return Ok(0);
+    }
+    let ttl: GoDuration = text
+        .parse()
+        .map_err(|error| HttpError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
+    let bounds = GoDuration::from(ttl_min)..=GoDuration::from(TTL_MAX);
+    if ttl != GoDuration::ZERO && !bounds.contains(&ttl) {
+        return Err(HttpError::internal(format!(
+            "Invalid Session TTL '{}', must be between [{}={}]",
+            ttl.0,
+            bounds.start(),
+            bounds.end(),
+        )));
+    }
+    Ok(u64::try_from(ttl.to_std().as_millis()).unwrap_or(u64::MAX))
+}
+
+pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let write = options::write(&call, &api.config)?;
+    let id = call.rest_or(messages::MISSING_SESSION)?;
+    options::own_datacenter(&call.params, &api.config)?;
+    // Consul answers success for an invalid id, as for an unknown one.
+    if let Some(id) = parse_id(&id) {
+        let command = Command::Session(SessionCommand::Destroy(id));
+        if let Outcome::Refused(why) = api.cluster.propose(command, write).await? {
+            return Err(refused(&why));
+        }
+    }
+    Ok(Reply::json(&true, api.layout(&call.params)))
+}
+
+pub async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::refuse_tenancy(&call)?;
+    let text = call.rest_or(messages::MISSING_SESSION)?;
+    options::own_datacenter(&call.params, &api.config)?;
+    let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::session_not_found(&text));
+    let id = parse_id(&text).ok_or_else(missing)?;
+    if api.cluster.signal(Signal::SessionRenew(id), call.caller.clone()).await?
+        == SignalOutcome::NotFound
+    {
+        return Err(missing());
+    }
+    let query = query::sessions(SessionQuery::Info(id));
+    let sessions = sessions_of(&api.cluster.read(query, Read::of(&call.caller)).await?);
+    if sessions.is_empty() {
+        return Err(missing());
+    }
+    Ok(Reply::json(&sessions, api.layout(&call.params)))
+}
+
+pub async fn info(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let id = call.rest_or(messages::MISSING_SESSION)?;
+    let query = parse_id(&id).map_or(SessionQuery::None, SessionQuery::Info);
+    list_of(&api, &call, &options, query).await
+}
+
+pub async fn of_node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    let node = call.rest_or(messages::MISSING_NODE_NAME)?;
+    list_of(&api, &call, &options, SessionQuery::Node(NodeName::from(node))).await
+}
+
+pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let options = Options::parse(&call, &api.config)?;
+    list_of(&api, &call, &options, SessionQuery::List).await
+}
+
+async fn list_of(
+    api: &Api,
+    call: &Call,
+    options: &Options,
+    query: SessionQuery,
+) -> Result<Reply, HttpError> {
+    // Source: recording random/session2.
+    let rows = api.read(query::sessions(query), options).await.map_err(HttpError::with_meta)?;
+    let meta = api.meta(rows.shared(), options);
+    Ok(meta.put(encode(rows.shared(), 0, api.layout(&call.params), || sessions_of(&rows))))
+}
+
+fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {
+    rows.iter().map(|row| convert::session(row)).collect()
+}
+
+fn parse_id(text: &str) -> Option<SessionId> {
+    // Consul accepts only the hyphenated form.
+    const HYPHENATED_BYTES: usize = 36;
+    (text.len() == HYPHENATED_BYTES).then(|| text.parse().ok().map(SessionId)).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TTL_MIN: Duration = Duration::from_secs(10);
+
+    fn command(body: &str) -> Result<SessionCommand, HttpError> {
+        to_command(read(body.as_bytes(), "node1").unwrap(), TTL_MIN)
+    }
+
+    fn created(body: &str) -> SessionCreate {
+        match command(body).unwrap() {
+            SessionCommand::Create(create) => create,
+            SessionCommand::Destroy(_) => panic!("{body} destroys"),
+        }
+    }
+
+    #[test]
+    fn an_empty_request_gets_the_defaults_of_consul() {
+        let session = created("{}");
+        assert_eq!(session.node.as_str(), "node1");
+        assert_eq!(session.lock_delay_ns, 15_000_000_000);
+        assert_eq!(session.node_checks, Some(vec![CheckId::from("serfHealth")]));
+        assert_eq!(session.service_checks, None);
+    }
+
+    /// Source: recordings random/session1, random/session5, random/session7.
+    #[test]
+    fn absent_empty_and_null_lists_of_checks_differ() {
+        for (body, node_checks, is_null, checks) in [
+            ("{}", 1, false, 0),
+            (r#"{"NodeChecks":[]}"#, 0, false, 0),
+            (r#"{"NodeChecks":null}"#, 0, true, 0),
+            (r#"{"Checks":[]}"#, 0, false, 0),
+            (r#"{"checks":null}"#, 0, false, 0),
+            (r#"{"Checks":null,"NodeChecks":null}"#, 0, false, 0),
+            (r#"{"Checks":["a","a"]}"#, 1, false, 2),
+            (r#"{"Checks":["serfHealth"]}"#, 1, false, 0),
+            (r#"{"Checks":["serfHealth"],"NodeChecks":[]}"#, 0, false, 0),
+            (r#"{"Checks":[],"NodeChecks":["none"]}"#, 0, false, 0),
+            (r#"{"Checks":["none"],"NodeChecks":[]}"#, 0, false, 0),
+            (r#"{"Checks":["none"],"NodeChecks":null}"#, 0, true, 0),
+            (r#"{"Checks":["a"],"NodeChecks":["b","c"]}"#, 2, false, 1),
+        ] {
+            let session = created(body);
+            let of_node = session.node_checks.as_ref().map_or(0, Vec::len);
+            let found = (of_node, session.node_checks.is_none(), session.checks.len());
+            assert_eq!(found, (node_checks, is_null, checks), "{body}");
+        }
+    }
+
+    #[test]
+    fn errors_have_the_texts_of_consul() {
+        for (body, text) in [
+            (r#"{"TTL":"1s"}"#, "Invalid Session TTL '1000000000', must be between [10s=24h0m0s]"),
+            (
+                r#"{"TTL":"25h"}"#,
+                "Invalid Session TTL '90000000000000', must be between [10s=24h0m0s]",
+            ),
+            (r#"{"TTL":"abc"}"#, "Session TTL 'abc' invalid: time: invalid duration \"abc\""),
+            (r#"{"Behavior":"explode","TTL":"x"}"#, "Invalid Behavior setting 'explode'"),
+            (r#"{"Behavior":"explode","Node":""}"#, messages::SESSION_MUST_PROVIDE_NODE),
+        ] {
+            assert_eq!(command(body), Err(HttpError::internal(text)), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_negative_lock_delay_becomes_zero_and_a_ttl_of_zero_means_none() {
+        for (body, nanos) in
+            [(r#"{"LockDelay":"61s"}"#, 61_000_000_000), (r#"{"LockDelay":-1}"#, 0)]
+        {
+            assert_eq!(created(body).lock_delay_ns, nanos, "{body}");
+        }
+        assert_eq!(created(r#"{"TTL":"0s"}"#).ttl_ms, 0);
+    }
+
+    #[test]
+    fn only_hyphenated_ids_are_valid() {
+        assert!(parse_id("00000000-0000-0000-0000-000000000001").is_some());
+        for text in ["notauuid", "", "00000000000000000000000000000001"] {
+            assert!(parse_id(text).is_none(), "{text}");
+        }
+    }
+}

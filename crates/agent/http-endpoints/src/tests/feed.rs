@@ -1,0 +1,43 @@
+//! The feed with a slow server.
+
+use std::sync::Arc;
+
+use http_body_util::BodyExt as _;
+use hyper::Method;
+use tokio::time::advance;
+use tribune_cluster::feed::BOOKMARK_INTERVAL;
+use tribune_http_api::Api;
+
+use super::memory::{MemoryCluster, config, parts, send};
+
+#[tokio::test(start_paused = true)]
+async fn a_bookmark_does_not_end_the_read_of_a_reader_that_catches_up() {
+    let cluster = Arc::new(MemoryCluster::new());
+    let api = Arc::new(Api::new(crate::ROUTES, config(""), cluster.clone(), None, parts()));
+    let put = async |key: &str| {
+        send(&api, Method::PUT, &format!("/v1/kv/{key}"), b"1").await;
+        for _ in 0..5 {
+            advance(BOOKMARK_INTERVAL).await;
+        }
+    };
+    let mut stream = send(&api, Method::GET, "/v1/feed?topic=kv:", b"").await.stream.unwrap();
+    let mut next = async || {
+        let part = stream.frame().await.unwrap().unwrap().into_data().unwrap();
+        String::from_utf8_lossy(&part).into_owned()
+    };
+    let is_bookmark = |part: &str| part.starts_with("event: bookmark");
+    while !is_bookmark(&next().await) {}
+    // Its group gets two batches while it does not read.
+    put("first").await;
+    put("second").await;
+    cluster.holds_answers.send_replace(true);
+    for _ in 0..3 {
+        assert!(is_bookmark(&next().await));
+    }
+    put("third").await;
+    cluster.holds_answers.send_replace(false);
+    assert!(is_bookmark(&next().await));
+    let keys = |part: String| ["first", "second", "third"].map(|key| part.contains(key));
+    assert_eq!(keys(next().await), [true, true, false], "the read from before the third");
+    assert_eq!(keys(next().await), [false, false, true]);
+}

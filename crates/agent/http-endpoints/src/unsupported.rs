@@ -1,0 +1,18 @@
+//! Routes that always give the same response.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::messages;
+use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_server::Reply;
+
+/// Source: transcripts/status/paths.txt.
+pub async fn utilization(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
+    Err(HttpError::new(StatusCode::NOT_FOUND, messages::UTILIZATION_ENTERPRISE))
+}
+
+/// The rules for crawlers.
+pub async fn robots(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
+    Ok(Reply::text(StatusCode::OK, messages::ROBOTS))
+}

@@ -1,0 +1,60 @@
+//! A small server for a command: one function answers each request from its URL alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::{Request, Response, Uri};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tribune_base::task::{Task, boxed};
+
+use crate::memory::Transfer;
+use crate::reply::ReplyBody;
+use crate::{HangUp, Listener, Reply, Server, ServerLimits, Service};
+
+const CONNECTIONS_MAX: usize = 256;
+/// More than browsers send, with all their cookies.
+const HEADER_BYTES_MAX: usize = 256 << 10;
+
+/// Serves until `end` has its result, and completes the answers that have begun.
+pub async fn serve<T>(
+    listener: TcpListener,
+    page: impl Fn(&Uri) -> Reply + Send + Sync + 'static,
+    end: impl Future<Output = T>,
+) -> T {
+    let shutdown = CancellationToken::new();
+    let server = run(listener, Pages(Box::new(page)), shutdown.clone());
+    let end = async {
+        let _cancels = shutdown.drop_guard();
+        end.await
+    };
+    tokio::join!(server, end).1
+}
+
+fn run(listener: TcpListener, pages: Pages, shutdown: CancellationToken) -> Task {
+    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let limits = ServerLimits { header_bytes_max: HEADER_BYTES_MAX, connections };
+    boxed(Server::new(Arc::new(pages), limits, shutdown).run(Listener::Tcp(listener, None)))
+}
+
+struct Pages(Box<dyn Fn(&Uri) -> Reply + Send + Sync>);
+
+impl Service for Pages {
+    const IDLE_TIME: Duration = Duration::from_secs(2);
+
+    fn connections_per_client_max(&self) -> usize {
+        0
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        _: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> Result<Response<ReplyBody>, HangUp> {
+        let reply = self.0(request.uri());
+        Ok(reply.with(CONNECTION, HeaderValue::from_static("close")).into_response())
+    }
+}

@@ -1,0 +1,75 @@
+//! One request of a connection: what hyper accepts and must not reach a handler, and whether a
+//! client that closes its side still waits for the answer.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::Either as Choice;
+use http_body_util::{BodyExt as _, Either};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, HOST, HeaderValue, TRANSFER_ENCODING};
+use hyper::{Request, Response, StatusCode};
+
+use super::{HangUp, Service};
+use crate::memory::Transfer;
+use crate::reply::{Reply, ReplyBody, TYPE_TEXT};
+
+/// Lasts as long as a streamed answer.
+struct OpenStream(Arc<Transfer>);
+
+pub(super) fn answer<S: Service>(
+    service: &Arc<S>,
+    transfer: &Arc<Transfer>,
+    request: Request<Incoming>,
+) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + use<S> {
+    transfer.request_begins();
+    transfer.set_awaits_answer(true);
+    let answering = match refusal(&request) {
+        Some(refusal) => Choice::Left(ready(Ok(refusal))),
+        None => Choice::Right(service.clone().serve(transfer.clone(), request)),
+    };
+    let transfer = transfer.clone();
+    answering.map(move |answer| {
+        transfer.request_ends();
+        answer.map(|response| response.map(|body| until_end(body, transfer)))
+    })
+}
+
+/// Source: RFC 9112, sections 3.2 and 6.1.
+fn refusal(request: &Request<Incoming>) -> Option<Response<ReplyBody>> {
+    let headers = request.headers();
+    let has_other_coding = || {
+        let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
+        let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
+        !codings.next().is_none_or(is_chunked) || codings.next().is_some()
+    };
+    let (status, text) = if headers.get_all(HOST).iter().nth(1).is_some() {
+        (StatusCode::BAD_REQUEST, "the request has more than one Host header\n")
+    } else if !request.body().is_end_stream() && has_other_coding() {
+        (StatusCode::NOT_IMPLEMENTED, "the request has a transfer coding other than chunked\n")
+    } else {
+        return None;
+    };
+    let mut response = Reply::bytes(status, TYPE_TEXT, text.into()).into_response();
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    Some(response)
+}
+
+/// hyper takes any other body at once.
+fn until_end(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
+    transfer.set_awaits_answer(matches!(body, Either::Right(_)));
+    let Either::Right(parts) = body else { return body };
+    let open = OpenStream(transfer);
+    let parts = parts.map_err(move |error| {
+        let _held = &open;
+        error
+    });
+    Either::Right(parts.boxed_unsync())
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        self.0.set_awaits_answer(false);
+    }
+}

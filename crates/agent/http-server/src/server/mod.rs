@@ -1,0 +1,255 @@
+//! Accepts connections, limits them, and passes requests to the [`Service`]. HTTP/1.1 only.
+//! Invariants: every task ends within `DRAIN_TIME_MAX` after the shutdown token is cancelled; a
+//! connection without a request needs a task and a socket, but no buffer.
+
+mod exchange;
+mod repoll;
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+use tribune_balancer::request_lines::{Reader, RequestLines};
+
+use super::clients::Clients;
+use super::listen::{Listener, Socket, Tls};
+use super::memory::{MemoryBudget, Transfer};
+use super::reply::ReplyBody;
+use super::stream::{ClientStream, HEADS_BYTES_MAX, Heads};
+
+/// How long running requests may continue after the shutdown begins.
+pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The time limit for a request's head, from its first byte. After an answer, a connection that is
+/// idle for this long frees its buffers and stays open.
+pub const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long a connection may be idle between two requests, or before the first. Clients with
+/// connection pools close them sooner, or handle this as with any server.
+pub const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The most connections of all clients, if the limit of open files is unknown.
+pub const CONNECTIONS_MAX: usize = 16_384;
+
+/// How long the remaining bytes of a refused client are read and discarded.
+pub const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// The pause after `accept` fails, usually because no file descriptors are left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The smallest limit of header bytes hyper can work with.
+const HEADER_BYTES_FLOOR: usize = 8192;
+
+/// Limits an operator can set. Clones share the permits for all connections.
+#[derive(Clone, Debug)]
+pub struct ServerLimits {
+    /// A request line and its headers together.
+    pub header_bytes_max: usize,
+    /// One permit for each connection of any client.
+    pub connections: Arc<Semaphore>,
+}
+
+/// A connection to close without an answer.
+#[derive(Debug, thiserror::Error)]
+#[error("closed without an answer")]
+pub struct HangUp;
+
+/// Answers requests.
+pub trait Service: Send + Sync + 'static {
+    /// How long a connection may be idle.
+    const IDLE_TIME: Duration = IDLE_TIME_MAX;
+
+    /// The most connections of one client address; 0 means no limit.
+    fn connections_per_client_max(&self) -> usize;
+
+    /// Answers a request of a connection.
+    fn serve(
+        self: Arc<Self>,
+        transfer: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send;
+}
+
+/// The transport of a connection.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static {
+    /// Waits for bytes, without a buffer for them. False if the stream ended.
+    fn bytes_came(&self) -> impl Future<Output = bool> + Send;
+}
+
+pub struct Server<S> {
+    service: Arc<S>,
+    limits: ServerLimits,
+    clients: Arc<Clients>,
+    heads: Arc<MemoryBudget>,
+    shutdown: CancellationToken,
+}
+
+impl<S: Service> Server<S> {
+    pub fn new(service: Arc<S>, limits: ServerLimits, shutdown: CancellationToken) -> Arc<Self> {
+        let heads = MemoryBudget::new(HEADS_BYTES_MAX);
+        Arc::new(Server { service, limits, clients: Arc::default(), heads, shutdown })
+    }
+
+    /// Serves `listener` until the shutdown token is cancelled.
+    pub async fn run(self: Arc<Self>, listener: Listener) {
+        let mut tasks = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = self.shutdown.cancelled() => break,
+                Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
+                accepted = listener.accept() => match accepted {
+                    Ok((socket, tls, client)) => {
+                        tasks.spawn(self.clone().connection(socket, tls, client));
+                    }
+                    Err(error) => {
+                        warn!(%error, "cannot accept HTTP connections: the agent will retry");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+            }
+        }
+        drop(listener);
+        let drained = async { while tasks.join_next().await.is_some() {} };
+        if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
+            tasks.shutdown().await;
+        }
+    }
+
+    /// The steps before the connection is idle are boxed: an idle one should not hold their memory.
+    async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
+        let per_client_max = self.service.connections_per_client_max();
+        let _slot = match self.clients.take(client.ip(), per_client_max, &self.limits.connections) {
+            Ok(slot) => slot,
+            // A client that expects TLS could not read the answer.
+            Err(_) if tls.is_some() => return,
+            Err(answer) => return Box::pin(refuse(socket, answer)).await,
+        };
+        let socket = match tls {
+            None => Some(socket),
+            Some(tls) => Box::pin(self.open(socket, tls)).await,
+        };
+        if let Some(socket) = socket {
+            self.keep(socket, client, None).await;
+        }
+    }
+
+    /// The connection with TLS; None if the handshake fails.
+    async fn open(&self, socket: Socket, tls: Tls) -> Option<Socket> {
+        tokio::select! {
+            opened = tls.open(socket, S::IDLE_TIME) => opened,
+            () = self.shutdown.cancelled() => None,
+        }
+    }
+
+    /// Serves a connection until it is closed. `begun` has been read from it already.
+    /// An `async fn` would hold each argument twice while the connection is idle.
+    pub fn keep(
+        &self,
+        mut stream: impl Stream,
+        client: SocketAddr,
+        begun: Option<Bytes>,
+    ) -> impl Future<Output = ()> {
+        let (mut lines, begun) = (RequestLines::new(Reader::Api), begun.unwrap_or_default());
+        let mut begun = lines.encode(&begun).map_or(begun, Bytes::from);
+        async move {
+            loop {
+                // hyper allocates its buffer at once; an idle connection should not have one.
+                if begun.is_empty() {
+                    let came = tokio::select! {
+                        came = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => came,
+                        () = self.shutdown.cancelled() => return,
+                    };
+                    if came != Ok(true) {
+                        return;
+                    }
+                }
+                // Boxed: an idle connection should not hold this memory.
+                match Box::pin(self.serve(stream, client, (lines, begun))).await {
+                    Some(rested) => (stream, lines, begun) = rested,
+                    None => return,
+                }
+            }
+        }
+    }
+
+    /// Serves requests until the connection is idle. Then returns the stream, with the bytes that
+    /// were read of the next request.
+    async fn serve<T: Stream>(
+        &self,
+        stream: T,
+        client: SocketAddr,
+        begun: (RequestLines, Bytes),
+    ) -> Option<(T, RequestLines, Bytes)> {
+        let header_bytes_max = self.limits.header_bytes_max.max(HEADER_BYTES_FLOOR);
+        let transfer = Arc::new(Transfer::of(client));
+        let heads = Heads::new(self.heads.clone(), header_bytes_max);
+        let io = TokioIo::new(ClientStream::new(stream, transfer.clone(), heads, begun));
+        let (service, in_request) = (self.service.clone(), transfer.clone());
+        let handler = service_fn(move |request| exchange::answer(&service, &in_request, request));
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
+        builder.max_header_size(header_bytes_max);
+        builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
+        let mut connection = builder.serve_connection(io, handler);
+        // Each poll locks the token, so connections do not share one.
+        let shutdown = self.shutdown.child_token();
+        let mut stopping = false;
+        let ended = loop {
+            tokio::select! {
+                biased;
+                ended = repoll::run(&mut connection) => break ended,
+                () = shutdown.cancelled(), if !stopping => {
+                    stopping = true;
+                    std::pin::Pin::new(&mut connection).graceful_shutdown();
+                }
+            }
+        };
+        let error = ended.err()?;
+        if !error.is_timeout() || stopping {
+            debug!(%client, %error, "HTTP connection ended");
+            return None;
+        }
+        let parts = connection.into_parts();
+        let (stream, lines) = parts.io.into_inner().into_parts();
+        // hyper measures from the end of the last answer. A head that began later gets the full
+        // time.
+        if parts.read_buf.is_empty() || transfer.requests() > 0 {
+            return Some((stream, lines, parts.read_buf));
+        }
+        refuse(stream, HEAD_TOO_SLOW).await;
+        None
+    }
+}
+
+/// Sends a final response, then closes the connection. No other response may be under way.
+async fn refuse(mut stream: impl Stream, answer: &str) {
+    let sent = async {
+        let _ = stream.write_all(answer.as_bytes()).await;
+        let _ = stream.shutdown().await;
+    };
+    let _ = tokio::time::timeout(DRAIN_TIME_MAX, sent).await;
+    // A socket that is closed with unread bytes is reset, and the client may not see the reason.
+    let mut unread = [0; 1024];
+    let read = async { while stream.read(&mut unread).await.is_ok_and(|bytes| bytes > 0) {} };
+    let _ = tokio::time::timeout(REFUSAL_TIME_MAX, read).await;
+}
+
+/// The response to a head that is incomplete after [`HEAD_TIME_MAX`].
+const HEAD_TOO_SLOW: &str = "HTTP/1.1 408 Request Timeout\r\n\
+    Content-Type: text/plain\r\nConnection: close\r\n\r\n\
+    the request headers must arrive within 10 seconds of the first byte\n";
+
+#[cfg(test)]
+mod tests;

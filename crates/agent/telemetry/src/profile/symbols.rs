@@ -1,0 +1,81 @@
+//! The names of the functions in this process, from the program's symbol table.
+//!
+//! It reads no debug information, so an inlined function counts as part of its caller.
+#![expect(unsafe_code, reason = "the dynamic loader has no safe interface")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::CStr;
+use std::fs::File;
+use std::mem::MaybeUninit;
+use std::ptr;
+
+use elf::ElfStream;
+use elf::abi::STT_FUNC;
+use elf::endian::NativeEndian;
+use nix::libc;
+
+use super::Name;
+
+/// Names the function at each address. An address without a symbol is its own name.
+pub fn names(addresses: &BTreeSet<usize>) -> BTreeMap<usize, Name> {
+    let mut names = in_program(addresses).unwrap_or_default();
+    for &address in addresses {
+        let elsewhere = || in_library(address).unwrap_or_else(|| format!("{address:#x}").into());
+        names.entry(address).or_insert_with(elsewhere);
+    }
+    names
+}
+
+/// Returns `None` if the program cannot be read or was stripped.
+fn in_program(addresses: &BTreeSet<usize>) -> Option<BTreeMap<usize, Name>> {
+    // This link stays valid when an upgrade replaces the file.
+    let file = File::open("/proc/self/exe").ok()?;
+    let mut program = ElfStream::<NativeEndian, _>::open_stream(file).ok()?;
+    // SAFETY: the call takes and returns a number.
+    let entry_point = unsafe { libc::getauxval(libc::AT_ENTRY) };
+    let load_offset = entry_point.checked_sub(program.ehdr.e_entry)?;
+    let (symbols, strings) = program.symbol_table().ok()??;
+    let mut names = BTreeMap::new();
+    for symbol in symbols.iter().filter(|symbol| symbol.st_symtype() == STT_FUNC) {
+        let start = usize::try_from(symbol.st_value.checked_add(load_offset)?).ok()?;
+        let end = start.checked_add(usize::try_from(symbol.st_size).ok()?)?;
+        let mut inside = addresses.range(start..end).peekable();
+        if inside.peek().is_some() {
+            let name = demangle(strings.get(usize::try_from(symbol.st_name).ok()?).ok()?);
+            names.extend(inside.map(|address| (*address, name.clone())));
+        }
+    }
+    Some(names)
+}
+
+/// Finds only functions that a shared library exports.
+fn in_library(address: usize) -> Option<Name> {
+    let mut found = MaybeUninit::<libc::Dl_info>::zeroed();
+    // SAFETY: the loader only compares the address, and zeros are a valid `Dl_info`.
+    let symbol = unsafe {
+        libc::dladdr(ptr::without_provenance(address), found.as_mut_ptr());
+        found.assume_init().dli_sname
+    };
+    // SAFETY: a name lives as long as its library, and this program unloads none.
+    let symbol = (!symbol.is_null()).then(|| unsafe { CStr::from_ptr(symbol) })?;
+    Some(demangle(&symbol.to_string_lossy()))
+}
+
+fn demangle(symbol: &str) -> Name {
+    format!("{:#}", rustc_demangle::demangle(symbol)).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn functions_of_the_program_and_of_libraries_have_names() {
+        let own = (in_library as *const ()).addr() + 1;
+        let of_libc = (libc::getauxval as *const ()).addr() + 1;
+        let names = names(&BTreeSet::from([own, of_libc, 1]));
+        assert_eq!(&*names[&own], "tribune_telemetry::profile::symbols::in_library");
+        assert!(names[&of_libc].ends_with("getauxval"), "{names:?}");
+        assert_eq!(&*names[&1], "0x1");
+    }
+}
