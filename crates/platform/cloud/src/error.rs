@@ -1,20 +1,25 @@
-//! Why a search has found no address.
+//! Why a search has found no address. No message contains a secret.
 
+use std::error::Error;
 use std::time::Duration;
 
+use tribune_api::decode::DecodeError;
+use tribune_config::CloudJoinError;
 use tribune_kubernetes::KubernetesError;
+
+use crate::call::PAGES_MAX;
+use crate::refusal::Refusal;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CloudError {
-    /// The entry, the environment or a file needs a change.
-    #[error("{0}")]
-    Settings(String),
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
     #[error("cannot {action}: {why}")]
-    Failed { action: &'static str, why: String },
+    Failed { action: &'static str, why: CallError },
     #[error("the credentials are invalid or lack the permission {permission}: {why}")]
-    Denied { permission: &'static str, why: String },
+    Denied { permission: &'static str, why: Refusal },
     #[error("the cloud throttles the requests: {why}. If this continues, raise retry_interval")]
-    Throttled { why: String, retry_after: Duration },
+    Throttled { why: Refusal, retry_after: Duration },
     #[error("no running machine with such an address matches: check the tags and the location")]
     NoMatch,
     /// A list from Azure may omit what the caller cannot read.
@@ -25,7 +30,7 @@ pub enum CloudError {
 }
 
 impl CloudError {
-    /// How long the cloud wants to be left alone.
+    /// How long to wait before the next search, if the cloud has asked for a pause.
     pub fn retry_after(&self) -> Duration {
         match self {
             Self::Throttled { retry_after, .. } => *retry_after,
@@ -33,8 +38,58 @@ impl CloudError {
             _ => Duration::ZERO,
         }
     }
+}
 
-    pub(crate) fn settings(why: impl ToString) -> CloudError {
-        CloudError::Settings(why.to_string())
-    }
+/// The entry, the environment or a file needs a change.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error(transparent)]
+    Entry(#[from] CloudJoinError),
+    #[error(transparent)]
+    Unreadable(Box<dyn Error + Send + Sync>),
+    #[error("the list has more than {} pages: narrow the search", PAGES_MAX)]
+    TooManyPages,
+    #[error("there is no AWS profile named {0:?}")]
+    NoProfile(String),
+    #[error("{key} is not supported in this AWS profile: use keys or a role")]
+    UnsupportedProfile { key: &'static str },
+    #[error("the URI of the container's credentials must use HTTPS or a local address")]
+    UnsafeContainerUri,
+    #[error("a login needs tenant_id and client_id")]
+    NoTenantOrClient,
+    #[error("{path:?} is not a JSON key file")]
+    NotAKeyFile { path: String },
+    #[error("credentials of the type {0:?} are not supported: use a service account")]
+    UnsupportedKeyFile(String),
+    #[error("private_key in the credentials is not an RSA key")]
+    InvalidPrivateKey,
+}
+
+/// Why one request has no usable response.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    #[error(transparent)]
+    InvalidRequest(#[from] hyper::http::Error),
+    #[error("the region or the endpoint is invalid")]
+    InvalidEndpoint,
+    #[error("AWS_EC2_METADATA_DISABLED is set")]
+    MetadataDisabled,
+    #[error(transparent)]
+    Connection(Box<dyn Error + Send + Sync>),
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Refused(Refusal),
+    #[error("the response is not JSON")]
+    NotJson,
+    #[error("the response is not XML")]
+    NotXml,
+    #[error("the response has an unexpected format: {0}")]
+    WrongType(DecodeError),
+    #[error("the response contains no access token")]
+    NoAccessToken,
+    #[error("the response contains no keys")]
+    NoKeys,
+    #[error("the next page is on another host, which must not get the token")]
+    ForeignNextPage,
 }

@@ -7,17 +7,24 @@
 
 mod aws;
 mod azure;
+mod call;
 mod error;
 mod gce;
-mod http;
+#[cfg(test)]
+mod mock;
+mod oauth;
 mod pods;
+mod refusal;
+mod settings;
+mod xml;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use tribune_config::{CloudJoin, Provider};
 
-pub use self::error::CloudError;
+pub use self::error::{CallError, CloudError, SettingsError};
+pub use self::refusal::Refusal;
 
 /// IP addresses, each with or without a port.
 pub type Addresses = BTreeSet<String>;
@@ -34,6 +41,7 @@ pub fn discover(
             Provider::Azure => azure::discover(join).await,
             Provider::Kubernetes => pods::discover(join).await,
         }?;
+        // A machine that is still starting has no address.
         found.remove("");
         if found.is_empty() { Err(CloudError::NoMatch) } else { Ok(found) }
     })

@@ -4,41 +4,106 @@
 
 use std::net::SocketAddr;
 
-use serde_json::Value;
 use tribune_config::CloudJoin;
-use tribune_kubernetes::{Collection, Kubernetes};
-use tribune_mesh::Fields;
+use tribune_kubernetes::objects::{Pod, PodPhase};
+use tribune_kubernetes::{Kubernetes, Selection};
 
 use crate::{Addresses, CloudError};
 
 /// The number or the name of a pod's gossip port.
-const PORT_ANNOTATION: &str = "consul.hashicorp.com/auto-join-port";
+const PORT_ANNOTATION: &str = "auto-join-port";
+
+/// Whose address an agent in a pod listens on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Network {
+    Pod,
+    Host,
+}
 
 pub(crate) async fn discover(join: &CloudJoin) -> Result<Addresses, CloudError> {
-    let [labels, fields] =
-        ["label_selector", "field_selector"].map(|it| join.value(it).unwrap_or(""));
-    // Consul documents all namespaces, but that could merge clusters with the same labels.
-    let namespace = join.value("namespace").unwrap_or("default");
-    let pods = Collection { group: "api/v1", resource: "pods", namespace, labels, fields };
-    let (uses_host, mut found) = (join.value("host_network") == Some("true"), Addresses::new());
-    Kubernetes::new(join.value("kubeconfig"))?
-        .list(pods, &mut |pod| found.extend(address(pod, uses_host)))
-        .await?;
+    let selection = Selection {
+        // Consul documents all namespaces, but that could merge clusters with the same labels.
+        namespace: join.value("namespace").unwrap_or("default"),
+        label_selector: join.value("label_selector").unwrap_or_default(),
+        field_selector: join.value("field_selector").unwrap_or_default(),
+    };
+    let network = match join.value("host_network") {
+        Some("true") => Network::Host,
+        _ => Network::Pod,
+    };
+    let kubernetes = Kubernetes::new(join.value("kubeconfig"))?;
+    let mut found = Addresses::new();
+    kubernetes.list(selection, |pod: Pod| found.extend(address(&pod, network))).await?;
     Ok(found)
 }
 
-/// A pod need not be ready: servers become so only after they have found each other.
-fn address(pod: &Value, uses_host: bool) -> Option<String> {
-    let ip = pod.text(if uses_host { "status.hostIP" } else { "status.podIP" });
-    let ip = Some(ip).filter(|_| pod.text("status.phase") == "Running")?;
-    let Some(given) = pod.at("metadata.annotations").get(PORT_ANNOTATION) else {
-        return Some(ip.to_owned());
+/// A pod need not be ready: servers become ready only after they have found each other.
+fn address(pod: &Pod, network: Network) -> Option<String> {
+    if pod.status.phase != PodPhase::Running {
+        return None;
+    }
+    let ip = match network {
+        Network::Pod => &pod.status.pod_ip,
+        Network::Host => &pod.status.host_ip,
     };
-    let mut ports = pod.list("spec.containers").iter().flat_map(|it| it.list("ports"));
-    let port = match ports.find(|it| it.at("name") == given) {
-        Some(named) if uses_host && named.has("hostPort") => named.number("hostPort"),
-        Some(named) => named.number("containerPort"),
-        None => given.text("").parse().ok()?,
+    let Some(name_or_number) = pod.metadata.annotations.get(PORT_ANNOTATION) else {
+        return Some(ip.clone());
     };
-    Some(SocketAddr::new(ip.parse().ok()?, port.try_into().ok()?).to_string())
+    let port = port(pod, name_or_number, network)?;
+    Some(SocketAddr::new(ip.parse().ok()?, port).to_string())
+}
+
+fn port(pod: &Pod, name_or_number: &str, network: Network) -> Option<u16> {
+    let mut ports = pod.spec.containers.iter().flat_map(|container| &container.ports);
+    let Some(named) = ports.find(|port| port.name.as_deref() == Some(name_or_number)) else {
+        return name_or_number.parse().ok();
+    };
+    let uses_host_port = network == Network::Host && named.host_port != 0;
+    let number = if uses_host_port { named.host_port } else { named.container_port };
+    u16::try_from(number).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::call::decode_json;
+
+    fn pod(phase: &str, port: Option<&str>) -> Pod {
+        let annotations = port.map(|port| json!({ "consul.hashicorp.com/auto-join-port": port }));
+        let ports = json!([
+            { "containerPort": 1 },
+            { "name": "gossip", "containerPort": 8301, "hostPort": 9301 },
+            { "name": "inner", "containerPort": 8302 },
+        ]);
+        let pod = json!({
+            "metadata": { "annotations": annotations },
+            "spec": { "containers": [{ "name": "without-ports" }, { "ports": ports }] },
+            "status": { "phase": phase, "podIP": "fd00::1", "hostIP": "10.0.0.1" },
+        });
+        decode_json(&pod.to_string()).unwrap()
+    }
+
+    #[test]
+    fn the_network_and_the_annotation_choose_the_address() {
+        for (port, network, expected) in [
+            (None, Network::Pod, Some("fd00::1")),
+            (None, Network::Host, Some("10.0.0.1")),
+            (Some("7000"), Network::Pod, Some("[fd00::1]:7000")),
+            (Some("gossip"), Network::Pod, Some("[fd00::1]:8301")),
+            (Some("gossip"), Network::Host, Some("10.0.0.1:9301")),
+            (Some("inner"), Network::Host, Some("10.0.0.1:8302")),
+            (Some("unknown"), Network::Pod, None),
+            (Some("70000"), Network::Pod, None),
+            (Some(""), Network::Pod, None),
+        ] {
+            assert_eq!(address(&pod("Running", port), network).as_deref(), expected, "{port:?}");
+        }
+    }
+
+    #[test]
+    fn a_finished_pod_is_not_joined() {
+        assert_eq!(address(&pod("Succeeded", None), Network::Pod), None);
+    }
 }

@@ -1,34 +1,104 @@
-//! Why a request to Kubernetes has failed. No text contains a token.
+//! Why a request to Kubernetes has failed. No message contains a token.
 
+use std::error::Error;
+use std::io;
+use std::process::ExitStatus;
 use std::time::Duration;
+
+use tokio::time::error::Elapsed;
+use tribune_api::decode::DecodeError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KubernetesError {
     #[error("cannot use the kubeconfig or the service account: {0}")]
-    Config(String),
+    Config(#[from] ConfigError),
     #[error("no answer from Kubernetes' API server: {0}")]
-    Unreachable(String),
+    Unreachable(#[from] ResponseError),
     /// The message of a 403 names the missing permission.
     #[error("Kubernetes' API server answered {status}: {message:.500}")]
     Refused { status: u16, message: String, retry_after: Duration },
 }
 
 impl KubernetesError {
+    /// How long to wait before the next request, if the server has asked for a pause.
+    pub fn retry_after(&self) -> Duration {
+        match self {
+            Self::Refused { retry_after, .. } => *retry_after,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// True if the server has forgotten the resource version, so only a new list helps.
     pub(crate) fn is_expired(&self) -> bool {
         matches!(self, Self::Refused { status: 410, .. })
     }
 
-    /// How long the server wants to be left alone.
-    pub fn retry_after(&self) -> Duration {
-        if let Self::Refused { retry_after, .. } = self { *retry_after } else { Duration::ZERO }
+    /// True if the options, the credentials or the permissions need a change.
+    pub(crate) fn is_mistake(&self) -> bool {
+        matches!(self, Self::Config(_) | Self::Refused { status: 400..=404, .. })
     }
+}
 
-    pub(crate) fn config(why: impl ToString) -> Self {
-        Self::Config(why.to_string())
-    }
+/// What is wrong with a kubeconfig or a service account.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error(transparent)]
+    Unreadable(Box<dyn Error + Send + Sync>),
+    #[error("{problem} at line {line}")]
+    Syntax { problem: String, line: usize },
+    #[error("it has YAML aliases or too many levels: rewrite it with `kubectl config view --raw`")]
+    TooComplex,
+    #[error(transparent)]
+    WrongType(#[from] DecodeError),
+    #[error("no file in KUBECONFIG={0} exists")]
+    NoFile(String),
+    #[error("this is not a pod, and there is no ~/.kube/config: set KUBECONFIG")]
+    NotInPod,
+    #[error("it has no current-context")]
+    NoCurrentContext,
+    #[error("it has no {kind} named {name:?}")]
+    NoEntry { kind: &'static str, name: String },
+    #[error("its cluster has no server")]
+    NoServer,
+    #[error("proxy-url is not supported: set HTTPS_PROXY")]
+    ProxyUrl,
+    #[error("{key} is not supported: use a token, a certificate or exec")]
+    UnsupportedLogin { key: &'static str },
+    #[error("{key} is not base64 of PEM")]
+    NotBase64 { key: &'static str },
+    #[error("its CA, certificate or key is invalid")]
+    InvalidPem,
+    /// The server's URL or the token cannot be part of a request.
+    #[error(transparent)]
+    InvalidRequest(#[from] hyper::http::Error),
+    #[error("its plugin {name:?} failed: {why}")]
+    Plugin { name: String, why: PluginError },
+}
 
-    pub(crate) fn unreachable(why: impl ToString) -> Self {
-        Self::Unreachable(why.to_string())
-    }
+/// Why a credential plugin has returned no credential.
+#[derive(Debug, thiserror::Error)]
+pub enum PluginError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("{0}")]
+    Exit(ExitStatus),
+    #[error("its output is not an ExecCredential")]
+    NoCredential,
+}
+
+/// Why there is no usable response.
+#[derive(Debug, thiserror::Error)]
+pub enum ResponseError {
+    #[error(transparent)]
+    Connection(Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Timeout(#[from] Elapsed),
+    #[error(transparent)]
+    Syntax(#[from] serde_json::Error),
+    #[error(transparent)]
+    WrongType(#[from] DecodeError),
+    #[error("the response is not a list")]
+    NotAList,
+    #[error("the list has more than {0} pages")]
+    TooManyPages(usize),
 }

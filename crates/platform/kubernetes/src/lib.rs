@@ -6,10 +6,15 @@
 
 mod client;
 mod error;
+mod events;
+mod json;
 mod kubeconfig;
 mod login;
+pub mod objects;
+mod plugin;
+mod request;
 pub mod sync;
-mod yaml;
 
-pub use self::client::{Collection, Kubernetes};
-pub use self::error::KubernetesError;
+pub use self::client::Kubernetes;
+pub use self::error::{ConfigError, KubernetesError, PluginError, ResponseError};
+pub use self::request::Selection;

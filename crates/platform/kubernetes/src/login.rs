@@ -1,106 +1,97 @@
 //! The token or the certificate of a user. Files are read for each request, because they rotate.
 //! The output of a plugin is kept until it expires or a request fails.
-//!
-//! Source: Kubernetes 1.34 documentation, "client-go credential plugins".
 
-use std::process::Stdio;
-use std::time::Duration;
-
-use base64::prelude::*;
 use jiff::Timestamp;
-use serde_json::{Value, json};
-use tokio::io::AsyncReadExt as _;
-use tokio::process::Command;
-use tribune_mesh::Fields;
+use tokio::sync::Mutex;
 
-use crate::error::KubernetesError;
-use crate::kubeconfig::{Context, Section};
+use crate::error::ConfigError;
+use crate::kubeconfig::{Cluster, StaticUser, User};
+use crate::plugin::{Credential, Plugin};
 
-/// A plugin asks its cloud, which takes a few seconds.
-const PLUGIN_TIME_MAX: Duration = Duration::from_secs(60);
-const PLUGIN_OUTPUT_BYTES_MAX: u64 = 1 << 20;
-/// Covers the time of a request, and clocks that differ.
-const EXPIRY_MARGIN_SECONDS: i64 = 30;
-
-/// Each may be empty.
+/// The credentials for one request. Each may be empty.
 pub(crate) struct Login {
     pub token: String,
     /// A certificate and its key.
-    pub pem: String,
+    pub identity_pem: String,
 }
 
-impl Login {
-    /// `status` is what the plugin has returned before, or null.
-    pub async fn of(context: &Context, status: &mut Value) -> Result<Login, KubernetesError> {
-        let user = &context.user;
-        if let Some(key) =
-            ["auth-provider", "username", "as"].into_iter().find(|it| user.fields.has(it))
-        {
-            return Err(KubernetesError::config(format!(
-                "{key} is not supported: use a token, a certificate or exec"
-            )));
+pub(crate) struct Authenticator {
+    user: User,
+    /// Locked while the plugin runs, so that concurrent requests share one run.
+    plugin_output: Mutex<Option<Credential>>,
+}
+
+impl Authenticator {
+    pub fn new(user: User) -> Authenticator {
+        Authenticator { user, plugin_output: Mutex::default() }
+    }
+
+    pub async fn login(&self, cluster: &Cluster) -> Result<Login, ConfigError> {
+        match &self.user {
+            User::Static(user) => read_static(user),
+            User::Plugin(plugin) => self.ask_plugin(plugin, cluster).await,
         }
-        if user.fields.has("exec") {
-            let soon = Timestamp::now().as_second() + EXPIRY_MARGIN_SECONDS;
-            let expiry = status.text("expirationTimestamp").parse::<Timestamp>();
-            if status.is_null() || expiry.is_ok_and(|it| it.as_second() <= soon) {
-                *status = run_plugin(context).await?;
-            }
-            let pem =
-                [status.text("clientCertificateData"), status.text("clientKeyData")].join("\n");
-            return Ok(Login { token: status.text("token").to_owned(), pem });
-        }
-        let of_file = user.content("tokenFile")?;
-        let token = if of_file.is_empty() { user.fields.text("token") } else { &of_file };
-        let pem = [user.content("client-certificate")?, user.content("client-key")?].join("\n");
-        Ok(Login { token: token.trim().to_owned(), pem })
+    }
+
+    /// Makes the next login run the plugin again.
+    pub async fn forget(&self) {
+        *self.plugin_output.lock().await = None;
+    }
+
+    async fn ask_plugin(&self, plugin: &Plugin, cluster: &Cluster) -> Result<Login, ConfigError> {
+        let mut output = self.plugin_output.lock().await;
+        let credential = match &*output {
+            Some(credential) if !credential.expires_soon(Timestamp::now()) => credential,
+            _ => output.insert(plugin.run(cluster).await?),
+        };
+        let Credential { token, client_certificate_data, client_key_data, .. } = credential;
+        let identity_pem = format!("{client_certificate_data}\n{client_key_data}");
+        Ok(Login { token: token.clone(), identity_pem })
     }
 }
 
-async fn run_plugin(Context { cluster, user }: &Context) -> Result<Value, KubernetesError> {
-    let Section { fields, folder } = user;
-    let (name, version) = (fields.text("exec.command"), fields.text("exec.apiVersion"));
-    let failed =
-        |why: String| KubernetesError::config(format!("its plugin {name:?} failed: {why}"));
-    let mut spec = json!({ "interactive": false });
-    if fields.text("exec.provideClusterInfo") == "true" {
-        spec.set("cluster", describe(cluster)?);
-    }
-    let about = json!({ "apiVersion": version, "kind": "ExecCredential", "spec": spec });
-    let mut command =
-        Command::new(if name.contains('/') { folder.join(name) } else { name.into() });
-    command.args(fields.texts("exec.args")).env("KUBERNETES_EXEC_INFO", about.to_string());
-    command.envs(fields.list("exec.env").iter().map(|it| (it.text("name"), it.text("value"))));
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-    let mut output = Vec::new();
-    let run = async {
-        let mut child = command.spawn()?;
-        if let Some(stdout) = child.stdout.take() {
-            stdout.take(PLUGIN_OUTPUT_BYTES_MAX).read_to_end(&mut output).await?;
-        }
-        child.wait().await
-    };
-    match tokio::time::timeout(PLUGIN_TIME_MAX, run).await.unwrap_or_else(|late| Err(late.into())) {
-        Ok(status) if status.success() => {
-            let output: Value = serde_json::from_slice(&output).unwrap_or_default();
-            if !output.has("status.token") && !output.has("status.clientKeyData") {
-                return Err(failed("its output is not an ExecCredential".to_owned()));
-            }
-            Ok(output.at("status").clone())
-        }
-        Ok(status) => Err(failed(status.to_string())),
-        Err(error) => Err(failed(error.to_string())),
-    }
+fn read_static(user: &StaticUser) -> Result<Login, ConfigError> {
+    let token_of_file = user.token_file.read()?;
+    let token = if token_of_file.is_empty() { &user.token } else { &token_of_file };
+    let identity_pem = format!("{}\n{}", user.certificate.read()?, user.key.read()?);
+    Ok(Login { token: token.trim().to_owned(), identity_pem })
 }
 
-fn describe(cluster: &Section) -> Result<Value, KubernetesError> {
-    let (fields, ca) = (&cluster.fields, cluster.content("certificate-authority")?);
-    let is_for_plugin = |it: &&Value| it.text("name") == "client.authentication.k8s.io/exec";
-    Ok(json!({
-        "server": fields.text("server"),
-        "tls-server-name": fields.text("tls-server-name"),
-        "insecure-skip-tls-verify": fields.text("insecure-skip-tls-verify") == "true",
-        "certificate-authority-data": BASE64_STANDARD.encode(ca),
-        "config": fields.list("extensions").iter().find(is_for_plugin).map(|it| it.at("extension")),
-    }))
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::kubeconfig::Content;
+
+    #[tokio::test]
+    async fn a_token_file_is_read_for_each_request_in_any_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let token_file = Content::File(file.path().to_owned());
+        let user = StaticUser { token: "inline".to_owned(), token_file, ..StaticUser::default() };
+        let authenticator = Authenticator::new(User::Static(user));
+        for (content, expected) in [("a\n", "a"), ("\u{feff}b\r\n", "b"), ("", "inline")] {
+            fs::write(&file, content).unwrap();
+            assert_eq!(authenticator.login(&Cluster::default()).await.unwrap().token, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_plugin_runs_again_only_after_a_failure_or_when_its_token_expires() {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let give = |status: &str| fs::write(&output, format!("{{\"status\": {status}}}")).unwrap();
+        let args = vec![output.path().display().to_string()];
+        let plugin = Plugin { command: "cat".to_owned(), args, ..Plugin::default() };
+        let authenticator = Authenticator::new(User::Plugin(plugin));
+        let token = async || authenticator.login(&Cluster::default()).await.unwrap().token;
+
+        give(r#"{"token": "first"}"#);
+        assert_eq!(token().await, "first");
+        give(r#"{"token": "second", "expirationTimestamp": "2020-01-01T00:00:00Z"}"#);
+        assert_eq!(token().await, "first");
+        authenticator.forget().await;
+        assert_eq!(token().await, "second");
+        give(r#"{"token": "third"}"#);
+        assert_eq!(token().await, "third");
+    }
 }

@@ -2,76 +2,127 @@
 //!
 //! Source: `SigV4Auth` in botocore 1.45, which verifies the signatures in the `cloud` suite.
 
+use hyper::Uri;
+use jiff::Timestamp;
 use ring::{digest, hmac};
 
-use crate::error::CloudError;
-use crate::http::Call;
+use super::api::Service;
+use super::keys::Keys;
+use crate::call::Call;
+use crate::error::{CallError, CloudError};
 
-pub(super) struct Keys {
-    pub id: String,
-    pub secret: String,
-    /// Empty for permanent keys.
-    pub session_token: String,
-}
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-impl Keys {
-    /// None if the id or the secret is missing.
-    pub fn of([id, secret, session_token]: [Option<String>; 3]) -> Option<Keys> {
-        Some(Keys {
-            id: id.filter(|it| !it.is_empty())?,
-            secret: secret?,
-            session_token: session_token.unwrap_or_default(),
-        })
-    }
-}
-
-pub(super) struct Signer<'a> {
+pub(super) struct Signer {
     pub keys: Keys,
-    pub region: &'a str,
-    pub service: &'a str,
+    pub region: String,
+    pub service: Service,
 }
 
-impl Signer<'_> {
-    pub fn sign(&self, mut call: Call, now: jiff::Timestamp) -> Result<Call, CloudError> {
-        let Keys { id, secret, session_token } = &self.keys;
-        let url: hyper::Uri =
-            call.url.parse().map_err(|_| call.failed("the region or the endpoint is invalid"))?;
-        let time = format!("{now:.0}").replace(['-', ':'], "");
-        call.headers.extend([
-            ("host", url.authority().map(ToString::to_string).unwrap_or_default()),
-            ("x-amz-date", time.clone()),
-        ]);
-        call.headers.extend(
-            (!session_token.is_empty()).then(|| ("x-amz-security-token", session_token.clone())),
-        );
+impl Signer {
+    /// Adds the headers that prove the keys. The signature covers the body and all headers.
+    pub fn sign(&self, call: Call, now: Timestamp) -> Result<Call, CloudError> {
+        let url: Uri = call.url.parse().map_err(|_| call.failed(CallError::InvalidEndpoint))?;
+        let host = url.authority().map_or("", |authority| authority.as_str());
+        let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
+        let session_token = self.keys.session_token.as_deref().unwrap_or_default();
+        let mut call = call
+            .with_header("host", host)
+            .with_header("x-amz-date", &time)
+            .with_header("x-amz-security-token", session_token);
         call.headers.sort();
-        let names = Vec::from_iter(call.headers.iter().map(|(name, _)| *name)).join(";");
-        let lines =
-            String::from_iter(call.headers.iter().map(|(name, value)| format!("{name}:{value}\n")));
-        let request =
-            [call.method.as_str(), url.path(), "", &lines, &names, &sha256(&call.body)].join("\n");
-        let scope = format!("{time:.8}/{}/{}/aws4_request", self.region, self.service);
-        let signed = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(&request));
-        let signature = hex(&scope.split('/').chain([&*signed]).fold(
-            format!("AWS4{secret}").into_bytes(),
-            |key, part| {
-                hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes())
-                    .as_ref()
-                    .to_vec()
-            },
-        ));
-        let fields =
-            format!("Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
-        call.headers.push(("authorization", format!("AWS4-HMAC-SHA256 {fields}")));
-        call.secrets.extend([id, secret, session_token].map(String::clone));
-        Ok(call)
+
+        let date = now.strftime("%Y%m%d").to_string();
+        let scope = format!("{date}/{}/{}/aws4_request", self.region, self.service.name());
+        let request_hash = sha256_hex(&canonical_request(&call, url.path()));
+        let string_to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{request_hash}");
+        let signature = hex(&hmac_sha256(&self.signing_key(&date), &string_to_sign));
+        let authorization = format!(
+            "{ALGORITHM} Credential={}/{scope}, SignedHeaders={}, Signature={signature}",
+            self.keys.id,
+            header_names(&call)
+        );
+        Ok(call
+            .with_header("authorization", &authorization)
+            .with_secret(&self.keys.id)
+            .with_secret(&self.keys.secret)
+            .with_secret(session_token))
+    }
+
+    fn signing_key(&self, date: &str) -> Vec<u8> {
+        let date_key = hmac_sha256(format!("AWS4{}", self.keys.secret).as_bytes(), date);
+        let region_key = hmac_sha256(&date_key, &self.region);
+        let service_key = hmac_sha256(&region_key, self.service.name());
+        hmac_sha256(&service_key, "aws4_request")
     }
 }
 
-fn sha256(text: &str) -> String {
+/// The headers of the call must be sorted.
+fn canonical_request(call: &Call, path: &str) -> String {
+    let query = "";
+    let headers: String =
+        call.headers.iter().map(|header| format!("{}:{}\n", header.name, header.value)).collect();
+    let body_hash = sha256_hex(&call.body);
+    [call.method.as_str(), path, query, &headers, &header_names(call), &body_hash].join("\n")
+}
+
+fn header_names(call: &Call) -> String {
+    let names: Vec<&str> = call.headers.iter().map(|header| header.name).collect();
+    names.join(";")
+}
+
+fn hmac_sha256(key: &[u8], message: &str) -> Vec<u8> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+    hmac::sign(&key, message.as_bytes()).as_ref().to_vec()
+}
+
+fn sha256_hex(text: &str) -> String {
     hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref())
 }
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// botocore 1.43.11 has computed the expected signatures.
+#[cfg(test)]
+mod tests {
+    use hyper::Method;
+
+    use super::*;
+
+    fn sign(call: Call, session_token: Option<&str>) -> Call {
+        let session_token = session_token.map(str::to_owned);
+        let keys = Keys { id: "AKIATEST".into(), secret: "made/up+secret".into(), session_token };
+        let signer = Signer { keys, region: "eu-west-1".into(), service: Service::Ecs };
+        let now = "2030-01-02T03:04:05.9Z".parse().unwrap();
+        signer.sign(Call { method: Method::POST, ..call }, now).unwrap()
+    }
+
+    #[test]
+    fn permanent_keys_sign_the_host_and_the_date() {
+        let call = sign(Call { url: "https://ecs.test/".into(), ..Call::default() }, None);
+        assert_eq!(
+            call.headers.last().unwrap().value,
+            "AWS4-HMAC-SHA256 Credential=AKIATEST/20300102/eu-west-1/ecs/aws4_request, \
+             SignedHeaders=host;x-amz-date, \
+             Signature=ab78a42bfac855579c2c821c6b6044b6a743950a5c6d8161146b30de220c8553"
+        );
+    }
+
+    #[test]
+    fn the_port_path_headers_body_and_session_token_are_signed() {
+        let url = "http://ecs.test:8080/api/".into();
+        let call = Call { url, body: r#"{"é":1}"#.into(), ..Call::default() }
+            .with_header("x-amz-target", "List")
+            .with_header("content-type", "text/plain");
+        let call = sign(call, Some("session"));
+        assert_eq!(
+            call.headers.last().unwrap().value,
+            "AWS4-HMAC-SHA256 Credential=AKIATEST/20300102/eu-west-1/ecs/aws4_request, \
+             SignedHeaders=content-type;host;x-amz-date;x-amz-security-token;x-amz-target, \
+             Signature=a3a70f984c3ecd1aacf3b6c17a67a8bbabfea9b24320ed3151d42085d5ac1340"
+        );
+        assert_eq!(call.secrets, ["AKIATEST", "made/up+secret", "session"]);
+    }
 }

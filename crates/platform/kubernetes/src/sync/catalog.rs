@@ -1,154 +1,112 @@
-//! Writes the difference between the wanted instances and those on the sync's node.
+//! Reads and writes the instances on the sync's node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use serde_json::{Value, json};
-use tribune_client::{Client, Error, raw};
-use tribune_mesh::Fields;
+use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration, TextMap};
+use tribune_client::{Client, Error};
 
-use super::instances::{NAMESPACE_KEY, OWNER_KEY, Options};
+use super::changes::{Change, Changes};
+use super::instance::Instance;
+use super::problem::Problem;
+use super::wanted::Wanted;
 
-/// So many writes share a flush of the servers' disks.
+/// Concurrent writes share a flush of the servers' disks.
 const WRITES_AT_ONCE: usize = 16;
 
 pub(super) struct Catalog<'a> {
     client: &'a Client,
-    pub options: &'a Options,
-    pub owner: &'a str,
-    /// The instances of the node by their ids; none if they must be read.
-    known: Option<BTreeMap<String, Value>>,
+    node: &'a str,
+    /// The instances of the node by their ids. None if they must be read.
+    registered: Option<BTreeMap<String, Instance>>,
 }
 
 impl<'a> Catalog<'a> {
-    pub fn new(client: &'a Client, options: &'a Options, owner: &'a str) -> Catalog<'a> {
-        Catalog { client, options, owner, known: None }
+    pub fn new(client: &'a Client, node: &'a str) -> Catalog<'a> {
+        Catalog { client, node, registered: None }
     }
 
+    /// Makes the next update read the catalog again.
     pub fn forget(&mut self) {
-        self.known = None;
+        self.registered = None;
     }
 
-    /// New instances come before old ones go. One that is refused holds up no other. An old one
-    /// also stays if `stays` is true for its id and its row.
-    pub async fn update(
-        &mut self,
-        wanted: &BTreeMap<String, Value>,
-        stays: &(dyn Fn(&str, &Value) -> bool + Sync),
-        problems: &mut BTreeSet<String>,
-    ) {
-        let read = match self.known.take() {
-            Some(known) => Ok(known),
-            None => self.read().await,
+    /// Registers new instances before it removes old ones. A write that is refused holds up no
+    /// other, but one without an answer ends the update.
+    pub async fn update(&mut self, wanted: &Wanted<'_>) -> Vec<Problem> {
+        let mut registered = match self.take_or_read().await {
+            Ok(registered) => registered,
+            Err(problem) => return vec![problem],
         };
-        let Ok(mut known) =
-            read.map_err(|why| problems.insert(format!("cannot use Tribune's catalog: {why}")))
-        else {
-            return;
-        };
-        let is_current = |id, new: &Value| {
-            known
-                .get(id)
-                .is_some_and(|old: &Value| new.pairs("").iter().all(|(key, it)| old.at(key) == *it))
-        };
-        let mut changes = Vec::from_iter(
-            wanted
-                .iter()
-                .filter(|(id, it)| !is_current(*id, it))
-                .map(|(id, it)| (id.clone(), Some(it))),
-        );
-        let registrations = changes.len();
-        for (id, old) in known
-            .iter()
-            .filter(|(id, it)| !wanted.contains_key(*id) && it.at("Meta").has(OWNER_KEY))
-        {
-            if stays(id, old) {
-                continue;
-            }
-            if self.is_own(old.at("Meta")) {
-                changes.push((id.clone(), None));
-            } else {
-                problems.insert(format!(
-                    "{:?} has instances from another cluster or namespace, which stay: give each \
-                     sync its own -node-name, or deregister them",
-                    old.text("Service")
-                ));
-            }
-        }
-        let (mut registered, mut removed) = (0, 0);
-        let (additions, removals) = changes.split_at(registrations);
-        for batch in additions.chunks(WRITES_AT_ONCE).chain(removals.chunks(WRITES_AT_ONCE)) {
-            let results =
-                join_all(Vec::from_iter(batch.iter().map(|(id, new)| self.write(id, *new)))).await;
-            for ((id, new), result) in batch.iter().zip(results) {
-                match (result, new) {
-                    (Ok(_), Some(new)) => {
-                        known.insert(id.clone(), (*new).clone());
-                        registered += 1;
+        let Changes { registrations, removals, mut problems } =
+            Changes::between(&registered, wanted);
+        let mut added = 0;
+        let mut removed = 0;
+        for batch in registrations.chunks(WRITES_AT_ONCE).chain(removals.chunks(WRITES_AT_ONCE)) {
+            let writes = Vec::from_iter(batch.iter().map(|change| self.write(change)));
+            for (change, result) in batch.iter().zip(join_all(writes).await) {
+                match (change, result) {
+                    (Change::Register(instance), Ok(())) => {
+                        registered.insert(instance.id.clone(), instance.clone());
+                        added += 1;
                     }
-                    (Ok(_), None) => {
-                        known.remove(id);
+                    (Change::Remove(instance), Ok(())) => {
+                        registered.remove(&instance.id);
                         removed += 1;
                     }
-                    (Err(why), _) => {
-                        let service = new.or(known.get(id)).map_or("", |it| it.text("Service"));
-                        problems.insert(format!("cannot update {service:?}: {why}"));
-                        if why.status().is_none() {
-                            return;
+                    (_, Err(why)) => {
+                        let is_unanswered = why.status().is_none();
+                        let service = change.instance().service.clone();
+                        problems.push(Problem::WriteFailed { service, why });
+                        if is_unanswered {
+                            return problems;
                         }
                     }
                 }
             }
         }
-        if registered + removed > 0 {
-            tracing::info!(registered, removed, "updated the catalog");
+        if added + removed > 0 {
+            tracing::info!(registered = added, removed, "updated the catalog");
         }
-        self.known = Some(known);
+        self.registered = Some(registered);
+        problems
     }
 
-    fn is_own(&self, meta: &Value) -> bool {
-        let namespaces = &self.options.namespaces;
-        meta.text(OWNER_KEY) == self.owner
-            && (namespaces.is_empty() || namespaces.iter().any(|it| it == meta.text(NAMESPACE_KEY)))
-    }
-
-    async fn read(&self) -> Result<BTreeMap<String, Value>, Error> {
-        let node = &self.options.node;
-        let checks = raw::get(self.client, "/v1/health/node/", node, &[]).await?;
-        if checks.list("").iter().any(|it| it.text("CheckID") == "serfHealth") {
-            return Err(Error::Invalid(format!(
-                "the agent of {node:?} would remove the instances: choose another -node-name"
-            )));
+    /// Taking the instances means that an update that ends early is followed by a new read.
+    async fn take_or_read(&mut self) -> Result<BTreeMap<String, Instance>, Problem> {
+        if let Some(registered) = self.registered.take() {
+            return Ok(registered);
         }
-        let found = raw::get(self.client, "/v1/catalog/node/", node, &[]).await?;
-        Ok(found
-            .pairs("Services")
-            .into_iter()
-            .map(|(id, it)| (id.to_owned(), it.clone()))
-            .collect())
+        let checks = self.client.health().node(self.node).await?;
+        if checks.iter().any(|check| check.check_id == "serfHealth") {
+            return Err(Problem::NodeHasAgent { node: self.node.to_owned() });
+        }
+        let rows = self.client.catalog().node(self.node).await?.services.unwrap_or_default();
+        Ok(rows.into_iter().map(|row| (row.id.clone(), Instance::from(row))).collect())
     }
 
-    /// Without a registration, it removes the instance.
-    async fn write(&self, id: &str, new: Option<&Value>) -> Result<Value, Error> {
-        let node = &self.options.node;
-        let Some(service) = new else {
-            return raw::send(
-                self.client,
-                "PUT",
-                "/v1/catalog/deregister",
-                "",
-                &json!({ "Node": node, "ServiceID": id }),
-            )
-            .await;
-        };
-        // Each instance has its own address, so the node's is never used.
-        let body = json!({
-            "Node": node,
-            "Address": "127.0.0.1",
-            "NodeMeta": { "external-source": "kubernetes" },
-            "SkipNodeUpdate": true,
-            "Service": service,
-        });
-        raw::send(self.client, "PUT", "/v1/catalog/register", "", &body).await
+    async fn write(&self, change: &Change) -> Result<(), Error> {
+        let node = self.node.to_owned();
+        match change {
+            Change::Register(instance) => {
+                let source = ("external-source".to_owned(), "kubernetes".to_owned());
+                let registration = CatalogRegistration {
+                    node,
+                    // Each instance has its own address, so the node's is never used.
+                    address: "127.0.0.1".to_owned(),
+                    node_meta: Some(TextMap::from([source])),
+                    skip_node_update: true,
+                    service: Some(instance.clone().into()),
+                    ..CatalogRegistration::default()
+                };
+                self.client.catalog().register(&registration).await
+            }
+            Change::Remove(instance) => {
+                let service_id = instance.id.clone();
+                let deregistration =
+                    CatalogDeregistration { node, service_id, ..CatalogDeregistration::default() };
+                self.client.catalog().deregister(&deregistration).await
+            }
+        }
     }
 }

@@ -1,77 +1,62 @@
 //! A copy of the objects of one kind, kept current by list and watch.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
-use tribune_mesh::Fields;
 
-use crate::client::{Collection, Kubernetes};
-use crate::error::KubernetesError;
+use crate::events::Event;
+use crate::objects::Object;
+use crate::{Kubernetes, KubernetesError, Selection};
 
-/// The time between two attempts doubles between these.
+/// The time between two attempts doubles from the first of these to the second.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The last thing that was logged about a mirror.
-#[derive(PartialEq)]
-enum Progress {
-    Starting,
-    Following,
-    Failing(String),
-}
+pub(super) type Objects<T> = BTreeMap<ObjectName, T>;
 
-/// By namespace and name.
-pub(super) type Objects = BTreeMap<(String, String), Value>;
-
-pub(super) struct Mirror<'a> {
-    pub collection: Collection<'a>,
-    objects: Mutex<Option<Objects>>,
+pub(super) struct Mirror<'a, T> {
+    selection: Selection<'a>,
+    objects: Mutex<Option<Objects<T>>>,
     changed: &'a Notify,
 }
 
-impl<'a> Mirror<'a> {
-    pub fn new(collection: Collection<'a>, changed: &'a Notify) -> Mirror<'a> {
-        Mirror { collection, objects: Mutex::default(), changed }
+impl<'a, T: Object> Mirror<'a, T> {
+    pub fn new(selection: Selection<'a>, changed: &'a Notify) -> Mirror<'a, T> {
+        Mirror { selection, objects: Mutex::new(None), changed }
     }
 
     /// None until a watch follows a complete list, and again after an error.
-    pub fn objects(&self) -> MutexGuard<'_, Option<Objects>> {
+    pub fn objects(&self) -> MutexGuard<'_, Option<Objects<T>>> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns only if the first attempt fails because of the options or the credentials. Later
     /// refusals may pass: an API server that is starting has not loaded its roles yet.
     pub async fn follow(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        let (mut pause, mut progress) = (RETRY_PAUSE_MIN, Progress::Starting);
+        let mut pause = RETRY_PAUSE_MIN;
+        let mut progress = Progress::Starting;
         loop {
             let began = Instant::now();
             let Err(error) = self.list_and_watch(kubernetes, &mut progress).await;
             *self.objects() = None;
-            let is_mistake = matches!(
-                error,
-                KubernetesError::Config(_) | KubernetesError::Refused { status: 400..=404, .. }
-            );
-            if is_mistake && progress == Progress::Starting {
+            if error.is_mistake() && progress == Progress::Starting {
                 return error;
             }
             let failing = Progress::Failing(error.to_string());
             if !error.is_expired() && progress != failing {
                 progress = failing;
-                let Collection { resource, namespace, .. } = self.collection;
                 tracing::warn!(
-                    resource, namespace, %error,
+                    resource = T::RESOURCE.name, namespace = self.selection.namespace, %error,
                     "cannot follow Kubernetes: the catalog stays as it is until a retry succeeds"
                 );
             }
-            pause = if began.elapsed() > RETRY_PAUSE_MAX {
-                RETRY_PAUSE_MIN
-            } else {
-                RETRY_PAUSE_MAX.min(pause * 2)
-            };
+            let has_worked = began.elapsed() > RETRY_PAUSE_MAX;
+            pause = if has_worked { RETRY_PAUSE_MIN } else { RETRY_PAUSE_MAX.min(pause * 2) };
             sleep_until((began + pause).max(Instant::now() + error.retry_after())).await;
         }
     }
@@ -81,53 +66,74 @@ impl<'a> Mirror<'a> {
         &self,
         kubernetes: &Kubernetes,
         progress: &mut Progress,
-    ) -> Result<std::convert::Infallible, KubernetesError> {
-        let mut all = Objects::new();
-        let mut version =
-            kubernetes.list(self.collection, &mut |it| put(&mut all, it, true)).await?;
-        let mut listed = Some(all);
-        let mut on_open = || {
-            let Some(all) = listed.take() else { return };
-            if std::mem::replace(progress, Progress::Following) != Progress::Following {
-                let Collection { resource, namespace, .. } = self.collection;
-                tracing::info!(resource, namespace, found = all.len(), "following Kubernetes");
-            }
-            *self.objects() = Some(all);
-            self.changed.notify_one();
+    ) -> Result<Infallible, KubernetesError> {
+        let mut listed = Objects::new();
+        let keep = |object| {
+            listed.insert(ObjectName::of(&object), object);
         };
-        let take = |object: &Value, exists| {
-            put(self.objects().get_or_insert_default(), object, exists);
-            self.changed.notify_one();
-        };
-        loop {
-            let began = Instant::now();
-            kubernetes.watch(self.collection, &mut version, &mut on_open, &take).await?;
-            sleep_until(began + RETRY_PAUSE_MIN).await;
+        let mut version = kubernetes.list::<T>(self.selection, keep).await?;
+
+        let mut began = Instant::now();
+        let mut watch = kubernetes.watch::<T>(self.selection, &version).await?;
+        if *progress != Progress::Following {
+            *progress = Progress::Following;
+            tracing::info!(
+                resource = T::RESOURCE.name,
+                namespace = self.selection.namespace,
+                found = listed.len(),
+                "following Kubernetes"
+            );
         }
+        *self.objects() = Some(listed);
+        self.changed.notify_one();
+
+        loop {
+            let on_event = |event: Event<T>| {
+                event.resource_version().clone_into(&mut version);
+                self.apply(event);
+            };
+            watch.read(on_event).await?;
+            sleep_until(began + RETRY_PAUSE_MIN).await;
+            began = Instant::now();
+            watch = kubernetes.watch::<T>(self.selection, &version).await?;
+        }
+    }
+
+    fn apply(&self, event: Event<T>) {
+        let mut objects = self.objects();
+        let Some(objects) = objects.as_mut() else { return };
+        match event {
+            Event::Applied(object) => objects.insert(ObjectName::of(&object), object),
+            Event::Deleted(object) => objects.remove(&ObjectName::of(&object)),
+            Event::Bookmark(_) => return,
+        };
+        self.changed.notify_one();
     }
 }
 
-/// Keeps only the fields that the sync reads.
-fn put(all: &mut Objects, object: &Value, exists: bool) {
-    let about = object.at("metadata");
-    let key = (about.text("namespace").to_owned(), about.text("name").to_owned());
-    if !exists {
-        all.remove(&key);
-        return;
+/// The last thing that was logged about a mirror.
+#[derive(PartialEq)]
+enum Progress {
+    Starting,
+    Following,
+    Failing(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ObjectName {
+    pub namespace: String,
+    pub name: String,
+}
+
+impl ObjectName {
+    pub fn of(object: &impl Object) -> ObjectName {
+        let metadata = object.metadata();
+        ObjectName { namespace: metadata.namespace.clone(), name: metadata.name.clone() }
     }
-    let annotations = about.pairs("annotations").into_iter();
-    let annotations = annotations.filter_map(|(key, it)| {
-        Some((key.strip_prefix("consul.hashicorp.com/service-")?, it.clone()))
-    });
-    // An endpoint without the condition is ready. Only its first address has a meaning.
-    let ready = object.list("endpoints").iter().filter(|it| it.at("conditions.ready") != false);
-    let ready = ready
-        .map(|it| json!([it.list("addresses").first(), it.at("targetRef.name"), it.at("zone")]));
-    let kept = json!({
-        "annotations": Value::from_iter(annotations),
-        "service": about.at("labels").get("kubernetes.io/service-name"),
-        "ports": object.get("ports").unwrap_or(object.at("spec.ports")),
-        "ready": Value::from_iter(ready),
-    });
-    all.insert(key, kept);
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}/{}", self.namespace, self.name)
+    }
 }

@@ -1,33 +1,53 @@
 //! Keeps the ready endpoints of chosen Kubernetes services in the catalog.
 //!
+//! `mirror` follows Kubernetes, `wanted` decides which instances should exist, `changes` compares
+//! them with the catalog, and `catalog` writes the difference.
 //! Invariants: it changes the instances of a namespace only while it follows that namespace, and it
 //! removes only instances with its own mark.
 
+mod annotations;
 mod catalog;
-mod instances;
+mod changes;
+mod instance;
 mod mirror;
+mod problem;
+#[cfg(test)]
+mod tests;
+mod wanted;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, select_all};
-use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_client::Client;
-use tribune_mesh::Fields;
 
 use self::catalog::Catalog;
-pub use self::instances::Options;
 use self::mirror::Mirror;
-use crate::client::{Collection, Kubernetes};
-use crate::error::KubernetesError;
+use self::problem::ProblemLog;
+use self::wanted::Wanted;
+use crate::objects::{EndpointSlice, Service};
+use crate::{Kubernetes, KubernetesError, Selection};
 
 /// What others have changed in the catalog, for example by a restore, is repaired after this time.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 /// Changes within this time are written together.
 const BATCH_TIME: Duration = Duration::from_millis(20);
+
+pub struct Options {
+    /// Empty for all.
+    pub namespaces: Vec<String>,
+    pub selector: String,
+    /// True if a service needs no annotation.
+    pub syncs_by_default: bool,
+    /// The node of the catalog that gets the instances.
+    pub node: String,
+    /// The mark of its instances, instead of a hash of the cluster's CA.
+    pub cluster: Option<String>,
+    pub name_prefix: String,
+    pub adds_namespace: bool,
+}
 
 /// Returns only if Kubernetes refuses the options or the credentials at the start.
 pub fn run(
@@ -36,80 +56,94 @@ pub fn run(
     options: Options,
 ) -> BoxFuture<'static, Result<Infallible, KubernetesError>> {
     Box::pin(async move {
-        let (owner, changed, all) = (
-            options.cluster.clone().map_or_else(|| kubernetes.fingerprint(), Ok)?,
-            Notify::new(),
-            [String::new()],
-        );
-        let namespaces = if options.namespaces.is_empty() { &all } else { &*options.namespaces };
-        let mirrors = Vec::from_iter(namespaces.iter().map(|namespace| {
-            let services = Collection {
-                group: "api/v1",
-                resource: "services",
-                namespace,
-                labels: &options.selector,
-                fields: "",
-            };
-            let slices = Collection {
-                group: "apis/discovery.k8s.io/v1",
-                resource: "endpointslices",
-                labels: "",
-                ..services
-            };
-            [services, slices].map(|it| Mirror::new(it, &changed))
-        }));
-        let following =
-            select_all(mirrors.iter().flatten().map(|it| Box::pin(it.follow(&kubernetes))));
+        let cluster = match &options.cluster {
+            Some(name) => name.clone(),
+            None => kubernetes.cluster.fingerprint()?,
+        };
+        let changed = Notify::new();
+        let namespaces = Namespace::all(&options, &changed);
+        let followers = namespaces.iter().map(|namespace| Box::pin(namespace.follow(&kubernetes)));
+        let following = select_all(followers);
+        let catalog = Catalog::new(&client, &options.node);
+        let writing = keep_current(catalog, &namespaces, &options, &cluster, &changed);
         tokio::select! {
             (error, ..) = following => Err(error),
-            never = write(Catalog::new(&client, &options, &owner), &mirrors, &changed) => Ok(never),
+            never = writing => Ok(never),
         }
     })
 }
 
-async fn write(
+/// The services and the slices of one namespace, or of all if its name is empty.
+struct Namespace<'a> {
+    name: &'a str,
+    services: Mirror<'a, Service>,
+    slices: Mirror<'a, EndpointSlice>,
+}
+
+impl<'a> Namespace<'a> {
+    fn all(options: &'a Options, changed: &'a Notify) -> Vec<Namespace<'a>> {
+        let named = |name| {
+            let everything = Selection { namespace: name, ..Selection::default() };
+            let selected = Selection { label_selector: &options.selector, ..everything };
+            Namespace {
+                name,
+                services: Mirror::new(selected, changed),
+                slices: Mirror::new(everything, changed),
+            }
+        };
+        if options.namespaces.is_empty() {
+            return vec![named("")];
+        }
+        options.namespaces.iter().map(String::as_str).map(named).collect()
+    }
+
+    async fn follow(&self, kubernetes: &Kubernetes) -> KubernetesError {
+        tokio::select! {
+            error = self.services.follow(kubernetes) => error,
+            error = self.slices.follow(kubernetes) => error,
+        }
+    }
+}
+
+/// Updates the catalog after each change in Kubernetes, and at least once in each interval.
+async fn keep_current(
     mut catalog: Catalog<'_>,
-    mirrors: &[[Mirror<'_>; 2]],
+    namespaces: &[Namespace<'_>],
+    options: &Options,
+    cluster: &str,
     changed: &Notify,
 ) -> Infallible {
-    let (mut reported, mut compared) = (BTreeSet::new(), Instant::now());
+    let mut log = ProblemLog::default();
+    let mut last_compared = Instant::now();
     loop {
         let _ = timeout(COMPARE_INTERVAL, changed.notified()).await;
         sleep(BATCH_TIME).await;
-        let (mut wanted, mut problems) = (BTreeMap::new(), BTreeSet::new());
-        let (mut unreadable, mut spared) = (Vec::new(), BTreeSet::new());
-        for [services, slices] in mirrors {
-            match (&*services.objects(), &*slices.objects()) {
-                (Some(services), Some(slices)) => {
-                    let Catalog { options, owner, .. } = catalog;
-                    wanted.extend(instances::wanted(
-                        [services, slices],
-                        options,
-                        owner,
-                        [&mut problems, &mut spared],
-                    ));
-                }
-                _ => unreadable.push(services.collection.namespace),
-            }
-        }
-        if unreadable.len() == mirrors.len() {
-            continue;
-        }
-        if compared.elapsed() >= COMPARE_INTERVAL {
-            compared = Instant::now();
+        let Some(wanted) = decide(namespaces, options, cluster) else { continue };
+        if last_compared.elapsed() >= COMPARE_INTERVAL {
+            last_compared = Instant::now();
             catalog.forget();
         }
-        let stays = |id: &str, old: &Value| {
-            unreadable.contains(&old.at("Meta").text(instances::NAMESPACE_KEY))
-                || id.rsplit_once('-').is_some_and(|(endpoint, _)| spared.contains(endpoint))
-        };
-        catalog.update(&wanted, &stays, &mut problems).await;
-        for why in problems.difference(&reported) {
-            tracing::warn!(why, "cannot sync everything: the sync will retry");
-        }
-        if problems.is_empty() && !reported.is_empty() {
-            tracing::info!("the catalog matches Kubernetes again");
-        }
-        reported = problems;
+        let catalog_problems = catalog.update(&wanted).await;
+        log.report(wanted.problems.iter().chain(&catalog_problems));
     }
+}
+
+/// None while no namespace can be read.
+fn decide<'a>(
+    namespaces: &[Namespace<'_>],
+    options: &'a Options,
+    cluster: &'a str,
+) -> Option<Wanted<'a>> {
+    let mut wanted = Wanted::new(options, cluster);
+    let mut is_any_readable = false;
+    for namespace in namespaces {
+        match (&*namespace.services.objects(), &*namespace.slices.objects()) {
+            (Some(services), Some(slices)) => {
+                wanted.add(services, slices);
+                is_any_readable = true;
+            }
+            _ => wanted.keep_namespace(namespace.name),
+        }
+    }
+    is_any_readable.then_some(wanted)
 }

@@ -1,0 +1,157 @@
+//! The running EC2 instances with a tag.
+//!
+//! Source: the model of EC2 2016-11-15 in botocore 1.45, "DescribeInstances".
+
+use roxmltree::Node;
+use tribune_client::outside::query;
+use tribune_config::CloudJoin;
+
+use super::api::Api;
+use crate::call::{Call, FORM, PAGES_MAX};
+use crate::{Addresses, CallError, CloudError, SettingsError, xml};
+
+/// The most that EC2 allows.
+const PAGE_INSTANCES: &str = "1000";
+
+pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, CloudError> {
+    let address_type = match join.value("addr_type") {
+        Some("public_v4") => AddressType::PublicV4,
+        Some("public_v6") => AddressType::PublicV6,
+        _ => AddressType::PrivateV4,
+    };
+    let mut found = Addresses::new();
+    let mut next_token = String::new();
+    for _ in 0..PAGES_MAX {
+        let call = api.post(describe_instances(join, &next_token))?;
+        let page = Page::decode(&call.text().await?).map_err(|why| call.failed(why))?;
+        for instance in page.instances {
+            found.extend(instance.into_addresses(address_type));
+        }
+        next_token = page.next_token;
+        if next_token.is_empty() {
+            return Ok(found);
+        }
+    }
+    Err(SettingsError::TooManyPages.into())
+}
+
+fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
+    let form = query(&[
+        ("Action", "DescribeInstances"),
+        ("Version", "2016-11-15"),
+        ("Filter.1.Name", &format!("tag:{}", join.value("tag_key").unwrap_or_default())),
+        ("Filter.1.Value.1", join.value("tag_value").unwrap_or_default()),
+        ("Filter.2.Name", "instance-state-name"),
+        ("Filter.2.Value.1", "running"),
+        ("MaxResults", join.value("page_size").unwrap_or(PAGE_INSTANCES)),
+        ("NextToken", next_token),
+    ]);
+    // As botocore encodes it: moto encodes the form again before it checks the signature.
+    let body = form.replace("%20", "+");
+    Call { permission: Some("ec2:DescribeInstances"), body, ..Call::default() }
+        .with_header("content-type", FORM)
+}
+
+#[derive(Clone, Copy)]
+enum AddressType {
+    PrivateV4,
+    PublicV4,
+    PublicV6,
+}
+
+struct Page {
+    instances: Vec<Instance>,
+    /// Empty on the last page.
+    next_token: String,
+}
+
+impl Page {
+    fn decode(response: &str) -> Result<Page, CallError> {
+        let document = xml::parse(response)?;
+        let root = document.root_element();
+        let instances = xml::elements(root, &["reservationSet", "item", "instancesSet", "item"]);
+        Ok(Page {
+            instances: instances.into_iter().map(Instance::decode).collect(),
+            next_token: xml::texts(root, &["nextToken"]).concat(),
+        })
+    }
+}
+
+struct Instance {
+    private_v4: Option<String>,
+    public_v4: Option<String>,
+    /// Of all its network interfaces.
+    public_v6: Vec<String>,
+}
+
+impl Instance {
+    fn decode(item: Node<'_, '_>) -> Instance {
+        let v6_path = ["networkInterfaceSet", "item", "ipv6AddressesSet", "item", "ipv6Address"];
+        Instance {
+            private_v4: xml::texts(item, &["privateIpAddress"]).pop(),
+            public_v4: xml::texts(item, &["ipAddress"]).pop(),
+            public_v6: xml::texts(item, &v6_path),
+        }
+    }
+
+    fn into_addresses(self, address_type: AddressType) -> Vec<String> {
+        match address_type {
+            AddressType::PrivateV4 => Vec::from_iter(self.private_v4),
+            AddressType::PublicV4 => Vec::from_iter(self.public_v4),
+            AddressType::PublicV6 => self.public_v6,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aws::api::Service;
+    use crate::mock::MockCloud;
+
+    const PAGES: [&str; 2] = [
+        r#"<?xml version="1.0" encoding="UTF-8"?>
+        <DescribeInstancesResponse xmlns="http://ec2.amazonaws.com/doc/2016-11-15/">
+          <reservationSet><item><instancesSet><item>
+            <privateIpAddress>10.0.0.1</privateIpAddress>
+            <ipAddress>192.0.2.1</ipAddress>
+            <networkInterfaceSet><item>
+              <privateIpAddress>10.9.9.9</privateIpAddress>
+              <ipv6AddressesSet>
+                <item><ipv6Address>2001:db8::1</ipv6Address></item>
+              </ipv6AddressesSet>
+            </item></networkInterfaceSet>
+          </item></instancesSet></item></reservationSet>
+          <nextToken>a+b</nextToken>
+        </DescribeInstancesResponse>"#,
+        "<DescribeInstancesResponse><reservationSet><item><instancesSet><item>
+          <privateIpAddress> 10.0.0.2 </privateIpAddress><ipAddress/>
+        </item></instancesSet></item></reservationSet><nextToken/></DescribeInstancesResponse>",
+    ];
+
+    #[tokio::test]
+    async fn each_type_of_address_is_read_from_all_pages() {
+        let cloud = MockCloud::start().await;
+        let api = Api::of_mock(&cloud, Service::Ec2);
+        for (setting, expected) in [
+            ("", &["10.0.0.1", "10.0.0.2"][..]),
+            ("addr_type=public_v4", &["192.0.2.1"]),
+            ("addr_type=public_v6", &["2001:db8::1"]),
+        ] {
+            let entry = format!("provider=aws tag_key=role tag_value=\"a b\" {setting}");
+            let join = CloudJoin::parse(&entry).unwrap();
+            let (found, requests) = tokio::join!(discover(&api, &join), cloud.serve(&PAGES));
+            assert_eq!(Vec::from_iter(found.unwrap()), expected);
+            let form = "Action=DescribeInstances&Version=2016-11-15&Filter.1.Name=tag%3Arole\
+                &Filter.1.Value.1=a+b&Filter.2.Name=instance-state-name&Filter.2.Value.1=running\
+                &MaxResults=1000&NextToken=a%2Bb";
+            assert_eq!(requests[1].body, form);
+        }
+    }
+
+    #[test]
+    fn a_truncated_page_is_an_error() {
+        let (start, _) = PAGES[0].split_once("<nextToken>").unwrap();
+        assert!(matches!(Page::decode(start), Err(CallError::NotXml)));
+    }
+}

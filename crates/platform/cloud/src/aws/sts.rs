@@ -1,0 +1,77 @@
+//! Assumes an IAM role, which yields temporary keys.
+//!
+//! Source: the model of STS 2011-06-15 in botocore 1.45.
+
+use super::api::Service;
+use super::keys::{Keys, PartialKeys};
+use super::signature::Signer;
+use crate::call::Call;
+use crate::error::{CallError, CloudError};
+use crate::xml;
+
+pub(super) struct Role<'a> {
+    pub arn: String,
+    pub session_name: &'a str,
+    pub region: &'a str,
+}
+
+impl Role<'_> {
+    /// Needs no keys: the token, such as that of a pod's service account, is the proof.
+    pub async fn assume_with_web_identity(&self, token: &str) -> Result<Keys, CloudError> {
+        let fields = [("Action", "AssumeRoleWithWebIdentity"), ("WebIdentityToken", token)];
+        let call = self.call("sts:AssumeRoleWithWebIdentity", &fields).with_secret(token);
+        send(&call).await
+    }
+
+    pub async fn assume(&self, keys: Keys, external_id: Option<&str>) -> Result<Keys, CloudError> {
+        let external_id = external_id.unwrap_or_default();
+        let fields = [("Action", "AssumeRole"), ("ExternalId", external_id)];
+        let call = self.call("sts:AssumeRole", &fields).with_secret(external_id);
+        let signer = Signer { keys, region: self.region.to_owned(), service: Service::Sts };
+        send(&signer.sign(call, jiff::Timestamp::now())?).await
+    }
+
+    fn call(&self, permission: &'static str, own_fields: &[(&str, &str)]) -> Call {
+        let common_fields = [
+            ("Version", "2011-06-15"),
+            ("RoleArn", &self.arn),
+            ("RoleSessionName", self.session_name),
+        ];
+        let fields = [own_fields, &common_fields].concat();
+        let call = Call::login(Service::Sts.endpoint(self.region), &fields);
+        Call { permission: Some(permission), ..call }
+    }
+}
+
+async fn send(call: &Call) -> Result<Keys, CloudError> {
+    decode_keys(&call.text().await?).ok_or_else(|| call.failed(CallError::NoKeys))
+}
+
+fn decode_keys(response: &str) -> Option<Keys> {
+    let document = xml::parse(response).ok()?;
+    let keys = PartialKeys {
+        id: xml::first_text(&document, "AccessKeyId"),
+        secret: xml::first_text(&document, "SecretAccessKey"),
+        session_token: xml::first_text(&document, "SessionToken"),
+    };
+    keys.complete()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_are_read_in_any_order() {
+        let response = r#"<AssumeRoleResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
+            <AssumeRoleResult><Credentials>
+              <SessionToken>a&amp;b</SessionToken>
+              <SecretAccessKey>secret</SecretAccessKey>
+              <AccessKeyId>id</AccessKeyId>
+            </Credentials></AssumeRoleResult></AssumeRoleResponse>"#;
+        let keys = decode_keys(response).unwrap();
+        assert_eq!([keys.id, keys.secret], ["id", "secret"]);
+        assert_eq!(keys.session_token.as_deref(), Some("a&b"));
+        assert!(decode_keys("<AssumeRoleResponse/>").is_none());
+    }
+}

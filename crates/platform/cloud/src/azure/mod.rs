@@ -1,0 +1,227 @@
+//! `provider=azure`: the private addresses of tagged network interfaces, or of a scale set.
+//!
+//! Source: Azure REST specification, Microsoft.Network 2024-05-01, "NetworkInterfaceListAll";
+//! azure-mgmt-network 33.2 for scale sets.
+
+mod account;
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use tribune_client::outside::encoded;
+use tribune_config::CloudJoin;
+
+use crate::call::{Call, PAGES_MAX};
+use crate::settings::base_url;
+use crate::{Addresses, CallError, CloudError, SettingsError, oauth};
+
+pub(crate) async fn discover(join: &CloudJoin) -> Result<Addresses, CloudError> {
+    let endpoint = base_url(join.value("endpoint").unwrap_or("management.azure.com"));
+    let endpoint = without_default_port(&format!("{endpoint}/"));
+    let token = oauth::access_token(&account::login(join, &endpoint)?).await?;
+    let subscription = account::subscription(join).await?;
+    Api { endpoint, subscription, token }.list(&Search::of(join)).await
+}
+
+enum Search<'a> {
+    Tag { name: &'a str, value: &'a str },
+    ScaleSet { resource_group: &'a str, name: &'a str },
+}
+
+impl Search<'_> {
+    fn of(join: &CloudJoin) -> Search<'_> {
+        match (join.value("resource_group"), join.value("vm_scale_set")) {
+            (Some(resource_group), Some(name)) => Search::ScaleSet { resource_group, name },
+            _ => Search::Tag {
+                name: join.value("tag_name").unwrap_or_default(),
+                value: join.value("tag_value").unwrap_or_default(),
+            },
+        }
+    }
+
+    /// The first page, relative to the subscription.
+    fn path(&self) -> String {
+        match self {
+            Search::Tag { .. } => {
+                "providers/Microsoft.Network/networkInterfaces?api-version=2024-05-01".to_owned()
+            }
+            Search::ScaleSet { resource_group, name } => format!(
+                "resourceGroups/{}/providers/Microsoft.Compute/virtualMachineScaleSets/{}\
+                 /networkInterfaces?api-version=2018-10-01",
+                encoded(resource_group),
+                encoded(name)
+            ),
+        }
+    }
+
+    fn permission(&self) -> &'static str {
+        match self {
+            Search::Tag { .. } => "Microsoft.Network/networkInterfaces/read",
+            Search::ScaleSet { .. } => {
+                "Microsoft.Compute/virtualMachineScaleSets/networkInterfaces/read"
+            }
+        }
+    }
+
+    /// Azure ignores the case of a tag's name, but not of its value.
+    fn matches(&self, interface: &NetworkInterface) -> bool {
+        match self {
+            Search::Tag { name, value } => interface
+                .tags
+                .iter()
+                .any(|(key, tag_value)| key.eq_ignore_ascii_case(name) && tag_value == value),
+            Search::ScaleSet { .. } => true,
+        }
+    }
+}
+
+struct Api {
+    /// Ends with a slash.
+    endpoint: String,
+    subscription: String,
+    token: String,
+}
+
+impl Api {
+    async fn list(&self, search: &Search<'_>) -> Result<Addresses, CloudError> {
+        let permission = search.permission();
+        let subscription = encoded(self.subscription.trim());
+        let mut url = format!("{}subscriptions/{subscription}/{}", self.endpoint, search.path());
+        let mut found = Addresses::new();
+        for _ in 0..PAGES_MAX {
+            let call = Call::list(permission, url, &self.token);
+            let page: Page = call.json().await?;
+            let chosen = page.value.iter().filter(|interface| search.matches(interface));
+            found.extend(chosen.filter_map(NetworkInterface::primary_address));
+            if page.next_link.is_empty() {
+                if found.is_empty() {
+                    return Err(CloudError::NoInterface { permission });
+                }
+                return Ok(found);
+            }
+            url = without_default_port(&page.next_link);
+            if !url.starts_with(&self.endpoint) {
+                return Err(call.failed(CallError::ForeignNextPage));
+            }
+        }
+        Err(SettingsError::TooManyPages.into())
+    }
+}
+
+/// Links to further pages may or may not name the default port.
+fn without_default_port(url: &str) -> String {
+    url.replacen(":443/", "/", 1)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Page {
+    value: Vec<NetworkInterface>,
+    next_link: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NetworkInterface {
+    tags: BTreeMap<String, String>,
+    properties: InterfaceProperties,
+}
+
+impl NetworkInterface {
+    /// The other addresses of an interface may belong to hundreds of pods.
+    fn primary_address(&self) -> Option<String> {
+        let all = &self.properties.ip_configurations;
+        let primary = all.iter().find(|configuration| configuration.properties.primary);
+        Some(primary.or(all.first())?.properties.private_ip_address.clone())
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct InterfaceProperties {
+    ip_configurations: Vec<IpConfiguration>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IpConfiguration {
+    properties: IpProperties,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IpProperties {
+    primary: bool,
+    #[serde(rename = "privateIPAddress")]
+    private_ip_address: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::mock::MockCloud;
+
+    const SERVERS: Search<'static> = Search::Tag { name: "role", value: "server" };
+
+    fn api(cloud: &MockCloud) -> Api {
+        Api { endpoint: format!("{}/", cloud.url), subscription: "s\n".into(), token: "t".into() }
+    }
+
+    fn interface(tags: Value, address: &str) -> Value {
+        let configurations = json!([
+            { "properties": { "primary": false, "privateIPAddress": "10.9.9.9" } },
+            { "properties": { "primary": true, "privateIPAddress": address } },
+        ]);
+        json!({ "tags": tags, "properties": { "ipConfigurations": configurations } })
+    }
+
+    #[tokio::test]
+    async fn the_primary_addresses_of_tagged_interfaces_are_found_on_all_pages() {
+        let cloud = MockCloud::start().await;
+        let first = json!({ "nextLink": format!("{}/next", cloud.url), "value": [
+            interface(json!({ "Role": "server", "empty": null }), "10.0.0.1"),
+            interface(json!({ "role": "Server" }), "10.0.0.8"),
+            interface(Value::Null, "10.0.0.9"),
+        ]});
+        let only = json!([{ "properties": { "privateIPAddress": "10.0.0.2" } }]);
+        let second = json!({ "nextLink": null, "value": [
+            { "tags": { "role": "server" }, "properties": { "ipConfigurations": only } },
+        ]});
+        let api = api(&cloud);
+        let pages = [&*first.to_string(), &*second.to_string()];
+        let (found, requests) = tokio::join!(api.list(&SERVERS), cloud.serve(&pages));
+        assert_eq!(Vec::from_iter(found.unwrap()), ["10.0.0.1", "10.0.0.2"]);
+        assert!(requests[0].head.starts_with("GET /subscriptions/s/providers/Microsoft.Network/"));
+        assert!(requests[1].head.starts_with("GET /next "));
+    }
+
+    #[tokio::test]
+    async fn a_scale_set_needs_no_tags() {
+        let cloud = MockCloud::start().await;
+        let join = CloudJoin::parse("provider=azure resource_group=a/b vm_scale_set=c").unwrap();
+        let page = json!({ "value": [interface(Value::Null, "10.0.0.1")] }).to_string();
+        let api = api(&cloud);
+        let search = Search::of(&join);
+        let (found, request) = tokio::join!(api.list(&search), cloud.respond(200, &page));
+        assert_eq!(Vec::from_iter(found.unwrap()), ["10.0.0.1"]);
+        assert!(request.head.starts_with("GET /subscriptions/s/resourceGroups/a%2Fb/providers/"));
+    }
+
+    #[tokio::test]
+    async fn an_empty_list_and_a_link_to_another_server_are_errors() {
+        let cloud = MockCloud::start().await;
+        let other = MockCloud::start().await;
+        let api = api(&cloud);
+        for (page, expected) in [
+            (json!({ "value": [] }), "the permission Microsoft.Network/networkInterfaces/read"),
+            (json!({ "nextLink": format!("{}/next", other.url) }), "must not get the token"),
+        ] {
+            let page = page.to_string();
+            let (result, _) = tokio::join!(api.list(&SERVERS), cloud.respond(200, &page));
+            let message = result.unwrap_err().to_string();
+            assert!(message.ends_with(expected), "{message}");
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! One request to a cloud or to its metadata service, repeated while the cloud throttles it.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::{Method, Request, Response};
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+use tribune_api::decode::{self, Unknown};
+use tribune_client::outside::{self, Limits, Route, query};
+use tribune_client::tls::Credentials;
+
+use crate::error::{CallError, CloudError};
+use crate::refusal::{Refusal, RefusalKind};
+
+/// A page of 1,000 machines has about 10 MB.
+const LIMITS: Limits = Limits { time: Duration::from_secs(60), bytes: 64 << 20 };
+/// Outside a cloud, nothing answers at the metadata address.
+const METADATA_TIME_MAX: Duration = Duration::from_secs(10);
+/// After these pauses, the search fails and starts again later.
+const THROTTLE_PAUSES_MS: [u64; 4] = [500, 1000, 2000, 4000];
+/// Ends a list whose pages never end.
+pub(crate) const PAGES_MAX: usize = 1000;
+pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
+/// The action of every request for a page of machines.
+pub(crate) const LIST_ACTION: &str = "list the machines";
+
+#[derive(Default)]
+pub(crate) struct Call {
+    /// Completes "cannot ..." in errors.
+    pub action: &'static str,
+    /// What the cloud calls the permission for it, if it needs one.
+    pub permission: Option<&'static str>,
+    pub method: Method,
+    pub url: String,
+    pub headers: Vec<Header>,
+    pub body: String,
+    /// A metadata service is never reached through a proxy.
+    pub is_metadata: bool,
+    /// Clouds quote parts of a request in their errors. These parts are hidden there.
+    pub secrets: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Header {
+    /// In lower case, as a signature needs it.
+    pub name: &'static str,
+    pub value: String,
+}
+
+impl Call {
+    /// Reads from the metadata service of a machine or a container.
+    pub fn metadata(action: &'static str, url: String) -> Call {
+        Call { action, url, is_metadata: true, ..Call::default() }
+    }
+
+    /// Posts a form. Fields with an empty value are left out.
+    pub fn login(url: String, fields: &[(&str, &str)]) -> Call {
+        let body = query(fields);
+        let call = Call { action: "log in", method: Method::POST, url, body, ..Call::default() };
+        call.with_header("content-type", FORM)
+    }
+
+    /// Reads a page of machines with an access token.
+    pub fn list(permission: &'static str, url: String, token: &str) -> Call {
+        let permission = Some(permission);
+        let call = Call { action: LIST_ACTION, permission, url, ..Call::default() };
+        call.with_header("authorization", &format!("Bearer {token}")).with_secret(token)
+    }
+
+    /// Adds a header, unless its value is empty.
+    pub fn with_header(mut self, name: &'static str, value: &str) -> Call {
+        if !value.is_empty() {
+            self.headers.push(Header { name, value: value.to_owned() });
+        }
+        self
+    }
+
+    pub fn with_secret(mut self, secret: &str) -> Call {
+        self.secrets.push(secret.to_owned());
+        self
+    }
+
+    /// Sends the request, and returns the body of a successful response. The future is boxed, so
+    /// that those of its many callers stay small.
+    pub fn text(&self) -> Pin<Box<dyn Future<Output = Result<String, CloudError>> + Send + '_>> {
+        Box::pin(async move {
+            for pause in THROTTLE_PAUSES_MS.map(Duration::from_millis) {
+                match self.attempt().await {
+                    Err(CloudError::Throttled { retry_after, .. }) => {
+                        sleep(pause.max(retry_after)).await;
+                    }
+                    result => return result,
+                }
+            }
+            self.attempt().await
+        })
+    }
+
+    /// Like [`Call::text`], with the body decoded by [`decode_json`].
+    pub async fn json<T: DeserializeOwned + Default>(&self) -> Result<T, CloudError> {
+        decode_json(&self.text().await?).map_err(|why| self.failed(why))
+    }
+
+    pub fn failed(&self, why: CallError) -> CloudError {
+        CloudError::Failed { action: self.action, why }
+    }
+
+    async fn attempt(&self) -> Result<String, CloudError> {
+        let response = self.send().await.map_err(|why| self.failed(why))?;
+        let body = String::from_utf8_lossy(response.body());
+        if response.status().is_success() {
+            return Ok(body.into_owned());
+        }
+        let why = Refusal::new(response.status().as_u16(), &body, &self.secrets);
+        Err(match (why.kind, self.permission) {
+            (RefusalKind::Throttled, _) => {
+                CloudError::Throttled { why, retry_after: outside::retry_after(response.headers()) }
+            }
+            (RefusalKind::Denied, Some(permission)) => CloudError::Denied { permission, why },
+            _ => self.failed(CallError::Refused(why)),
+        })
+    }
+
+    async fn send(&self) -> Result<Response<Bytes>, CallError> {
+        let route = Route { skips_proxy: self.is_metadata, ..Route::default() };
+        let mut request = Request::builder().method(&self.method).uri(&self.url).extension(route);
+        for header in &self.headers {
+            request = request.header(header.name, &header.value);
+        }
+        let request = request.body(Bytes::from(self.body.clone()))?;
+        let time_max = if self.is_metadata { METADATA_TIME_MAX } else { LIMITS.time };
+        match timeout(time_max, outside::send(request, &Credentials::default(), LIMITS)).await {
+            Ok(result) => result.map_err(CallError::Connection),
+            Err(_) => Err(CallError::Timeout(time_max)),
+        }
+    }
+}
+
+/// A field that is null or missing has its default, and an unknown field is ignored. The error
+/// quotes no string, which might be a secret.
+pub(crate) fn decode_json<T: DeserializeOwned + Default>(text: &str) -> Result<T, CallError> {
+    let tree = serde_json::from_str(text).map_err(|_| CallError::NotJson)?;
+    decode::from_value(tree, Unknown::Ignore).map_err(CallError::WrongType)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mock::MockCloud;
+
+    #[tokio::test]
+    async fn a_denial_names_the_permission_but_not_the_token() {
+        let cloud = MockCloud::start().await;
+        let call = Call::list("vm.list", cloud.url.clone(), "hush-token");
+        let body = r#"{"error": {"message": "hush-token may not"}}"#;
+        let (result, _) = tokio::join!(call.text(), cloud.respond(403, body));
+        assert_eq!(
+            result.unwrap_err().to_string(),
+            "the credentials are invalid or lack the permission vm.list: status 403 hidden may not"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_failed_login_names_no_permission() {
+        let cloud = MockCloud::start().await;
+        let call = Call::login(cloud.url.clone(), &[("id", "a b"), ("unset", "")]);
+        let body = r#"{"error": "invalid_client"}"#;
+        let (result, request) = tokio::join!(call.text(), cloud.respond(401, body));
+        assert_eq!(result.unwrap_err().to_string(), "cannot log in: status 401 invalid_client");
+        assert_eq!(request.body, "id=a%20b");
+    }
+
+    #[test]
+    fn an_unexpected_response_is_not_quoted() {
+        for body in ["hush", r#""hush""#, r#"[["hush"]]"#] {
+            let message = decode_json::<Vec<String>>(body).unwrap_err().to_string();
+            assert!(message.starts_with("the response ") && !message.contains("hush"), "{message}");
+        }
+    }
+}

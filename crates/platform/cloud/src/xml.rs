@@ -1,0 +1,32 @@
+//! Finds elements in the XML of EC2 and STS, whatever their namespace.
+
+use roxmltree::{Document, Node};
+
+use crate::error::CallError;
+
+pub(crate) fn parse(text: &str) -> Result<Document<'_>, CallError> {
+    // White space must not precede the XML declaration, but some servers send it.
+    Document::parse(text.trim_start()).map_err(|_| CallError::NotXml)
+}
+
+/// All elements that are reached from `start` through children with these names.
+pub(crate) fn elements<'a, 'x>(start: Node<'a, 'x>, path: &[&str]) -> Vec<Node<'a, 'x>> {
+    let mut nodes = vec![start];
+    for name in path {
+        let children = nodes.iter().flat_map(Node::children);
+        nodes = children.filter(|child| child.has_tag_name(*name)).collect();
+    }
+    nodes
+}
+
+/// The texts of those elements, without surrounding white space.
+pub(crate) fn texts(start: Node<'_, '_>, path: &[&str]) -> Vec<String> {
+    let nodes = elements(start, path);
+    nodes.iter().filter_map(Node::text).map(|text| text.trim().to_owned()).collect()
+}
+
+/// The text of the first element with this name, at any depth.
+pub(crate) fn first_text(document: &Document<'_>, name: &str) -> Option<String> {
+    let node = document.descendants().find(|node| node.has_tag_name(name))?;
+    node.text().map(str::to_owned)
+}

@@ -1,0 +1,139 @@
+//! Lists and watches the objects of one kind.
+//!
+//! Source: Kubernetes 1.34 documentation, "Kubernetes API concepts".
+
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use serde::Deserialize;
+use tokio::time::{Instant, timeout_at};
+use tribune_client::outside::Exchange;
+
+use crate::error::{KubernetesError, ResponseError};
+use crate::events::{Event, LineBuffer};
+use crate::json;
+use crate::kubeconfig::{Cluster, Context};
+use crate::login::Authenticator;
+use crate::objects::Object;
+use crate::request::{self, Selection};
+
+/// The page size that kubectl uses.
+const PAGE_ITEMS: &str = "500";
+/// Kubernetes supports 150,000 pods. With a selector, a page may have few items.
+const PAGES_MAX: usize = 10_000;
+/// The server ends a watch after this time.
+const WATCH_TIME: Duration = Duration::from_secs(60);
+/// A watch that lasts longer has lost its connection.
+const WATCH_TIME_MAX: Duration = Duration::from_secs(90);
+
+/// A client of one cluster's API server.
+pub struct Kubernetes {
+    pub(crate) cluster: Cluster,
+    authenticator: Authenticator,
+}
+
+impl Kubernetes {
+    /// # Errors
+    /// If there is neither a usable kubeconfig nor a service account.
+    pub fn new(kubeconfig: Option<&str>) -> Result<Kubernetes, KubernetesError> {
+        let Context { cluster, user } = Context::load(kubeconfig)?;
+        Ok(Kubernetes { cluster, authenticator: Authenticator::new(user) })
+    }
+
+    /// Passes each object to `on_object`, and returns the resource version of the list.
+    ///
+    /// # Errors
+    /// If any page is missing.
+    pub async fn list<T: Object>(
+        &self,
+        selection: Selection<'_>,
+        mut on_object: impl FnMut(T) + Send,
+    ) -> Result<String, KubernetesError> {
+        let mut next_page = String::new();
+        for _ in 0..PAGES_MAX {
+            let parameters = [("limit", PAGE_ITEMS), ("continue", &next_page)];
+            let exchange = self.open(&selection.target(T::RESOURCE, &parameters)).await?;
+            let page: Page<T> = json::decode(&request::read_body(exchange).await?)?;
+            // Otherwise any JSON would be an empty list, and the sync would remove everything.
+            if !page.kind.ends_with("List") {
+                return Err(ResponseError::NotAList.into());
+            }
+            page.items.into_iter().for_each(&mut on_object);
+            next_page = page.metadata.next_page;
+            if next_page.is_empty() {
+                return Ok(page.metadata.resource_version);
+            }
+        }
+        Err(ResponseError::TooManyPages(PAGES_MAX).into())
+    }
+
+    /// Starts to watch for the changes after a resource version.
+    pub(crate) async fn watch<T: Object>(
+        &self,
+        selection: Selection<'_>,
+        resource_version: &str,
+    ) -> Result<Watch, KubernetesError> {
+        let seconds = WATCH_TIME.as_secs().to_string();
+        let parameters = [
+            ("watch", "true"),
+            ("allowWatchBookmarks", "true"),
+            ("resourceVersion", resource_version),
+            ("timeoutSeconds", &seconds),
+        ];
+        Ok(Watch(self.open(&selection.target(T::RESOURCE, &parameters)).await?))
+    }
+
+    async fn open(&self, target: &str) -> Result<Exchange, KubernetesError> {
+        let login = self.authenticator.login(&self.cluster).await?;
+        let result = request::send(&self.cluster, &login, target).await;
+        if result.is_err() {
+            self.authenticator.forget().await;
+        }
+        result
+    }
+}
+
+/// A watch that the server has accepted.
+pub(crate) struct Watch(Exchange);
+
+impl Watch {
+    /// Passes each event to `on_event`, until the server ends the watch.
+    pub async fn read<T: Object>(
+        mut self,
+        mut on_event: impl FnMut(Event<T>) + Send,
+    ) -> Result<(), KubernetesError> {
+        let deadline = Instant::now() + WATCH_TIME_MAX;
+        let body = self.0.response.body_mut();
+        let mut buffer = LineBuffer::default();
+        while let Some(frame) =
+            timeout_at(deadline, body.frame()).await.map_err(ResponseError::Timeout)?
+        {
+            let frame = frame.map_err(|error| ResponseError::Connection(error.into()))?;
+            for line in buffer.push(&frame.into_data().unwrap_or_default()) {
+                on_event(Event::decode(&line)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Page<T> {
+    /// Such as `PodList`.
+    kind: String,
+    metadata: PageMetadata,
+    items: Vec<T>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PageMetadata {
+    resource_version: String,
+    /// Empty on the last page.
+    #[serde(rename = "continue")]
+    next_page: String,
+}
+
+#[cfg(test)]
+mod tests;

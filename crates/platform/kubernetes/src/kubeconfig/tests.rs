@@ -1,0 +1,141 @@
+//! Kubeconfig files as kubectl and the tools of the clouds write them.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+
+const KUBECONFIG: &str = "\
+apiVersion: v1
+clusters:
+- cluster:
+    server: https://other.test
+  name: other
+- cluster:
+    certificate-authority: ca.pem  # relative to this file
+    extensions:
+    - extension:
+        audience: shop
+      name: client.authentication.k8s.io/exec
+    server: https://main.test
+    tls-server-name: api
+  name: arn:aws:eks:eu-west-1:1:cluster/main
+contexts:
+- context:
+    cluster: arn:aws:eks:eu-west-1:1:cluster/main
+    user: 42
+  name: main
+current-context: \"main\"
+preferences: {}
+users:
+- name: 42
+  user:
+    exec:
+      apiVersion: client.authentication.k8s.io/v1
+      args:
+      - --port
+      - 8080
+      command: ./plugin
+      env: null
+      provideClusterInfo: true
+";
+
+/// Writes each file into a directory of its own, next to a `ca.pem` with its number.
+fn load(files: &[&[u8]]) -> (Result<Context, ConfigError>, TempDir) {
+    let root = tempfile::tempdir().unwrap();
+    let mut paths = Vec::new();
+    for (number, content) in files.iter().enumerate() {
+        let directory = root.path().join(number.to_string());
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join("ca.pem"), format!("ca {number}")).unwrap();
+        fs::write(directory.join("config"), content).unwrap();
+        paths.push(directory.join("config"));
+    }
+    (Context::of_files(&paths), root)
+}
+
+fn with_sections(cluster: &str, user: &str) -> Result<Context, ConfigError> {
+    let text = format!(
+        "current-context: c\ncontexts: [{{name: c, context: {{cluster: c, user: u}}}}]\n\
+         clusters: [{{name: c, cluster: {{{cluster}}}}}]\nusers: [{{name: u, user: {{{user}}}}}]"
+    );
+    load(&[text.as_bytes()]).0
+}
+
+#[test]
+fn the_current_context_is_read_in_any_encoding_and_with_any_line_ends() {
+    let windows = format!("\u{feff}{}", KUBECONFIG.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for content in [KUBECONFIG.as_bytes(), windows.as_bytes(), &utf16] {
+        let (context, root) = load(&[content]);
+        let Context { cluster, user } = context.unwrap();
+        assert_eq!(cluster.server, "https://main.test");
+        assert_eq!(cluster.tls_server_name, "api");
+        assert_eq!(cluster.ca.read().unwrap(), "ca 0");
+        assert_eq!(cluster.plugin_config, serde_json::json!({ "audience": "shop" }));
+        assert!(!cluster.skips_tls_verify);
+        let User::Plugin(plugin) = user else { panic!("the user has no plugin") };
+        assert_eq!(plugin.command, "./plugin");
+        assert_eq!(plugin.args, ["--port", "8080"]);
+        assert_eq!(plugin.directory, root.path().join("0"));
+        assert!(plugin.provide_cluster_info.is_true());
+    }
+}
+
+#[test]
+fn the_first_file_with_a_value_or_a_name_decides() {
+    let first = b"clusters: null\nusers:\n- name: 42\n  user: {token: first}\ncontexts:\n";
+    let (context, _root) = load(&[b"", first, KUBECONFIG.as_bytes(), b"current-context: later"]);
+    let Context { cluster, user } = context.unwrap();
+    assert_eq!(cluster.ca.read().unwrap(), "ca 2");
+    assert!(matches!(user, User::Static(user) if user.token == "first"));
+}
+
+#[test]
+fn inline_data_wins_over_a_file() {
+    let cluster = "server: s, certificate-authority: absent, certificate-authority-data: 'YW Jj'";
+    let context = with_sections(cluster, "exec: {}, auth-provider: null, client-key-data: '?'");
+    let Context { cluster, user } = context.unwrap();
+    assert_eq!(cluster.ca.read().unwrap(), "abc");
+    let User::Static(user) = user else { panic!("an empty exec section is not a plugin") };
+    assert_eq!(user.key.read().unwrap_err().to_string(), "client-key-data is not base64 of PEM");
+}
+
+#[test]
+fn only_a_true_boolean_turns_off_verification() {
+    for (value, expected) in
+        [("true", true), ("True", true), ("yes", true), ("false", false), ("maybe", false)]
+    {
+        let context = with_sections(&format!("server: s, insecure-skip-tls-verify: {value}"), "");
+        assert_eq!(context.unwrap().cluster.skips_tls_verify, expected, "{value}");
+    }
+}
+
+#[test]
+fn mistakes_are_named_without_a_secret() {
+    let of_text = |text: &str| load(&[text.as_bytes()]).0;
+    for (result, expected) in [
+        (of_text(""), "it has no current-context"),
+        (of_text("current-context: a"), "it has no context named \"a\""),
+        (of_text("a: 1\nb: c: secret"), "at line 2"),
+        (of_text(&KUBECONFIG.replace("name: 42", "name: 43")), "it has no user named \"42\""),
+        (with_sections("", ""), "its cluster has no server"),
+        (with_sections("server: s, proxy-url: secret", ""), "proxy-url is not supported"),
+        (with_sections("server: s", "auth-provider: {name: gcp}"), "auth-provider is not"),
+        (with_sections("server: s", "username: a, password: secret"), "username is not"),
+        (with_sections("server: s", "as: admin, token: secret"), "as is not supported"),
+        (with_sections("server: s", "exec: {command: a, args: secret}"), "args"),
+    ] {
+        let message = result.err().unwrap().to_string();
+        assert!(message.contains(expected) && !message.contains("secret"), "{message}");
+    }
+}
+
+#[test]
+fn the_fingerprint_depends_on_the_ca_or_else_on_the_server() {
+    let fingerprint = |cluster| with_sections(cluster, "").unwrap().cluster.fingerprint().unwrap();
+    // The start of the SHA-256 of "abc". The CA is "a b\r\nc".
+    assert_eq!(fingerprint("server: s, certificate-authority-data: YSBiDQpj"), "ba7816bf8f01");
+    assert_eq!(fingerprint("server: abc"), "ba7816bf8f01");
+}

@@ -1,0 +1,263 @@
+//! The objects of Kubernetes' API, with only the fields that Tribune reads.
+//!
+//! Ports are wider than 16 bits, so that one object with an impossible port cannot fail its list.
+//! Source: Kubernetes 1.34 API reference, "ObjectMeta", "Pod", "Service" and "EndpointSlice".
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+const ANNOTATION_PREFIX: &str = "consul.hashicorp.com/";
+
+/// A kind of object that can be listed and watched.
+pub trait Object: DeserializeOwned + Default + Send {
+    const RESOURCE: Resource;
+
+    fn metadata(&self) -> &Metadata;
+}
+
+/// Where the API serves the objects of one kind.
+#[derive(Clone, Copy, Debug)]
+pub struct Resource {
+    /// The path of the group and its version, such as `api/v1`.
+    pub group: &'static str,
+    pub name: &'static str,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Metadata {
+    pub name: String,
+    pub namespace: String,
+    pub resource_version: String,
+    pub labels: Labels,
+    pub annotations: Annotations,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Labels {
+    /// The service that an EndpointSlice belongs to.
+    #[serde(rename = "kubernetes.io/service-name")]
+    pub service_name: String,
+}
+
+/// The annotations under `consul.hashicorp.com/`, without that prefix. The others are dropped,
+/// because they can be larger than the rest of the object.
+#[derive(Debug, Default, Deserialize)]
+#[serde(from = "BTreeMap<String, String>")]
+pub struct Annotations(BTreeMap<String, String>);
+
+impl Annotations {
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.0.iter()
+    }
+}
+
+impl From<BTreeMap<String, String>> for Annotations {
+    fn from(all: BTreeMap<String, String>) -> Annotations {
+        let ours = all.into_iter().filter_map(|(key, value)| {
+            let name = key.strip_prefix(ANNOTATION_PREFIX)?;
+            Some((name.to_owned(), value))
+        });
+        Annotations(ours.collect())
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    pub metadata: Metadata,
+    pub spec: PodSpec,
+    pub status: PodStatus,
+}
+
+impl Object for Pod {
+    const RESOURCE: Resource = Resource { group: "api/v1", name: "pods" };
+
+    fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PodSpec {
+    pub containers: Vec<Container>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Container {
+    pub ports: Vec<ContainerPort>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ContainerPort {
+    pub name: Option<String>,
+    pub container_port: i64,
+    /// 0 if the node does not expose the port.
+    pub host_port: i64,
+}
+
+/// The addresses are empty until the pod has started.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PodStatus {
+    pub phase: PodPhase,
+    #[serde(rename = "podIP")]
+    pub pod_ip: String,
+    #[serde(rename = "hostIP")]
+    pub host_ip: String,
+}
+
+// `field_identifier` reads the enum from a bare string, which is all that the decoder offers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(field_identifier)]
+pub enum PodPhase {
+    Running,
+    #[default]
+    #[serde(other)]
+    NotRunning,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Service {
+    pub metadata: Metadata,
+    pub spec: ServiceSpec,
+}
+
+impl Object for Service {
+    const RESOURCE: Resource = Resource { group: "api/v1", name: "services" };
+
+    fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ServiceSpec {
+    pub ports: Vec<Port>,
+}
+
+/// A port of a service, or the port of the pods behind it. Both have the same name.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Port {
+    /// The only port of a service needs no name.
+    pub name: String,
+    #[serde(rename = "port")]
+    pub number: i64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct EndpointSlice {
+    pub metadata: Metadata,
+    pub ports: Vec<Port>,
+    pub endpoints: Vec<Endpoint>,
+}
+
+impl Object for EndpointSlice {
+    const RESOURCE: Resource =
+        Resource { group: "apis/discovery.k8s.io/v1", name: "endpointslices" };
+
+    fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Endpoint {
+    addresses: Vec<String>,
+    conditions: Conditions,
+    pub target_ref: Reference,
+    pub zone: String,
+}
+
+impl Endpoint {
+    /// An endpoint without the condition is ready. Only its first address has a meaning.
+    pub fn ready_address(&self) -> Option<&str> {
+        let is_ready = self.conditions.ready.unwrap_or(true);
+        self.addresses.first().filter(|_| is_ready).map(String::as_str)
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Conditions {
+    ready: Option<bool>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reference {
+    pub name: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::decode;
+
+    #[test]
+    fn a_slice_of_a_service_without_ports_or_pods_has_null_lists() {
+        let slice = br#"{"addressType": "IPv4", "endpoints": null, "ports": null,
+            "metadata": {"name": "peers-x1", "creationTimestamp": null}}"#;
+        let slice: EndpointSlice = decode(slice).unwrap();
+        assert_eq!(slice.metadata.name, "peers-x1");
+        assert!(slice.endpoints.is_empty() && slice.ports.is_empty());
+    }
+
+    #[test]
+    fn an_endpoint_is_ready_unless_its_condition_is_false() {
+        for (endpoint, expected) in [
+            (r#"{"addresses": ["a", "b"], "conditions": {"ready": true}}"#, Some("a")),
+            (r#"{"addresses": ["a"], "conditions": {"ready": null}}"#, Some("a")),
+            (r#"{"addresses": ["a"], "targetRef": null, "zone": null}"#, Some("a")),
+            (r#"{"addresses": ["a"], "conditions": {"ready": false, "serving": true}}"#, None),
+            (r#"{"addresses": []}"#, None),
+        ] {
+            let decoded: Endpoint = decode(endpoint.as_bytes()).unwrap();
+            assert_eq!(decoded.ready_address(), expected, "{endpoint}");
+        }
+    }
+
+    #[test]
+    fn only_our_annotations_are_kept() {
+        let service = br#"{"metadata": {"annotations": {
+            "kubectl.kubernetes.io/last-applied-configuration": "{}",
+            "consul.hashicorp.com/service-sync": "true"}},
+            "spec": {"ports": [{"port": 80, "targetPort": "http"}]}}"#;
+        let service: Service = decode(service).unwrap();
+        assert_eq!(service.metadata.annotations.iter().count(), 1);
+        assert_eq!(service.metadata.annotations.get("service-sync"), Some("true"));
+        assert_eq!(service.spec.ports[0].number, 80);
+    }
+
+    #[test]
+    fn an_unknown_phase_is_not_running() {
+        for (status, expected) in [
+            (r#"{"phase": "Running", "podIPs": [{"ip": "a"}]}"#, PodPhase::Running),
+            (r#"{"phase": "Hibernating"}"#, PodPhase::NotRunning),
+            ("{}", PodPhase::NotRunning),
+        ] {
+            assert_eq!(decode::<PodStatus>(status.as_bytes()).unwrap().phase, expected);
+        }
+    }
+
+    #[test]
+    fn a_field_of_the_wrong_type_is_named() {
+        let error = decode::<EndpointSlice>(br#"{"endpoints": [{"addresses": "a"}]}"#).unwrap_err();
+        assert!(error.to_string().contains("addresses"), "{error}");
+    }
+}

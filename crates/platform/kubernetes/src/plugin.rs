@@ -1,0 +1,213 @@
+//! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`.
+//!
+//! Source: Kubernetes 1.34 documentation, "client-go credential plugins".
+
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use base64::prelude::*;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::error::{ConfigError, PluginError};
+use crate::json;
+use crate::kubeconfig::{Cluster, YamlBool};
+
+/// A plugin asks its cloud, which takes a few seconds.
+const PLUGIN_TIME_MAX: Duration = Duration::from_secs(60);
+const PLUGIN_OUTPUT_BYTES_MAX: u64 = 1 << 20;
+/// Covers the time of a request, and clocks that differ.
+const EXPIRY_MARGIN_SECONDS: i64 = 30;
+
+/// The `exec` section of a user.
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Plugin {
+    pub api_version: String,
+    pub command: String,
+    pub args: Vec<String>,
+    pub env: Vec<Variable>,
+    pub provide_cluster_info: YamlBool,
+    /// The directory of the kubeconfig. A command with a slash is relative to it.
+    #[serde(skip)]
+    pub directory: PathBuf,
+}
+
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct Variable {
+    name: String,
+    value: String,
+}
+
+impl Plugin {
+    pub async fn run(&self, cluster: &Cluster) -> Result<Credential, ConfigError> {
+        let input = self.input(cluster)?;
+        let result = match timeout(PLUGIN_TIME_MAX, self.execute(&input)).await {
+            Ok(result) => result,
+            Err(elapsed) => Err(PluginError::Io(elapsed.into())),
+        };
+        result.map_err(|why| ConfigError::Plugin { name: self.command.clone(), why })
+    }
+
+    fn input<'a>(&'a self, cluster: &'a Cluster) -> Result<Input<'a>, ConfigError> {
+        let wants_cluster = self.provide_cluster_info.is_true();
+        let cluster = wants_cluster.then(|| ClusterInfo::of(cluster)).transpose()?;
+        let spec = InputSpec { interactive: false, cluster };
+        Ok(Input { api_version: &self.api_version, kind: "ExecCredential", spec })
+    }
+
+    async fn execute(&self, input: &Input<'_>) -> Result<Credential, PluginError> {
+        let mut child = Command::new(self.program())
+            .args(&self.args)
+            .env("KUBERNETES_EXEC_INFO", serde_json::to_string(input).map_err(io::Error::from)?)
+            .envs(self.env.iter().map(|variable| (&variable.name, &variable.value)))
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let mut output = Vec::new();
+        if let Some(stdout) = child.stdout.take() {
+            stdout.take(PLUGIN_OUTPUT_BYTES_MAX).read_to_end(&mut output).await?;
+        }
+        let status = child.wait().await?;
+        if !status.success() {
+            return Err(PluginError::Exit(status));
+        }
+        Credential::decode(&output).ok_or(PluginError::NoCredential)
+    }
+
+    fn program(&self) -> PathBuf {
+        if self.command.contains('/') {
+            self.directory.join(&self.command)
+        } else {
+            PathBuf::from(&self.command)
+        }
+    }
+}
+
+/// What a plugin returns: a token, or a certificate with its key.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Credential {
+    pub token: String,
+    pub client_certificate_data: String,
+    pub client_key_data: String,
+    expiration_timestamp: String,
+}
+
+impl Credential {
+    /// Without a valid expiry time, a credential lasts until a request fails.
+    pub fn expires_soon(&self, now: Timestamp) -> bool {
+        let expiry = self.expiration_timestamp.parse::<Timestamp>();
+        expiry.is_ok_and(|expiry| expiry.as_second() <= now.as_second() + EXPIRY_MARGIN_SECONDS)
+    }
+
+    fn decode(output: &[u8]) -> Option<Credential> {
+        let Output { status } = json::decode(output).ok()?;
+        let is_empty = status.token.is_empty() && status.client_key_data.is_empty();
+        (!is_empty).then_some(status)
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Output {
+    status: Credential,
+}
+
+/// The value of `KUBERNETES_EXEC_INFO`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Input<'a> {
+    api_version: &'a str,
+    kind: &'static str,
+    spec: InputSpec<'a>,
+}
+
+#[derive(Serialize)]
+struct InputSpec<'a> {
+    interactive: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<ClusterInfo<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct ClusterInfo<'a> {
+    server: &'a str,
+    tls_server_name: &'a str,
+    insecure_skip_tls_verify: bool,
+    certificate_authority_data: String,
+    config: &'a Value,
+}
+
+impl ClusterInfo<'_> {
+    fn of(cluster: &Cluster) -> Result<ClusterInfo<'_>, ConfigError> {
+        Ok(ClusterInfo {
+            server: &cluster.server,
+            tls_server_name: &cluster.tls_server_name,
+            insecure_skip_tls_verify: cluster.skips_tls_verify,
+            certificate_authority_data: BASE64_STANDARD.encode(cluster.ca.read()?),
+            config: &cluster.plugin_config,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_plugin_learns_of_the_cluster_only_if_it_asks() {
+        let cluster = Cluster {
+            server: "https://api".to_owned(),
+            plugin_config: json!({ "audience": "a" }),
+            ..Cluster::default()
+        };
+        let input = |provides: &str| {
+            let section = json!({ "apiVersion": "v1", "provideClusterInfo": provides });
+            let plugin: Plugin = serde_json::from_value(section).unwrap();
+            serde_json::to_value(plugin.input(&cluster).unwrap()).unwrap()
+        };
+        let spec = json!({ "interactive": false });
+        let expected = json!({ "apiVersion": "v1", "kind": "ExecCredential", "spec": spec });
+        assert_eq!(input("false"), expected);
+        let expected = json!({
+            "server": "https://api", "tls-server-name": "", "insecure-skip-tls-verify": false,
+            "certificate-authority-data": "", "config": { "audience": "a" },
+        });
+        assert_eq!(input("true")["spec"]["cluster"], expected);
+    }
+
+    #[test]
+    fn a_credential_is_replaced_shortly_before_it_expires() {
+        let output = br#"{"kind": "ExecCredential", "spec": {},
+            "status": {"token": "t", "expirationTimestamp": "2030-01-01T12:00:00Z"}}"#;
+        let credential = Credential::decode(output).unwrap();
+        assert!(!credential.expires_soon("2030-01-01T11:59:29Z".parse().unwrap()));
+        assert!(credential.expires_soon("2030-01-01T11:59:30Z".parse().unwrap()));
+    }
+
+    #[tokio::test]
+    async fn a_failure_names_the_plugin_but_not_its_output() {
+        for (script, expected) in [
+            ("echo secret; exit 3", "exit status: 3"),
+            ("echo secret", "its output is not an ExecCredential"),
+            ("echo '{\"status\": null}'", "its output is not an ExecCredential"),
+        ] {
+            let args = vec!["-c".to_owned(), script.to_owned()];
+            let plugin = Plugin { command: "sh".to_owned(), args, ..Plugin::default() };
+            let error = plugin.run(&Cluster::default()).await.err().unwrap();
+            assert_eq!(error.to_string(), format!("its plugin \"sh\" failed: {expected}"));
+        }
+    }
+}

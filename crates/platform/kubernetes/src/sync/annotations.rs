@@ -1,0 +1,104 @@
+//! The annotations with which a Kubernetes service controls its registration.
+//!
+//! Source: Consul 2.1 documentation, "Service sync for Consul on Kubernetes".
+
+use std::mem;
+
+use tribune_api::catalog::TextMap;
+
+use super::problem::ServiceError;
+use crate::objects::Annotations;
+
+pub(super) struct ServiceAnnotations<'a>(pub &'a Annotations);
+
+impl ServiceAnnotations<'_> {
+    /// None if the service leaves the choice to the options.
+    pub fn sync(&self) -> Result<Option<bool>, ServiceError> {
+        match self.trimmed("service-sync").map(str::to_lowercase).as_deref() {
+            None => Ok(None),
+            Some("true" | "t" | "1") => Ok(Some(true)),
+            Some("false" | "f" | "0") => Ok(Some(false)),
+            Some(_) => Err(ServiceError::SyncNotBoolean),
+        }
+    }
+
+    pub fn name(&self) -> Option<&str> {
+        self.trimmed("service-name")
+    }
+
+    /// The name or the number of a port.
+    pub fn port(&self) -> Option<&str> {
+        self.trimmed("service-port")
+    }
+
+    pub fn tags(&self) -> Vec<String> {
+        split_tags(self.0.get("service-tags").unwrap_or_default())
+    }
+
+    pub fn weight(&self) -> Weight {
+        let Some(text) = self.0.get("service-weight").filter(|text| !text.is_empty()) else {
+            return Weight { value: 1, is_valid: true };
+        };
+        let given: u64 = text.parse().unwrap_or(0);
+        let value = u16::try_from(given).unwrap_or(u16::MAX).max(1);
+        Weight { value, is_valid: u64::from(value) == given }
+    }
+
+    pub fn meta(&self) -> TextMap {
+        let entries = self.0.iter().filter_map(|(name, value)| {
+            let key = name.strip_prefix("service-meta-")?;
+            Some((key.to_owned(), value.clone()))
+        });
+        entries.collect()
+    }
+
+    /// None if it is missing or blank.
+    fn trimmed(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(str::trim).filter(|value| !value.is_empty())
+    }
+}
+
+pub(super) struct Weight {
+    /// The nearest valid weight, or 1 if the annotation is not a number.
+    pub value: u16,
+    pub is_valid: bool,
+}
+
+/// Splits at commas. `\,` is a comma within a tag.
+fn split_tags(list: &str) -> Vec<String> {
+    let mut tags = Vec::new();
+    let mut tag = String::new();
+    let mut characters = list.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' if characters.next_if_eq(&',').is_some() => tag.push(','),
+            ',' => tags.push(mem::take(&mut tag)),
+            other => tag.push(other),
+        }
+    }
+    tags.push(tag);
+    tags.iter().map(|tag| tag.trim().to_owned()).filter(|tag| !tag.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn blank_tags_are_dropped() {
+        assert_eq!(split_tags(" v2 ,, a\\,b,c\\d,\r\n"), ["v2", "a,b", "c\\d"]);
+    }
+
+    proptest! {
+        #[test]
+        fn escaped_tags_are_read_back(
+            tags in prop::collection::vec(r"[aé,]([a ,\\]{0,4}[b,])?", 0..5),
+            separator in " ?, ?",
+        ) {
+            let escaped = Vec::from_iter(tags.iter().map(|tag| tag.replace(',', "\\,")));
+            prop_assert_eq!(split_tags(&escaped.join(&separator)), tags);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! An instance in the catalog, with only the fields that the sync sets and compares.
+
+use tribune_api::catalog::{NodeService, TextMap, Weights};
+
+/// The keys in an instance's metadata that say which cluster and namespace it is from.
+pub(super) const CLUSTER_KEY: &str = "tribune-k8s-cluster";
+pub(super) const NAMESPACE_KEY: &str = "external-k8s-ns";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Instance {
+    /// The id of its endpoint, a hyphen, and the port.
+    pub id: String,
+    pub service: String,
+    pub address: String,
+    pub port: i64,
+    pub tags: Vec<String>,
+    pub weights: Weights,
+    pub meta: TextMap,
+}
+
+impl Instance {
+    /// None if no sync has registered it.
+    pub fn cluster(&self) -> Option<&str> {
+        self.meta.get(CLUSTER_KEY).map(String::as_str).filter(|cluster| !cluster.is_empty())
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.meta.get(NAMESPACE_KEY).map_or("", String::as_str)
+    }
+
+    /// The id without the port.
+    pub fn endpoint_id(&self) -> Option<&str> {
+        self.id.rsplit_once('-').map(|(endpoint, _port)| endpoint)
+    }
+}
+
+impl From<NodeService> for Instance {
+    fn from(row: NodeService) -> Instance {
+        Instance {
+            id: row.id,
+            service: row.service,
+            address: row.address,
+            port: row.port,
+            tags: row.tags.unwrap_or_default(),
+            weights: row.weights.unwrap_or_default(),
+            meta: row.meta.unwrap_or_default(),
+        }
+    }
+}
+
+impl From<Instance> for NodeService {
+    fn from(instance: Instance) -> NodeService {
+        NodeService {
+            id: instance.id,
+            service: instance.service,
+            address: instance.address,
+            port: instance.port,
+            tags: Some(instance.tags),
+            weights: Some(instance.weights),
+            meta: Some(instance.meta),
+            ..NodeService::default()
+        }
+    }
+}
