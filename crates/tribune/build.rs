@@ -1,7 +1,7 @@
 //! Names the commit that the program is built from: an operator sees which build runs where.
 //! `TRIBUNE_REVISION` and `TRIBUNE_BUILD_DATE` replace it, for builds without the repository.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn main() {
@@ -17,10 +17,12 @@ fn main() {
     // A commit alone must not rebuild the program and its tests, so a debug build names the commit
     // that was current when its sources last changed.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
-        let crates = std::fs::read_dir("..").into_iter().flatten().flatten();
-        let shipped = crates.filter(|entry| TOOLS.iter().all(|tool| entry.file_name() != *tool));
-        for sources in shipped.map(|entry| entry.path().join("src")).filter(|path| path.is_dir()) {
-            println!("cargo::rerun-if-changed={}", sources.display());
+        for folder in children(Path::new("..")).filter(|folder| !folder.ends_with("tools")) {
+            // A folder is a crate, or a layer of crates.
+            let sources = children(&folder).chain([folder.clone()]).map(|path| path.join("src"));
+            for sources in sources.filter(|path| path.is_dir()) {
+                println!("cargo::rerun-if-changed={}", sources.display());
+            }
         }
         return;
     }
@@ -33,8 +35,9 @@ fn main() {
     }
 }
 
-/// The crates that the program is not built from.
-const TOOLS: [&str; 4] = ["bench", "sim", "testkit", "xtask"];
+fn children(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+}
 
 const REVISION: &[&str] = &["rev-parse", "--short=8", "HEAD"];
 /// The date of the commit and not of the build, so that two builds are equal.

@@ -1,8 +1,16 @@
-//! The program: an agent, and the command line to one. It decides nothing; see `cli`.
+//! The program: an agent, and the command line to one. It decides nothing.
+//!
+//! A new command is a `Command` in a crate of `crates/cli`, and a row in `command_table`.
 
 #![forbid(unsafe_code)]
 
-mod cli;
+mod command_table;
+mod dispatch;
+mod package;
+#[cfg(test)]
+mod tests;
+mod unsupported;
+mod version;
 
 use std::process::ExitCode;
 
@@ -11,6 +19,6 @@ fn main() -> ExitCode {
         Some(first) if first == tribune_file_sync::RENDER_ARGUMENT => {
             tribune_file_sync::render_main()
         }
-        _ => cli::main(),
+        _ => dispatch::main(),
     }
 }

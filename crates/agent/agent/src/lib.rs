@@ -25,14 +25,4 @@ mod sync;
 mod threads;
 mod watches;
 
-pub use tribune_auth::initial_file::try_initial_file;
-pub use tribune_certificates::try_certificates;
-pub use tribune_disk::private_file;
-pub use tribune_log::Log;
-pub use tribune_membership::self_registration::Build;
-pub use tribune_os::resolver::use_built_in_resolver;
-pub use tribune_pki as certificates;
-pub use tribune_server::{node_accessor, recovery};
-pub use tribune_state::backup::tokens::NEW_NODE_POLICY;
-
 pub use self::run::run;

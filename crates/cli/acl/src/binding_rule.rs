@@ -1,0 +1,108 @@
+//! `acl binding-rule`: which login gets which permissions.
+
+use serde_json::{Value, json};
+use tribune_cli_base::output::FORMAT_FLAG;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::requests::{Noun, Requests, required};
+use super::show::META;
+use super::{DESCRIPTION, ID, NO_MERGE};
+
+const METHOD: Flag = Flag::text("method", "The name of the auth method.");
+const SELECTOR: Flag = Flag::text("selector", "A filter on the claims. Without one, all match.");
+const TYPE: Flag =
+    Flag::text("bind-type", "service (the default), node, role, policy or templated-policy.");
+const BIND_NAME: Flag =
+    Flag::text("bind-name", "The name to bind to; may contain variables for claims.");
+const VARIABLES: Flag = Flag::list("bind-vars", "For a templated policy: name=VALUE.");
+
+pub const COMMAND: Command = Command {
+    name: "acl binding-rule",
+    synopsis: "Manages binding rules",
+    help: "
+A binding rule grants permissions to clients that log in with an auth method
+and match its selector.
+",
+    ..Command::PARENT
+};
+
+pub const CREATE: Command = Command {
+    name: "acl binding-rule create",
+    synopsis: "Creates a binding rule",
+    help: "
+Creates a binding rule, and prints it.
+
+    $ {program} acl binding-rule create -method=ci -bind-name=web
+",
+    flags: &[METHOD, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
+    run: Run::Flags(create),
+    ..Command::FOR_SERVERS
+};
+
+pub const DELETE: Command = Command {
+    name: "acl binding-rule delete",
+    synopsis: "Deletes a binding rule",
+    flags: &[ID],
+    run: Run::Flags(|console, flags| Noun::BindingRule.delete(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const LIST: Command = Command {
+    name: "acl binding-rule list",
+    synopsis: "Lists the binding rules",
+    flags: &[METHOD, FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::BindingRule.list(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const READ: Command = Command {
+    name: "acl binding-rule read",
+    synopsis: "Shows a binding rule",
+    flags: &[ID, FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::BindingRule.read(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const UPDATE: Command = Command {
+    name: "acl binding-rule update",
+    synopsis: "Changes a binding rule",
+    help: "
+Changes a binding rule. Fields that you omit are left unchanged.
+",
+    flags: &[ID, NO_MERGE, DESCRIPTION, SELECTOR, TYPE, BIND_NAME, VARIABLES, FORMAT_FLAG, META],
+    run: Run::Flags(update),
+    ..Command::FOR_SERVERS
+};
+
+const FIELDS: &[(&str, &str)] = &[
+    ("method", "AuthMethod"),
+    ("description", "Description"),
+    ("selector", "Selector"),
+    ("bind-type", "BindType"),
+    ("bind-name", "BindName"),
+];
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    required(flags, "method").and(required(flags, "bind-name"))?;
+    let requests = Requests::new(console, flags)?;
+    let rule = filled(&requests, json!({}))?;
+    requests.create(Noun::BindingRule, &rule)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = Requests::new(console, flags)?;
+    let rule = requests.chosen(Noun::BindingRule).and_then(|old| filled(&requests, old))?;
+    requests.update(Noun::BindingRule, &rule)
+}
+
+fn filled(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failure> {
+    requests.fill(&mut rule, FIELDS);
+    if rule["BindType"].is_null() {
+        rule["BindType"] = "service".into();
+    }
+    let variables = super::grants::variables(requests.flags.list("bind-vars"), '=')?;
+    if !variables.is_null() || rule["BindType"] != "templated-policy" {
+        rule["BindVars"] = variables;
+    }
+    Ok(rule)
+}

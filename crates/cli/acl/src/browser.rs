@@ -1,0 +1,73 @@
+//! Login by browser: shows the page of the provider, and waits until the browser comes back.
+
+use std::collections::BTreeMap;
+use std::process::Stdio;
+use std::time::Duration;
+use std::{io, process};
+
+use hyper::{StatusCode, Uri};
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tribune_cli_base::Failure;
+use tribune_http_server::{Reply, pages};
+
+use super::requests::{Requests, text};
+
+/// Servers accept a login for this time.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(600);
+const FAILURE: &str = "Error logging in";
+
+type Params = BTreeMap<String, String>;
+
+/// Returns the token.
+pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Value, Failure> {
+    let address = requests.flags.text_or("oidc-callback-listen-addr", "localhost:8550");
+    let listener = std::net::TcpListener::bind(address)
+        .map_err(|why| Failure::text(format!("Error listening at {address}: {why}")))?;
+    login["RedirectURI"] = format!("http://{address}/oidc/callback").into();
+    login["ClientNonce"] = uuid::Uuid::new_v4().to_string().into();
+    let page = requests.send("POST", "oidc/auth-url", &login, FAILURE)?;
+    let page = text(&page, "AuthURL");
+    requests.console.error(&format!("Complete the login in your browser:\n\n    {page}\n"));
+    if requests.console.is_terminal() && page.starts_with("https://") {
+        let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+        let _ = process::Command::new(opener)
+            .arg(page)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+    }
+    let state = params(page).remove("state").unwrap_or_default();
+    let returned = requests.console.wait(await_browser(listener, state.clone()), FAILURE)?;
+    if let Some(why) = returned.get("error_description").or(returned.get("error")) {
+        return Err(Failure::text(format!("{FAILURE}: the provider says {why:?}")));
+    }
+    (login["State"], login["Code"]) = (state.into(), json!(returned.get("code")));
+    requests.send("POST", "oidc/callback", &login, FAILURE)
+}
+
+async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Result<Params> {
+    listener.set_nonblocking(true)?;
+    let (sender, mut returned) = mpsc::channel(1);
+    let page = move |url: &Uri| {
+        let params = params(url.query().unwrap_or_default());
+        if params.get("state") == Some(&state) {
+            // The first one counts.
+            let _ = sender.try_send(params);
+        }
+        Reply::text(StatusCode::OK, "You can close this page, and return to the terminal.\n")
+    };
+    let end = timeout(LOGIN_TIME_MAX, returned.recv());
+    let params = pages::serve(TcpListener::from_std(listener)?, page, end).await.ok().flatten();
+    params.ok_or_else(|| io::Error::other("the browser did not come back within ten minutes"))
+}
+
+fn params(url: &str) -> Params {
+    let decoded =
+        |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into();
+    let pairs = url.split(['?', '&']).filter_map(|pair| pair.split_once('='));
+    pairs.map(|(name, value)| (name.to_owned(), decoded(value))).collect()
+}

@@ -1,0 +1,120 @@
+//! `acl`: who may do what.
+//!
+//! Source: recording cli/acl; Consul 2.1 documentation, "Consul ACLs" of the command line.
+
+#![forbid(unsafe_code)]
+
+pub mod apply;
+pub mod binding_rule;
+mod browser;
+mod grants;
+pub mod insight;
+pub mod login;
+pub mod method;
+pub mod policy;
+mod requests;
+pub mod role;
+mod show;
+pub mod template;
+pub mod token;
+
+use serde_json::json;
+use tribune_cli_base::input::load_text;
+use tribune_cli_base::output::FORMAT_FLAG;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use self::requests::{Noun, Requests};
+
+const ID: Flag = Flag::text("id", "Its id, or a prefix of it.");
+const NAME: Flag = Flag::text("name", "Its name.");
+const DESCRIPTION: Flag = Flag::text("description", "A human-readable description.");
+const NO_MERGE: Flag = Flag::bool("no-merge", "Clear the fields that you do not specify.");
+
+pub const COMMAND: Command = Command {
+    name: "acl",
+    synopsis: "Manages who may do what",
+    help: "
+Manages tokens, their policies and the ways to log in. The agent needs
+acl.enabled = true.
+
+    $ {program} acl bootstrap
+    $ {program} acl policy create -name=app -rules=@app.hcl
+    $ {program} acl token create -policy-name=app
+",
+    ..Command::PARENT
+};
+
+pub const BOOTSTRAP: Command = Command {
+    name: "acl bootstrap",
+    synopsis: "Creates the first management token",
+    arguments: "[options] [FILE]",
+    help: "
+Creates the first token with all permissions. This works once. FILE, or - for
+stdin, may contain its secret: a UUID.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(bootstrap),
+    ..Command::FOR_SERVERS
+};
+
+pub const SET_AGENT_TOKEN: Command = Command {
+    name: "acl set-agent-token",
+    synopsis: "Gives an agent one of its own tokens",
+    arguments: "[options] TYPE TOKEN",
+    help: "
+Gives an agent one of its own tokens. TYPE is default, agent, dns,
+config_file_service_registration, recovery or replication. TOKEN is the
+secret, @FILE, or - for stdin. It survives a restart only with
+acl.enable_token_persistence.
+",
+    run: Run::Flags(set_agent_token),
+    ..Command::FOR_SERVERS
+};
+
+fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let secret = match flags.words.as_slice() {
+        [] => String::new(),
+        [file] => load_text(
+            console,
+            &if file == "-" { file.clone() } else { format!("@{file}") },
+            "the secret",
+        )?,
+        _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
+    };
+    if !flags.words.is_empty() && secret.trim().is_empty() {
+        return Err(Failure::text("The secret file is empty. Leave it out for a random one"));
+    }
+    let body = json!({ "BootstrapSecret": secret.trim() });
+    let token = Requests::with_words(console, flags)?.send(
+        "PUT",
+        "bootstrap",
+        &body,
+        "Failed ACL bootstrapping",
+    )?;
+    show::one(console, flags, Noun::Token, &token)
+}
+
+fn set_agent_token(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (kind, word) = match flags.words.as_slice() {
+        [] => return Err(Failure::text("Error! Missing TYPE and TOKEN arguments")),
+        [_] => return Err(Failure::text("Error! Missing TOKEN argument")),
+        [kind, word] => (kind.as_str(), word),
+        _ => return Err(Failure::text("Error! Too many arguments (expected 2)")),
+    };
+    let name = match kind {
+        "recovery" | "agent_recovery" | "master" => "agent_recovery",
+        "default" | "agent" | "dns" | "replication" | "config_file_service_registration" => kind,
+        _ => return Err(Failure::text("Unknown token type")),
+    };
+    let secret = load_text(console, word, "the token")?;
+    // A failed command before this one in a pipe must not remove the token.
+    if !word.is_empty() && secret.trim().lines().count() != 1 {
+        return Err(Failure::text("The token must be one line. To remove it, pass \"\" as TOKEN"));
+    }
+    let body = json!({ "Token": secret.trim() });
+    let client = console.client(flags)?;
+    let request = tribune_client::raw::send(&client, "PUT", "/v1/agent/token/", name, &body);
+    console.wait(request, &format!("Failed to set ACL token {kind:?}"))?;
+    console.line(&format!("ACL token {kind:?} set successfully"));
+    Ok(())
+}

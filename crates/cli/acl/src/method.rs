@@ -1,0 +1,134 @@
+//! `acl auth-method`: the ways to log in.
+
+use serde_json::{Value, json};
+use tribune_cli_base::input::load_text;
+use tribune_cli_base::output::FORMAT_FLAG;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::requests::{Noun, Requests, required};
+use super::show::META;
+use super::{DESCRIPTION, NAME, NO_MERGE};
+
+macro_rules! with_settings {
+    ($flag:expr) => {
+        &[
+            $flag,
+            NAME,
+            DESCRIPTION,
+            Flag::text("display-name", "Its display name."),
+            Flag::text("max-token-ttl", "How long its tokens last, such as 8h."),
+            Flag::text("token-locality", "Whether its tokens are local or global."),
+            Flag::text("token-name-format", "The name of its tokens, with variables."),
+            Flag::text("config", "Its settings in JSON: a string, @FILE, or - for stdin."),
+            Flag::text("kubernetes-host", "The URL of the Kubernetes API."),
+            Flag::text("kubernetes-ca-cert", "Its CA certificate: a string, or @FILE."),
+            Flag::text("kubernetes-service-account-jwt", "A token that may review tokens."),
+            FORMAT_FLAG,
+            META,
+        ]
+    };
+}
+
+pub const COMMAND: Command = Command {
+    name: "acl auth-method",
+    synopsis: "Manages auth methods",
+    help: "
+An auth method lets programs and people exchange a credential from another
+system for a token.
+",
+    ..Command::PARENT
+};
+
+pub const CREATE: Command = Command {
+    name: "acl auth-method create",
+    synopsis: "Creates an auth method",
+    help: "
+Creates an auth method, and prints it.
+
+    $ {program} acl auth-method create -name=ci -type=jwt -config=@ci.json
+",
+    flags: with_settings![Flag::text("type", "jwt, kubernetes or oidc.")],
+    run: Run::Flags(create),
+    ..Command::FOR_SERVERS
+};
+
+pub const DELETE: Command = Command {
+    name: "acl auth-method delete",
+    synopsis: "Deletes an auth method",
+    help: "
+Deletes an auth method, with its binding rules and tokens.
+",
+    flags: &[NAME],
+    run: Run::Flags(|console, flags| Noun::Method.delete(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const LIST: Command = Command {
+    name: "acl auth-method list",
+    synopsis: "Lists the auth methods",
+    flags: &[FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::Method.list(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const READ: Command = Command {
+    name: "acl auth-method read",
+    synopsis: "Shows an auth method",
+    flags: &[NAME, FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::Method.read(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const UPDATE: Command = Command {
+    name: "acl auth-method update",
+    synopsis: "Changes an auth method",
+    help: "
+Changes an auth method. Fields that you omit are left unchanged.
+",
+    flags: with_settings![NO_MERGE],
+    run: Run::Flags(update),
+    ..Command::FOR_SERVERS
+};
+
+const FIELDS: &[(&str, &str)] = &[
+    ("name", "Name"),
+    ("type", "Type"),
+    ("description", "Description"),
+    ("display-name", "DisplayName"),
+    ("max-token-ttl", "MaxTokenTTL"),
+    ("token-locality", "TokenLocality"),
+    ("token-name-format", "TokenNameFormat"),
+];
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    required(flags, "type").and(required(flags, "name"))?;
+    let mut requests = Requests::new(console, flags)?;
+    let method = filled(&mut requests, json!({}))?;
+    requests.create(Noun::Method, &method)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = Requests::new(console, flags)?;
+    let method = requests.chosen(Noun::Method).and_then(|old| filled(&mut requests, old))?;
+    requests.update(Noun::Method, &method)
+}
+
+fn filled(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failure> {
+    requests.fill(&mut method, FIELDS);
+    if let Some(word) = requests.flags.given("config") {
+        let config = serde_json::from_str::<Value>(&load_text(requests.console, word, "-config")?);
+        let config =
+            config.map_err(|why| Failure::text(format!("Error parsing -config: {why}")))?;
+        method["Config"] = Some(config)
+            .filter(Value::is_object)
+            .ok_or(Failure::text("-config must be a JSON object"))?;
+    }
+    for (flag, field) in
+        [("host", "Host"), ("ca-cert", "CACert"), ("service-account-jwt", "ServiceAccountJWT")]
+    {
+        if let Some(word) = requests.flags.given(&format!("kubernetes-{flag}")) {
+            method["Config"][field] = load_text(requests.console, word, field)?.into();
+        }
+    }
+    Ok(method)
+}

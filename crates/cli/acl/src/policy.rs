@@ -1,0 +1,111 @@
+//! `acl policy`: rules under a name.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tribune_cli_base::input::load_text;
+use tribune_cli_base::output::FORMAT_FLAG;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::requests::{Noun, Requests, required};
+use super::show::META;
+use super::{DESCRIPTION, ID, NAME, NO_MERGE};
+
+const RULES: Flag =
+    Flag::text("rules", "The rules in HCL or JSON: a string, @FILE, or - for stdin.");
+const DATACENTER: Flag = Flag::list(
+    "valid-datacenter",
+    "A datacenter in which it applies. Without one, it applies in all.",
+);
+
+pub const COMMAND: Command = Command {
+    name: "acl policy",
+    synopsis: "Manages policies",
+    help: "
+A policy is a set of rules under a name. Tokens and roles link to it.
+",
+    ..Command::PARENT
+};
+
+pub const CREATE: Command = Command {
+    name: "acl policy create",
+    synopsis: "Creates a policy",
+    help: "
+Creates a policy, and prints it.
+
+    $ {program} acl policy create -name=app -rules=@app.hcl
+",
+    flags: &[NAME, DESCRIPTION, RULES, DATACENTER, FORMAT_FLAG, META],
+    run: Run::Flags(create),
+    ..Command::FOR_SERVERS
+};
+
+pub const DELETE: Command = Command {
+    name: "acl policy delete",
+    synopsis: "Deletes a policy",
+    flags: &[ID, NAME],
+    run: Run::Flags(|console, flags| Noun::Policy.delete(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const LIST: Command = Command {
+    name: "acl policy list",
+    synopsis: "Lists the policies",
+    flags: &[FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::Policy.list(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const READ: Command = Command {
+    name: "acl policy read",
+    synopsis: "Shows a policy",
+    flags: &[ID, NAME, FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::Policy.read(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const UPDATE: Command = Command {
+    name: "acl policy update",
+    synopsis: "Changes a policy",
+    help: "
+Changes a policy. Fields that you omit are left unchanged.
+",
+    flags: &[ID, NAME, DESCRIPTION, RULES, DATACENTER, NO_MERGE, FORMAT_FLAG, META],
+    run: Run::Flags(update),
+    ..Command::FOR_SERVERS
+};
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    required(flags, "name")?;
+    let mut requests = Requests::new(console, flags)?;
+    let policy = filled(&mut requests, json!({}))?;
+    requests.create(Noun::Policy, &policy)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = Requests::new(console, flags)?;
+    let policy = requests.chosen(Noun::Policy).and_then(|old| filled(&mut requests, old))?;
+    requests.update(Noun::Policy, &policy)
+}
+
+fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failure> {
+    requests.fill(&mut policy, &[("name", "Name"), ("description", "Description")]);
+    if let Some(word) = requests.flags.text("rules") {
+        let rules = load_text(requests.console, word, "rules")?;
+        let warnings = match tribune_config::policy::parse(&rules) {
+            Ok(_) if rules.trim().is_empty() && !word.is_empty() => {
+                vec!["the rules are empty, so the policy grants no permissions".to_owned()]
+            }
+            Ok(parsed) => parsed.warnings,
+            Err(_) if Path::new(word).is_file() => vec![format!("for a file, write @{word}")],
+            Err(_) if requests.console.is_consul() => Vec::new(),
+            Err(error) => Vec::from_iter(error.hint()),
+        };
+        warnings.iter().for_each(|why| requests.console.error(&format!("Warning: {why}")));
+        policy["Rules"] = rules.into();
+    }
+    if let datacenters @ [_, ..] = requests.flags.list("valid-datacenter") {
+        policy["Datacenters"] = datacenters.into();
+    }
+    Ok(policy)
+}

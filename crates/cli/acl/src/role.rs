@@ -1,0 +1,103 @@
+//! `acl role`: policies and identities under a name.
+
+use serde_json::json;
+use tribune_cli_base::output::FORMAT_FLAG;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::grants::with_grants;
+use super::requests::{Noun, Requests, required};
+use super::show::META;
+use super::{ID, NAME, NO_MERGE, grants};
+
+pub const COMMAND: Command = Command {
+    name: "acl role",
+    synopsis: "Manages roles",
+    help: "
+A role is a set of policies and identities under a name. A change to it
+applies to all its tokens.
+",
+    ..Command::PARENT
+};
+
+pub const CREATE: Command = Command {
+    name: "acl role create",
+    synopsis: "Creates a role",
+    help: "
+Creates a role, and prints it.
+
+    $ {program} acl role create -name=ops -policy-name=app
+",
+    flags: with_grants![NAME, grants::TEMPLATE, grants::TEMPLATE_FILE],
+    run: Run::Flags(create),
+    ..Command::FOR_SERVERS
+};
+
+pub const DELETE: Command = Command {
+    name: "acl role delete",
+    synopsis: "Deletes a role",
+    flags: &[ID, NAME],
+    run: Run::Flags(|console, flags| Noun::Role.delete(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const LIST: Command = Command {
+    name: "acl role list",
+    synopsis: "Lists the roles",
+    flags: &[FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::Role.list(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const READ: Command = Command {
+    name: "acl role read",
+    synopsis: "Shows a role",
+    flags: &[ID, NAME, FORMAT_FLAG, META],
+    run: Run::Flags(|console, flags| Noun::Role.read(console, flags)),
+    ..Command::FOR_SERVERS
+};
+
+pub const UPDATE: Command = Command {
+    name: "acl role update",
+    synopsis: "Changes a role",
+    help: "
+Changes a role. Fields that you omit are left unchanged. Policies and
+identities are added.
+",
+    flags: with_grants![
+        ID,
+        NAME,
+        NO_MERGE,
+        grants::APPEND_TEMPLATE,
+        grants::APPEND_TEMPLATE_FILE,
+        grants::REPLACE_TEMPLATE,
+        grants::REPLACE_TEMPLATE_FILE
+    ],
+    run: Run::Flags(update),
+    ..Command::FOR_SERVERS
+};
+
+const FIELDS: &[(&str, &str)] = &[("name", "Name"), ("description", "Description")];
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    required(flags, "name")?;
+    let (mut requests, mut role) = (Requests::new(console, flags)?, json!({}));
+    if !grants::fill(&mut requests, &mut role, true)? {
+        return Err(Failure::text(
+            "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, \
+             -node-identity, -templated-policy-file or -templated-policy at least once",
+        ));
+    }
+    requests.fill(&mut role, FIELDS);
+    requests.create(Noun::Role, &role)
+}
+
+fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    flags
+        .given("id")
+        .ok_or(Failure::text("Cannot update a role without specifying the -id parameter"))?;
+    let mut requests = Requests::new(console, flags)?;
+    let mut role = requests.chosen(Noun::Role)?;
+    grants::fill(&mut requests, &mut role, true)?;
+    requests.fill(&mut role, FIELDS);
+    requests.update(Noun::Role, &role)
+}

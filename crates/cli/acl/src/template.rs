@@ -1,0 +1,95 @@
+//! `acl templated-policy`: the built-in policies for common jobs.
+
+use tribune_cli_base::output::FORMAT_FLAG;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::NAME;
+use super::requests::{Noun, Requests, required, text};
+use super::show::{self};
+
+pub const COMMAND: Command = Command {
+    name: "acl templated-policy",
+    synopsis: "Shows the templated policies",
+    help: "
+A templated policy provides the rules for a common job, such as DNS.
+",
+    ..Command::PARENT
+};
+
+pub const LIST: Command = Command {
+    name: "acl templated-policy list",
+    synopsis: "Lists the templated policies",
+    help: "
+Lists the names of the templated policies.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(list),
+    ..Command::FOR_SERVERS
+};
+
+pub const PREVIEW: Command = Command {
+    name: "acl templated-policy preview",
+    synopsis: "Shows the policy for a name",
+    help: "
+Shows the rules that a templated policy generates for a name.
+",
+    flags: &[
+        NAME,
+        Flag::list("var", "Its variable: name:VALUE."),
+        Flag::text("file", "A file with the templated policy, in HCL or JSON."),
+        FORMAT_FLAG,
+    ],
+    run: Run::Flags(preview),
+    ..Command::FOR_SERVERS
+};
+
+pub const READ: Command = Command {
+    name: "acl templated-policy read",
+    synopsis: "Shows a templated policy",
+    help: "
+Shows a templated policy with its rules.
+",
+    flags: &[NAME, FORMAT_FLAG, Flag::bool("meta", "Also show the schema of its variables.")],
+    run: Run::Flags(read),
+    ..Command::FOR_SERVERS
+};
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let all = Requests::new(console, flags)?.get(
+        "templated-policies",
+        &[],
+        "Failed to retrieve the templated policies",
+    )?;
+    let names: String =
+        all.as_object().into_iter().flatten().map(|(name, _)| format!("{name}\n")).collect();
+    show::print(console, flags, &all, &names)
+}
+
+fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let path = format!("templated-policy/name/{}", required(flags, "name")?);
+    let found = Requests::new(console, flags)?.get(&path, &[], "Error reading templated policy")?;
+    let [name, description, schema, rules] =
+        ["TemplateName", "Description", "Schema", "Template"].map(|field| text(&found, field));
+    let variables = match schema {
+        "" => "None",
+        _ if flags.bool("meta") => schema,
+        _ => "name",
+    };
+    let shown = format!(
+        "Name:            {name}\nDescription:     {description}\n\
+         Input variables: {variables}\nRaw Template:{rules}\n"
+    );
+    show::print(console, flags, &found, &shown)
+}
+
+fn preview(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let mut requests = Requests::new(console, flags)?;
+    let [template] = &*super::grants::templates(&mut requests, "name", "file")? else {
+        return Err(Failure::text("Must specify one templated policy, by -name or -file"));
+    };
+    let path = format!("templated-policy/preview/{}", text(template, "TemplateName"));
+    let variables = template["TemplateVariables"].as_object().cloned().unwrap_or_default();
+    let policy =
+        requests.send("POST", &path, &variables.into(), "Failed to generate the preview")?;
+    show::one(console, flags, Noun::Policy, &policy)
+}

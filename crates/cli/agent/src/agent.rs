@@ -1,0 +1,30 @@
+//! `agent`: runs an agent in the foreground. The config crate has its flags and parses them.
+
+use std::process::ExitCode;
+
+use tribune_cli_base::{Command, Console, Failure, Run};
+use tribune_config::parse_agent_args;
+
+pub const COMMAND: Command = Command {
+    name: "agent",
+    synopsis: "Runs an agent",
+    help: "
+Runs an agent in the foreground until it is interrupted.
+
+    $ {program} agent -dev
+    $ {program} agent -server -bootstrap-expect=1 -data-dir=/var/lib/tribune
+
+The agent accepts all flags of Consul's agent. When it starts, it lists those
+that have no effect yet.
+",
+    run: Run::Agent(run),
+    ..Command::LOCAL
+};
+
+/// Checks the flags here first, to show the usage. The agent reports all other mistakes.
+///
+/// Source: transcripts/config/validate.txt.
+fn run(_console: &mut Console, words: &[String]) -> Result<(), Failure> {
+    parse_agent_args(words).map_err(|error| Failure::with_usage(error.to_string()))?;
+    if tribune_agent::run(words) == ExitCode::SUCCESS { Ok(()) } else { Err(Failure::code(1)) }
+}

@@ -1,0 +1,52 @@
+//! `validate`: reads configuration files as the agent would, and starts nothing.
+
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_config::{AgentArgs, Machine, validate};
+
+pub const COMMAND: Command = Command {
+    name: "validate",
+    synopsis: "Checks configuration files",
+    arguments: "[options] FILE_OR_DIRECTORY...",
+    help: "
+Reads configuration files, and directories of them, as an agent would, and
+says what is wrong with them. Exits 0 if nothing is.
+
+    $ {program} validate /etc/tribune.d
+",
+    flags: &[
+        Flag::text("config-format", "The format of files without .hcl or .json in their names."),
+        Flag::bool("quiet", "Print nothing if the files are valid."),
+    ],
+    run: Run::Flags(run),
+    ..Command::LOCAL
+};
+
+/// Source: transcripts/config/validate.txt.
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let format = flags.text_or("config-format", "");
+    if !matches!(format, "" | "hcl" | "json") {
+        // The missing quote is the recorded text.
+        return Err(Failure::text("-config-format must be either 'hcl' or 'json"));
+    }
+    if flags.words.is_empty() {
+        return Err(Failure::text("Must specify at least one config file or directory"));
+    }
+    let args = AgentArgs {
+        config_paths: flags.words.clone(),
+        config_format: Some(format.to_string()),
+        ..AgentArgs::default()
+    };
+    let loaded = validate(&args, &Machine)
+        .map_err(|errors| Failure::text(format!("Config validation failed: {errors}")))?;
+    let of_certificates = tribune_auth::initial_file::try_initial_file(&loaded.config)
+        .map_err(Into::into)
+        .and_then(|()| tribune_certificates::try_certificates(&loaded.config))
+        .map_err(|why| Failure::text(format!("Config validation failed: {why}")))?;
+    for warning in loaded.warnings.iter().chain(&of_certificates) {
+        console.error(warning);
+    }
+    if !flags.bool("quiet") {
+        console.line("Configuration is valid!");
+    }
+    Ok(())
+}

@@ -1,0 +1,329 @@
+//! The flags of commands, as data, and their values. It knows no command.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tribune_api::duration::GoDuration;
+use tribune_api::flags::{FlagError, parse_bool, scan};
+use tribune_api::messages;
+
+use super::Failure;
+
+/// A flag, as data.
+#[derive(Clone, Copy, Debug)]
+pub struct Flag {
+    pub name: &'static str,
+    pub kind: Kind,
+    pub help: &'static str,
+}
+
+/// What a flag's value may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Takes no word; `-x=false` clears it.
+    Bool,
+    Text,
+    /// A `uint64` in any of Go's notations.
+    Uint,
+    /// A `uint64` of decimal digits.
+    Count,
+    /// The same as `Uint` up to 65535.
+    Port,
+    /// May appear more than once.
+    List,
+    /// As a list, and each value is `key=value`.
+    Map,
+}
+
+impl Flag {
+    pub const fn bool(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::Bool, help }
+    }
+
+    pub const fn text(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::Text, help }
+    }
+
+    pub const fn uint(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::Uint, help }
+    }
+
+    pub const fn count(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::Count, help }
+    }
+
+    pub const fn port(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::Port, help }
+    }
+
+    pub const fn list(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::List, help }
+    }
+
+    pub const fn map(name: &'static str, help: &'static str) -> Self {
+        Flag { name, kind: Kind::Map, help }
+    }
+}
+
+/// The flags of a command line, with valid values, and the words after them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Parsed {
+    values: BTreeMap<&'static str, Vec<String>>,
+    pub words: Vec<String>,
+}
+
+impl Parsed {
+    pub fn without(&self, name: &str) -> Parsed {
+        let mut others = self.clone();
+        others.values.remove(name);
+        others
+    }
+
+    pub fn with(&self, name: &'static str, value: &str) -> Parsed {
+        let mut changed = self.clone();
+        changed.values.insert(name, vec![value.to_owned()]);
+        changed
+    }
+
+    pub fn bool(&self, name: &str) -> bool {
+        self.text(name).and_then(parse_bool).unwrap_or(false)
+    }
+
+    /// The last value of a flag, if it has one.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.list(name).last().map(String::as_str)
+    }
+
+    /// The last value of a flag, unless it is empty.
+    pub fn given(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|text| !text.is_empty())
+    }
+
+    pub fn no_words(&self) -> Result<(), Failure> {
+        match self.words.len() {
+            0 => Ok(()),
+            count => Err(Failure::text(format!("Too many arguments (expected 0, got {count})"))),
+        }
+    }
+
+    pub fn text_or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
+        self.text(name).unwrap_or(default)
+    }
+
+    pub fn uint(&self, name: &str) -> Option<u64> {
+        self.text(name).and_then(|text| go_uint(text).ok())
+    }
+
+    /// A time such as `30s`, which is not negative.
+    pub fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let why = match text.parse::<GoDuration>() {
+            Ok(time) if time.0 >= 0 => return Ok(Some(time.to_std())),
+            Ok(_) => "it is negative".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(Failure::with_usage(format!("invalid value {text:?} for flag -{name}: {why}")))
+    }
+
+    pub fn list(&self, name: &str) -> &[String] {
+        self.values.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Reads the flags among the words too, for commands that allow them anywhere.
+    pub fn with_later_flags(mut self, flags: &[&'static Flag]) -> Result<Parsed, FlagError> {
+        let mut words = Vec::new();
+        while !self.words.is_empty() {
+            words.push(self.words.remove(0));
+            let later = parse(flags, &self.words)?;
+            for (name, values) in later.values {
+                self.values.entry(name).or_default().extend(values);
+            }
+            self.words = later.words;
+        }
+        Ok(Parsed { words, ..self })
+    }
+
+    /// The first word after the flags that looks like one of them.
+    pub fn misplaced(&self, flags: &[&Flag]) -> Option<&str> {
+        let is_flag = |word: &&String| {
+            let name = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
+            let name = name.map(|name| name.split('=').next().unwrap_or_default());
+            flags.iter().any(|flag| Some(flag.name) == name)
+        };
+        self.words.iter().find(is_flag).map(String::as_str)
+    }
+
+    /// Pairs in the order of the command line.
+    pub fn map(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
+        self.list(name).iter().filter_map(|pair| pair.split_once('='))
+    }
+}
+
+/// Reads `words` by the flags a command has.
+pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagError> {
+    let find = |name: &str| flags.iter().find(|flag| flag.name == name);
+    let mut parsed = Parsed::default();
+    let is_bool = |name: &str| Some(find(name)?.kind == Kind::Bool);
+    let rest = scan(words, is_bool, |name, value| {
+        let flag = find(name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
+        check(flag, value)?;
+        parsed.values.entry(flag.name).or_default().push(value.to_owned());
+        Ok(())
+    })?;
+    parsed.words = rest.to_vec();
+    Ok(parsed)
+}
+
+fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
+    let (name, given) = (flag.name.to_owned(), value.to_owned());
+    let refuse =
+        |why: String| Err(FlagError::Value { flag: name.clone(), value: given.clone(), why });
+    match flag.kind {
+        Kind::Text | Kind::List => Ok(()),
+        Kind::Bool if parse_bool(value).is_some() => Ok(()),
+        Kind::Bool => Err(FlagError::Bool { flag: name, value: given }),
+        Kind::Uint => go_uint(value).map(|_| ()).or_else(|why| refuse(why.to_string())),
+        // Source: transcripts/cli/operator.txt.
+        Kind::Count if value.starts_with('+') || value.parse::<u64>().is_err() => {
+            refuse(messages::not_a_u64(value))
+        }
+        Kind::Count => Ok(()),
+        Kind::Port => match go_uint(value).map(u16::try_from) {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => refuse("a port must be at most 65535".to_string()),
+            Err(why) => refuse(why.to_string()),
+        },
+        Kind::Map if value.contains('=') => Ok(()),
+        Kind::Map => refuse(format!("Missing \"=\" value in argument: {value}")),
+    }
+}
+
+/// Go's `uint64` with a base prefix: `42`, `0x2a`, `0b1`, `0o7`, `07`, `1_000`.
+fn go_uint(text: &str) -> Result<u64, &'static str> {
+    let lower = text.to_ascii_lowercase();
+    let (digits, radix) = match lower.as_bytes() {
+        [b'0', b'x', ..] => (&lower[2..], 16),
+        [b'0', b'b', ..] => (&lower[2..], 2),
+        [b'0', b'o', ..] => (&lower[2..], 8),
+        [b'0', _, ..] => (&lower[1..], 8),
+        _ => (lower.as_str(), 10),
+    };
+    let grouped = digits.contains('_');
+    // Underscores are valid only between digits.
+    if grouped && (digits.ends_with('_') || digits.contains("__")) {
+        return Err("parse error");
+    }
+    let plain: String = digits.chars().filter(|symbol| *symbol != '_').collect();
+    if plain.is_empty() || !plain.chars().all(|symbol| symbol.is_digit(radix)) {
+        return Err("parse error");
+    }
+    u64::from_str_radix(&plain, radix).map_err(|_| "value out of range")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    static FLAGS: [Flag; 6] = [
+        Flag::bool("stale", ""),
+        Flag::text("name", ""),
+        Flag::uint("flags", ""),
+        Flag::port("port", ""),
+        Flag::list("tag", ""),
+        Flag::map("meta", ""),
+    ];
+
+    fn read(line: &str) -> Result<Parsed, String> {
+        let flags: Vec<_> = FLAGS.iter().collect();
+        let words: Vec<String> = line.split_whitespace().map(str::to_string).collect();
+        parse(&flags, &words).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_notation_of_go_is_read() {
+        for line in ["-name=x -stale k", "--name x --stale=true k", "-stale -name x -- k"] {
+            let parsed = read(line).unwrap();
+            assert_eq!((parsed.text("name"), parsed.bool("stale")), (Some("x"), true), "{line}");
+            assert_eq!(parsed.words, ["k"], "{line}");
+        }
+        assert!(!read("-stale=0").unwrap().bool("stale"));
+        assert_eq!(read("-tag a -tag=b").unwrap().list("tag"), ["a", "b"]);
+        assert_eq!(read("-meta k=v=w").unwrap().map("meta").next(), Some(("k", "v=w")));
+        assert_eq!(read("-name=").unwrap().text("name"), Some(""));
+    }
+
+    #[test]
+    fn flags_end_at_the_first_other_word() {
+        assert_eq!(read("k -stale").unwrap().words, ["k", "-stale"]);
+        assert_eq!(read("- -stale").unwrap().words, ["-", "-stale"]);
+        assert_eq!(read("-name -stale k").unwrap().text("name"), Some("-stale"));
+    }
+
+    #[test]
+    fn some_commands_take_flags_between_their_words() {
+        let flags: Vec<_> = FLAGS.iter().collect();
+        let parsed = read("-name=a one -stale two -name b").unwrap();
+        let parsed = parsed.with_later_flags(&flags).unwrap();
+        assert_eq!(parsed.words, ["one", "two"]);
+        assert_eq!((parsed.text("name"), parsed.bool("stale")), (Some("b"), true));
+        assert!(read("one -nosuch").unwrap().with_later_flags(&flags).is_err());
+    }
+
+    #[test]
+    fn errors_have_the_texts_of_go() {
+        let check = |line: &str, text: &str| assert_eq!(read(line), Err(text.to_string()));
+        check("-nosuch", "flag provided but not defined: -nosuch");
+        check("--nosuch=1", "flag provided but not defined: -nosuch");
+        check("-flags=abc", "invalid value \"abc\" for flag -flags: parse error");
+        check(
+            "-flags=99999999999999999999",
+            "invalid value \"99999999999999999999\" for flag -flags: value out of range",
+        );
+        check(
+            "-port=99999",
+            "invalid value \"99999\" for flag -port: a port must be at most 65535",
+        );
+        check("-port=-1", "invalid value \"-1\" for flag -port: parse error");
+        check("-flags", "flag needs an argument: -flags");
+        check("-stale=x", "invalid boolean value \"x\" for -stale: parse error");
+        check("---name", "bad flag syntax: ---name");
+        check("-=x", "bad flag syntax: -=x");
+        let text = "invalid value \"nope\" for flag -meta: Missing \"=\" value in argument: nope";
+        check("-meta nope", text);
+    }
+
+    #[test]
+    fn numbers_are_read_in_every_base() {
+        let cases = [("42", 42), ("0x2A", 42), ("0b11", 3), ("0o17", 15), ("017", 15), ("0", 0)];
+        for (text, number) in cases {
+            assert_eq!(go_uint(text), Ok(number), "{text}");
+        }
+        assert_eq!(go_uint("1_000"), Ok(1000));
+        for text in ["", "-1", "+1", "08", "1__0", "1_", "0x"] {
+            assert!(go_uint(text).is_err(), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_arguments_are_parsed_or_refused(
+            words in prop::collection::vec("-{0,3}(stale|name|flags|meta|x)?=?[a0=-]{0,4}", 0..6)
+        ) {
+            let flags: Vec<_> = FLAGS.iter().collect();
+            let _ = parse(&flags, &words);
+        }
+
+        #[test]
+        fn arguments_without_a_dash_are_kept(words in prop::collection::vec("[a-z]{1,4}", 0..6)) {
+            let flags: Vec<_> = FLAGS.iter().collect();
+            prop_assert_eq!(parse(&flags, &words).unwrap().words, words);
+        }
+
+        #[test]
+        fn every_number_is_parsed(number: u64) {
+            prop_assert_eq!(go_uint(&number.to_string()), Ok(number));
+        }
+    }
+}

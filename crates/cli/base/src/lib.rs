@@ -1,0 +1,18 @@
+//! What all commands are made of: their description, their flags, their streams and their agent.
+//! No command is named here.
+
+#![forbid(unsafe_code)]
+
+pub mod command;
+pub mod console;
+pub mod flags;
+pub mod help;
+pub mod http;
+pub mod input;
+pub mod log;
+pub mod output;
+pub mod signals;
+
+pub use self::command::{Command, Failure, Run};
+pub use self::console::Console;
+pub use self::flags::{Flag, Parsed};

@@ -1,0 +1,104 @@
+//! `maint`: puts the node or one of its services into maintenance, and lists those in maintenance.
+
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::health::HealthCheck;
+use tribune_client::api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+use tribune_client::api::visible;
+
+pub const COMMAND: Command = Command {
+    name: "maint",
+    synopsis: "Puts the node or a service into maintenance",
+    help: "
+Puts the node of this agent, or one of its services, into maintenance: it then
+counts as critical, and clients no longer find it. Without -enable and
+-disable the command lists what is in maintenance.
+
+    $ {program} maint -enable -reason=\"disk is being replaced\"
+    $ {program} maint -enable -service=web1
+    $ {program} maint -disable
+",
+    flags: &[
+        Flag::bool("disable", "End maintenance."),
+        Flag::bool("enable", "Begin maintenance."),
+        Flag::text("reason", "The reason, which the check shows. With -enable only."),
+        Flag::text("service", "The id of a service; the whole node if absent."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+/// Source: transcripts/cli/services.txt.
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (enable, disable) = (flags.bool("enable"), flags.bool("disable"));
+    let reason = flags.text_or("reason", "");
+    let service = flags.text_or("service", "");
+    if enable && disable {
+        return Err(Failure::text("Only one of -enable or -disable may be provided"));
+    }
+    if !enable && !reason.is_empty() {
+        return Err(Failure::text("Reason may only be provided with -enable"));
+    }
+    if !enable && !disable {
+        if !service.is_empty() {
+            return Err(Failure::text("Service requires either -enable or -disable"));
+        }
+        return list(console, flags);
+    }
+    let client = console.client(flags)?;
+    let agent = client.agent();
+    let reason = enable.then_some(reason);
+    let (what, sent) = match service {
+        "" => ("node", agent.maintenance(reason)),
+        id => ("service", agent.service_maintenance(id, reason)),
+    };
+    let verb = if enable { "enabling" } else { "disabling" };
+    console.wait(sent, &format!("Error {verb} {what} maintenance"))?;
+    let state = if enable { "enabled" } else { "disabled" };
+    console.line(&match service {
+        "" => format!("Node maintenance is now {state}"),
+        id => format!("Service maintenance is now {state} for {id:?}"),
+    });
+    Ok(())
+}
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let client = console.client(flags)?;
+    let checks = console.wait(client.agent().checks(), "Error getting checks")?;
+    let shown: Vec<String> = checks.values().filter_map(block).collect();
+    console.print(&shown.concat());
+    Ok(())
+}
+
+/// The text for a check of maintenance, with an empty line after it. By its id, the node's comes
+/// first.
+fn block(check: &HealthCheck) -> Option<String> {
+    let reason = visible::line(&check.notes);
+    if check.check_id == NODE_MAINTENANCE_CHECK {
+        let name = visible::line(&check.node);
+        return Some(format!("Node:\n  Name:   {name}\n  Reason: {reason}\n\n"));
+    }
+    let id = visible::line(&check.service_id);
+    let is_maintenance = check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK);
+    is_maintenance.then(|| format!("Service:\n  ID:     {id}\n  Reason: {reason}\n\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_maintenance_is_listed() {
+        let check = |id: &str, service: &str| HealthCheck {
+            node: "node1".into(),
+            check_id: id.into(),
+            service_id: service.into(),
+            notes: "work".into(),
+            ..HealthCheck::default()
+        };
+        let node = block(&check("_node_maintenance", "")).unwrap();
+        assert_eq!(node, "Node:\n  Name:   node1\n  Reason: work\n\n");
+        let service = block(&check("_service_maintenance:web1", "web1")).unwrap();
+        assert_eq!(service, "Service:\n  ID:     web1\n  Reason: work\n\n");
+        assert_eq!(block(&check("service:web1", "web1")), None);
+    }
+}

@@ -1,0 +1,257 @@
+//! `services`: registers services of files and flags with the agent.
+
+use serde_json::{Map, Value, json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_config::{AgentArgs, Machine, services};
+
+pub const COMMAND: Command = Command {
+    name: "services",
+    synopsis: "Registers and deregisters services",
+    help: "
+Registers and deregisters services with the agent of this machine: the ones
+in definition files, or one that flags describe.
+
+    $ {program} services register web.hcl
+    $ {program} services register -name=web -port=8080
+    $ {program} services deregister -id=web
+",
+    ..Command::PARENT
+};
+
+/// One definition in the spelling of the HTTP API.
+struct Definition(Value);
+
+impl Definition {
+    fn name(&self) -> &str {
+        self.text("Name")
+    }
+
+    /// The id on the agent: the name by default.
+    fn id(&self) -> &str {
+        match self.text("ID") {
+            "" => self.name(),
+            id => id,
+        }
+    }
+
+    fn text(&self, key: &str) -> &str {
+        self.0.get(key).and_then(Value::as_str).unwrap_or_default()
+    }
+}
+
+/// The services defined by a command's flags or by the files that it names. `command` and
+/// `alternative` are for its errors.
+///
+/// Source: transcripts/cli/services.txt.
+fn given(
+    flags: &Parsed,
+    from_flags: Option<Definition>,
+    command: &str,
+    alternative: &str,
+) -> Result<Vec<Definition>, Failure> {
+    match (from_flags, flags.words.is_empty()) {
+        (Some(service), true) => Ok(vec![service]),
+        (None, false) => read(&flags.words),
+        (Some(_), false) => {
+            let text = format!("Service {command} requires arguments or -id, not both.");
+            Err(Failure::text(text))
+        }
+        (None, true) => {
+            let text =
+                format!("Service {command} requires at least one argument or {alternative}.");
+            Err(Failure::text(text))
+        }
+    }
+}
+
+/// All services of the files, in their order.
+///
+/// Service definitions of files in the form of the agent's configuration: HCL or JSON, one
+/// `service` or many. Other settings of a file have no effect.
+fn read(paths: &[String]) -> Result<Vec<Definition>, Failure> {
+    let args = AgentArgs { config_paths: paths.to_vec(), ..AgentArgs::default() };
+    let found = services(&args, &Machine)
+        .map_err(|errors| Failure::text(format!("Error: {}", errors.to_string().trim_end())))?;
+    Ok(found.into_iter().map(Definition).collect())
+}
+
+/// `services deregister`: those of files, or one by its id.
+pub const DEREGISTER: Command = Command {
+    name: "services deregister",
+    synopsis: "Deregisters services from the agent",
+    arguments: "[options] [FILE...]",
+    help: "
+Deregisters services from the agent of this machine: the ones in definition
+files, by their ids, or the one with -id.
+
+    $ {program} services deregister web.hcl
+    $ {program} services deregister -id=web
+",
+    flags: &[Flag::text("id", "The id of the service.")],
+    run: Run::Flags(deregister),
+    ..Command::FOR_AGENT
+};
+
+/// Source: transcripts/cli/services.txt.
+fn deregister(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let id = flags.given("id");
+    // By its id alone a service has no name to show.
+    let from_flags = id.map(|id| Definition(json!({ "ID": id, "Name": id })));
+    let services = given(flags, from_flags, "deregistration", "-id")?;
+    let client = console.client(flags)?;
+    for service in &services {
+        let name = service.name();
+        let failure = format!("Error deregistering service {name:?}");
+        console.wait(client.agent().deregister_service(service.id()), &failure)?;
+        console.line(&format!("Deregistered service: {name}"));
+    }
+    Ok(())
+}
+
+/// `services register`: from files, or one service from flags.
+pub const REGISTER: Command = Command {
+    name: "services register",
+    synopsis: "Registers services with the agent",
+    arguments: "[options] [FILE...]",
+    help: "
+Registers the services in definition files, or one service that flags
+describe. A service that is already registered takes the new definition.
+
+    $ {program} services register web.hcl api.json
+    $ {program} services register -name=web -port=8080 -tag=blue -tag=v2
+
+The agent keeps the service until you deregister it. Flags register a service
+without checks; to add checks, define them in a file.
+",
+    flags: &[
+        Flag::text("address", "Where clients reach it; the node's address if absent."),
+        Flag::text("id", "Its id on this agent; its name if absent."),
+        Flag::text("kind", "Its kind in the mesh; empty for an ordinary service."),
+        Flag::map("meta", "Metadata; may be repeated."),
+        Flag::text("name", "Its name."),
+        Flag::port("port", "Where it listens."),
+        Flag::list("tag", "A tag; may be repeated."),
+        Flag::map(
+            "tagged-address",
+            "An additional named address, such as wan=203.0.113.5:80; may be repeated.",
+        ),
+    ],
+    run: Run::Flags(register),
+    ..Command::FOR_AGENT
+};
+
+/// Source: transcripts/cli/services.txt.
+fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let from_flags = REGISTER.flags.iter().any(|flag| flags.text(flag.name).is_some());
+    let from_flags = from_flags.then(|| definition(flags)).transpose()?;
+    let services = given(flags, from_flags, "registration", "flags")?;
+    let client = console.client(flags)?;
+    for service in &services {
+        let name = service.name();
+        // The definition of the file itself: a type of ours could lose fields that it lacks.
+        let sent = client.put("/v1/agent/service/register", service.0.to_string());
+        console.wait(sent, &format!("Error registering service {name:?}"))?;
+        console.line(&format!("Registered service: {name}"));
+    }
+    Ok(())
+}
+
+fn definition(flags: &Parsed) -> Result<Definition, Failure> {
+    let mut members = Map::new();
+    for (flag, key) in [("id", "ID"), ("name", "Name"), ("address", "Address"), ("kind", "Kind")] {
+        if let Some(text) = flags.text(flag) {
+            members.insert(key.to_owned(), text.into());
+        }
+    }
+    if let Some(port) = flags.uint("port") {
+        members.insert("Port".to_owned(), port.into());
+    }
+    if !flags.list("tag").is_empty() {
+        members.insert("Tags".to_owned(), flags.list("tag").into());
+    }
+    let meta: Map<String, Value> =
+        flags.map("meta").map(|(key, value)| (key.to_owned(), value.into())).collect();
+    if !meta.is_empty() {
+        members.insert("Meta".to_owned(), meta.into());
+    }
+    let mut addresses = Map::new();
+    for (name, address) in flags.map("tagged-address") {
+        let refuse = |why| Failure::text(format!("Invalid Tagged Address: {why}"));
+        addresses.insert(name.to_owned(), tagged_address(address).map_err(refuse)?);
+    }
+    if !addresses.is_empty() {
+        members.insert("TaggedAddresses".to_owned(), addresses.into());
+    }
+    Ok(Definition(members.into()))
+}
+
+/// An address as `host:port` or `[host]:port`. The texts of errors are those of Go.
+fn tagged_address(text: &str) -> Result<Value, String> {
+    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, after)) => (host, after.strip_prefix(':')),
+        None => match text.split_once(':') {
+            Some((_, port)) if port.contains(':') => {
+                return Err(format!("address {text}: too many colons in address"));
+            }
+            Some((host, port)) => (host, Some(port)),
+            None => (text, None),
+        },
+    };
+    let port = port.ok_or_else(|| format!("address {text}: missing port in address"))?;
+    let number = port.parse::<u16>();
+    let number = number.map_err(|_| format!("port {port:?} is not a number up to 65535"))?;
+    Ok(json!({ "Address": host, "Port": number }))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_cli_base::flags;
+
+    use super::*;
+
+    #[test]
+    fn files_of_both_languages_define_services() {
+        let folder = std::env::temp_dir().join(format!("tribune-defs-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        let write = |name: &str, text: &str| {
+            let path = folder.join(name);
+            std::fs::write(&path, text).unwrap();
+            path.display().to_string()
+        };
+        let hcl = write("a.hcl", "service { name = \"web\" id = \"web1\" port = 80 }");
+        let json = write("b.json", r#"{"services":[{"name":"one"},{"name":"two","port":2}]}"#);
+        let none = write("c.json", r#"{"datacenter":"dc1"}"#);
+        let found = read(&[hcl, json, none]).unwrap();
+        let found: Vec<_> = found.iter().map(|service| (service.name(), service.id())).collect();
+        assert_eq!(found, [("web", "web1"), ("one", "one"), ("two", "two")]);
+        let bad = write("bad.json", r#"{"service":{"nope":1}}"#);
+        let refused = read(&[bad]).err().unwrap().text.unwrap();
+        assert!(refused.contains("invalid config key service.nope"), "{refused}");
+        let missing = read(&["nosuch.hcl".to_string()]).err().unwrap().text.unwrap();
+        let expected = "Error: config: Open failed on nosuch.hcl. \
+                        open nosuch.hcl: no such file or directory";
+        assert_eq!(missing, expected);
+        std::fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    fn flags_are_converted_to_a_definition() {
+        let words = "-name=web -port=8 -tag=x -tag=y -address=127.0.0.9 -meta k=v \
+                     -tagged-address wan=1.2.3.4:80 -tagged-address=lan=[::1]:81";
+        let words: Vec<String> = words.split_whitespace().map(str::to_string).collect();
+        let parsed = flags::parse(&REGISTER.all_flags(), &words).unwrap();
+        let expected = json!({"Name": "web", "Address": "127.0.0.9", "Port": 8,
+            "Tags": ["x", "y"], "Meta": {"k": "v"}, "TaggedAddresses": {
+                "wan": {"Address": "1.2.3.4", "Port": 80}, "lan": {"Address": "::1", "Port": 81}}});
+        assert_eq!(definition(&parsed).unwrap().0, expected);
+    }
+
+    #[test]
+    fn a_tagged_address_has_a_port() {
+        let refused = |text: &str| tagged_address(text).unwrap_err();
+        assert_eq!(refused("1.2.3.4"), "address 1.2.3.4: missing port in address");
+        assert_eq!(refused("::1"), "address ::1: too many colons in address");
+        assert_eq!(refused("a:99999"), "port \"99999\" is not a number up to 65535");
+        assert_eq!(refused("[::1]80"), "address [::1]80: missing port in address");
+    }
+}

@@ -1,0 +1,308 @@
+//! `why`: explains the answers of the agent. Consul has no such command.
+
+use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::balancing::{BalancedInstance, BalancedService};
+use tribune_client::api::duration::GoDuration;
+use tribune_client::api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+use tribune_client::api::visible;
+use tribune_client::api::why::{
+    Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval, WhyRuns,
+};
+
+pub const COMMAND: Command = Command {
+    name: "why",
+    synopsis: "Explains why clients do or do not find a service or datacenter",
+    help: "
+Explains the answers of the agent.
+
+    $ {program} why service web
+    $ {program} why datacenter west
+",
+    ..Command::PARENT
+};
+
+/// `why service`: whether the answers for `passing` and of DNS contain each instance, and why.
+pub const SERVICE: Command = Command {
+    name: "why service",
+    synopsis: "Explains why clients do or do not find each instance",
+    arguments: "[options] NAME",
+    help: "
+Shows each instance of a service, whether clients find it among the passing
+ones and by DNS, and if not, why; and each check with its last runs. Only the
+agent that runs a check knows its runs, so ask the agent on the machine of the
+service. Exits 1 if there is no such service.
+
+    $ {program} why service web
+    $ {program} why service -tag=v2 web
+",
+    flags: &[FORMAT_FLAG, Flag::list("tag", "A tag that clients ask for; may be repeated.")],
+    run: Run::Flags(service),
+    ..Command::FOR_SERVERS
+};
+
+fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let [name] = flags.words.as_slice() else {
+        return Err(Failure::with_usage("A single service name must be specified"));
+    };
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
+    let mut read = client.agent().why(name);
+    for tag in flags.list("tag") {
+        read = read.option("tag", tag);
+    }
+    let why = console.wait(read, "Error explaining the service")?;
+    show(console, as_json, &why, text);
+    if why.known {
+        return Ok(());
+    }
+    let hint = match (&why.removed, why.nearest.as_slice()) {
+        (Some(WhyRemoval { id, check_id, ago }), _) => format!(
+            ". The agent removed {id} {} ago, because its check {check_id} was critical for longer \
+             than DeregisterCriticalServiceAfter",
+            short(*ago)
+        ),
+        (None, []) => String::new(),
+        (None, names) => format!("; did you mean {}?", names.join(" or ")),
+    };
+    Err(Failure::text(format!("No service {name:?} is known{hint}")))
+}
+
+fn text(why: &Why) -> String {
+    let blocks = why.instances.iter().map(|found| instance(found, &why.balancers));
+    let blocks: Vec<String> = blocks.collect();
+    blocks.join("\n")
+}
+
+fn instance(instance: &WhyInstance, balancers: &[BalancedService]) -> String {
+    let mut lines = vec![format!(
+        "{} on {}, {}:{}",
+        instance.id, instance.node, instance.address, instance.port
+    )];
+    for (name, read) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
+        lines.push(format!("  {name} {}", outcome(read)));
+        lines.extend(read.notes.iter().map(|note| format!("           but {note}")));
+    }
+    if instance.weight == 0 && instance.dns.r#in {
+        lines.push("           with weight 0, which clients that use weights avoid".to_owned());
+    }
+    lines.extend(balancers.iter().map(|balancer| balanced(instance, balancer)));
+    for check in &instance.checks {
+        lines.extend(self::check(check));
+    }
+    // Texts of checks, agents and operators must not add lines.
+    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+}
+
+/// What a load balancer knows of an instance.
+fn balanced(instance: &WhyInstance, balancer: &BalancedService) -> String {
+    let is_own =
+        |known: &&BalancedInstance| (&known.node, &known.id) == (&instance.node, &instance.id);
+    let found = balancer.instances.iter().find(is_own);
+    let text = match found {
+        None if balancer.filter.is_empty() => "out: it has other tags".to_owned(),
+        None => format!("out: it does not match {}", balancer.filter),
+        Some(known) if known.out.is_empty() => "in".to_owned(),
+        Some(known) => format!("out: {}", known.out),
+    };
+    let counts = found.filter(|known| known.requests > 0).map(|known| {
+        let BalancedInstance { requests, errors, open, p50, p99, .. } = known;
+        let (p50, p99) = (short(*p50), short(*p99));
+        format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
+    });
+    format!("  load balancer at {}: {text}{}", balancer.listen, counts.unwrap_or_default())
+}
+
+fn outcome(eligibility: &WhyEligibility) -> String {
+    if eligibility.r#in {
+        return "in".to_owned();
+    }
+    let reasons: Vec<String> = eligibility.reasons.iter().map(reason).collect();
+    format!("out: {}", reasons.join("; "))
+}
+
+fn reason(reason: &Reason) -> String {
+    match reason {
+        Reason::NodeMaintenance { notes } => format!("its node is in maintenance ({notes})"),
+        Reason::ServiceMaintenance { notes } => format!("it is in maintenance ({notes})"),
+        Reason::NodeCheck { check_id, status } => {
+            format!("check {check_id} of its node is {status}")
+        }
+        Reason::ServiceCheck { check_id, status } => format!("check {check_id} is {status}"),
+        Reason::MissingTag { tag } => format!("it has no tag {tag}"),
+        Reason::NotForDns { why } => why.clone(),
+        Reason::NotInCatalog => "the agent has not written it to the catalog yet".to_owned(),
+    }
+}
+
+fn check(check: &WhyCheck) -> Vec<String> {
+    let of = if check.service_id.is_empty() { ", of the node" } else { "" };
+    let mut lines = vec![format!("  check {}{of}: {}", check.check_id, check.status)];
+    if let Some(first) = check.output.lines().next() {
+        lines.push(format!("    output: {first}"));
+    }
+    // A maintenance check does not run.
+    if check.check_id == NODE_MAINTENANCE_CHECK {
+        lines.push("    to end it, run `tribune maint -disable`".to_owned());
+    } else if check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK) {
+        let service = &check.service_id;
+        lines.push(format!("    to end it, run `tribune maint -disable -service={service}`"));
+    } else if let Some(runs) = &check.runs {
+        lines.push(format!("    {}", runs_text(runs, &check.kind)));
+        if runs.other_port > 0 {
+            let port = runs.other_port;
+            lines.push(format!(
+                "    warning: it tests port {port}, and clients get a different port: it may pass \
+                 while they fail"
+            ));
+        }
+    }
+    lines
+}
+
+fn runs_text(runs: &WhyRuns, kind: &str) -> String {
+    let mut parts = Vec::new();
+    match (&runs.last, kind) {
+        (Some(last), TTL) => parts.push(format!("reported {} ago", short(last.ago))),
+        (Some(last), _) => {
+            parts.push(format!("ran {} ago, took {}", short(last.ago), short(last.took)));
+        }
+        (None, TTL) => parts.push("no report yet".to_owned()),
+        (None, _) => parts.push("has not run yet".to_owned()),
+    }
+    for (text, span) in [
+        ("running for", runs.running_for),
+        ("next in", runs.next_due_in),
+        ("expires in", runs.expires_in),
+        ("changes too often: state held for", runs.damped_for),
+        ("its service is removed in", runs.removal_in),
+    ] {
+        if span.0 > 0 {
+            parts.push(format!("{text} {}", short(span)));
+        }
+    }
+    match runs.failures_in_a_row {
+        0 => {}
+        1 => parts.push("failed once".to_owned()),
+        count => parts.push(format!("{count} failures in a row")),
+    }
+    match runs.transitions {
+        0 => {}
+        1 => parts.push("changed once".to_owned()),
+        count => parts.push(format!("changed {count} times")),
+    }
+    if runs.untold {
+        parts.push("not in the catalog yet".to_owned());
+    }
+    parts.join(", ")
+}
+
+/// A rounded span: to seconds from ten on, to tenths below, then to milliseconds, then to
+/// microseconds.
+fn short(span: GoDuration) -> GoDuration {
+    let unit = match span.0 {
+        10_000_000_000.. => 1_000_000_000,
+        1_000_000_000.. => 100_000_000,
+        1_000_000.. => 1_000_000,
+        _ => 1_000,
+    };
+    // Rounded half up, but never to zero.
+    let rounded = span.0.saturating_add(unit / 2) / unit * unit;
+    GoDuration(if rounded == 0 { span.0 } else { rounded })
+}
+
+/// The kind of checks that wait for reports.
+const TTL: &str = "ttl";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_have_few_digits() {
+        for (nanos, expected) in [
+            (0, "0s"),
+            (255, "255ns"),
+            (255_541, "256µs"),
+            (819_919_193, "820ms"),
+            (1_543_718_096, "1.5s"),
+            (9_960_000_000, "10s"),
+            (59_978_929_545, "1m0s"),
+            (3_725_400_000_000, "1h2m5s"),
+        ] {
+            assert_eq!(short(GoDuration(nanos)).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn only_checks_that_run_have_a_next_run() {
+        let shown = |id: &str, kind: &str, runs: WhyRuns| {
+            let check = WhyCheck {
+                check_id: id.into(),
+                kind: kind.into(),
+                service_id: "web1".into(),
+                status: "critical".into(),
+                runs: Some(runs),
+                ..WhyCheck::default()
+            };
+            super::check(&check).pop().unwrap()
+        };
+        let maintenance = shown("_service_maintenance:web1", "maintenance", WhyRuns::default());
+        assert_eq!(maintenance, "    to end it, run `tribune maint -disable -service=web1`");
+        let maintenance = shown("_node_maintenance", "maintenance", WhyRuns::default());
+        assert_eq!(maintenance, "    to end it, run `tribune maint -disable`");
+        let expires_in = GoDuration(59_991_351_448);
+        let waiting = WhyRuns { expires_in, ..WhyRuns::default() };
+        assert_eq!(shown("t", "ttl", waiting), "    no report yet, expires in 1m0s");
+        let once = WhyRuns { failures_in_a_row: 1, transitions: 1, ..WhyRuns::default() };
+        assert_eq!(shown("c", "tcp", once), "    has not run yet, failed once, changed once");
+    }
+
+    #[test]
+    fn an_instance_is_printed_with_its_address_and_reasons() {
+        let out = |reason| WhyEligibility { reasons: vec![reason], ..WhyEligibility::default() };
+        let failing = Reason::ServiceCheck { check_id: "c".into(), status: "critical".into() };
+        let balancer = BalancedService {
+            listen: "[::]:80".into(),
+            instances: vec![BalancedInstance {
+                node: "n".into(),
+                id: "web1".into(),
+                out: "its check c is critical".into(),
+                requests: 7,
+                errors: 1,
+                ..BalancedInstance::default()
+            }],
+            ..BalancedService::default()
+        };
+        let explained = WhyInstance {
+            node: "n".into(),
+            id: "web1".into(),
+            address: "127.0.0.1".into(),
+            port: 80,
+            passing: out(failing),
+            dns: WhyEligibility {
+                r#in: true,
+                notes: vec!["its name has a dash".into()],
+                ..WhyEligibility::default()
+            },
+            checks: vec![WhyCheck {
+                check_id: "c".into(),
+                service_id: "web1".into(),
+                status: "critical".into(),
+                output: "\u{1b}[2Jconnection refused\nmore".into(),
+                runs: Some(WhyRuns { failures_in_a_row: 2, ..WhyRuns::default() }),
+                ..WhyCheck::default()
+            }],
+            ..WhyInstance::default()
+        };
+        let shown = instance(&explained, &[balancer]);
+        let expected = "web1 on n, 127.0.0.1:80\n  passing: out: check c is critical\n  \
+            DNS:     in\n           but its name has a dash\n           \
+            with weight 0, which clients that use weights avoid\n  \
+            load balancer at [::]:80: out: its check c is critical; 7 requests, 1 failed, 0 open, \
+            p50 0s, p99 0s\n  \
+            check c: critical\n    output: \\u{1b}[2Jconnection refused\n    \
+            has not run yet, 2 failures in a row\n";
+        assert_eq!(shown, expected);
+    }
+}

@@ -1,0 +1,122 @@
+//! `debug`: collects what is needed to understand a problem of an agent, in one archive.
+//! Invariant: it has no stored values and no secrets, and at most [`FILE_BYTES_MAX`] of each kind.
+
+mod capture;
+mod redact;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use flate2::write::GzEncoder;
+use serde_json::json;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::output::private_file;
+use tribune_cli_base::signals::Signals;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::io_text;
+
+use self::capture::Capture;
+
+pub const COMMAND: Command = Command {
+    name: "debug",
+    synopsis: "Collects metrics, logs and profiles in an archive",
+    help: "
+Watches an agent for a while, and writes its metrics, its log, its profiles
+and its configuration without secrets to one archive. The log contains the
+names of keys and services. Profiles need enable_debug. Ctrl-C stops early and
+keeps what was captured.
+
+    $ {program} debug -duration=1m
+",
+    flags: &[
+        Flag::bool("archive", "Write a tar.gz file instead of a directory; true by default."),
+        Flag::list("capture", "Only these: agent, host, members, metrics, logs or pprof."),
+        Flag::text("duration", "How long to capture: 10s to 1h, and 5m by default."),
+        Flag::text("interval", "The time between profiles: at least 5s, and 30s by default."),
+        Flag::text("output", "The name of the archive, without .tar.gz."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+/// The limit of the log, of the metrics, and of all profiles together.
+const FILE_BYTES_MAX: usize = 64 << 20;
+const TARGETS: [&str; 6] = ["agent", "host", "members", "metrics", "logs", "pprof"];
+const DURATION_MIN: Duration = Duration::from_secs(10);
+const DURATION_MAX: Duration = Duration::from_secs(3600);
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let invalid = |why: &str| Failure::text(format!("Capture validation failed: {why}"));
+    let duration = flags.duration("duration")?.unwrap_or(Duration::from_secs(300));
+    let interval = flags.duration("interval")?.unwrap_or(duration.min(Duration::from_secs(30)));
+    if !(DURATION_MIN..=DURATION_MAX).contains(&duration) {
+        return Err(invalid("the duration must be between 10s and 1h"));
+    }
+    if !(INTERVAL_MIN..=duration).contains(&interval) {
+        return Err(invalid("the interval must be between 5s and the duration"));
+    }
+    if !flags.words.is_empty() {
+        return Err(Failure::text("==> debug: Too many arguments provided, expected 0"));
+    }
+    let targets = targets(flags).map_err(|word| invalid(&format!("target not found: {word}")))?;
+    let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ");
+    let name = format!("{}-debug-{now}", console.program());
+    let name = flags.text_or("output", &name).trim_end_matches('/').trim_end_matches(".tar.gz");
+    let is_archive = flags.text("archive").is_none() || flags.bool("archive");
+    let path = PathBuf::from(if is_archive { format!("{name}.tar.gz") } else { name.to_owned() });
+    if path.exists() {
+        return Err(invalid(&format!("{} exists already", path.display())));
+    }
+    let unwritable = |error: io::Error| {
+        Failure::text(format!("Error writing {}: {}", path.display(), io_text(&error)))
+    };
+    let mut folder = tempfile::Builder::new();
+    folder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let folder = folder.tempdir_in(path.with_file_name(".")).map_err(unwritable)?;
+    let client = console.client(flags)?;
+    console.wait(client.agent().itself(), "Capture validation failed: error querying the agent")?;
+    console.line(&format!("Capturing {} for up to {duration:?}", targets.join(", ")));
+    let capture = Capture::new(client, folder.path(), &targets, (duration, interval));
+    runtime()?.block_on(async {
+        let mut signals = Signals::listen()?;
+        tokio::select! {
+            () = capture.all() => {}
+            _ = signals.next() => console.line("Interrupted: saving what was captured"),
+        }
+        Ok(())
+    })?;
+    let problems = capture.problems.into_inner();
+    problems.iter().for_each(|problem| console.error(&format!("Incomplete: {problem}")));
+    let (duration, interval) = (format!("{duration:?}"), format!("{interval:?}"));
+    let index = json!({ "Duration": duration, "Interval": interval, "Targets": targets });
+    std::fs::write(folder.path().join("index.json"), index.to_string()).map_err(unwritable)?;
+    let saved = match is_archive {
+        true => pack(folder.path(), Path::new(name), &path),
+        false => std::fs::rename(folder.path(), &path),
+    };
+    saved.map_err(unwritable)?;
+    console.line(&format!("Saved debug archive: {}", path.display()));
+    Ok(())
+}
+
+/// The error is a word that is not a target.
+fn targets(flags: &Parsed) -> Result<Vec<&str>, &str> {
+    let words = flags.list("capture").iter().flat_map(|list| list.split(','));
+    // Older versions of Consul have this name.
+    let words: Vec<_> =
+        words.map(|word| if word == "cluster" { "members" } else { word }).collect();
+    match words.iter().find(|word| !TARGETS.contains(word)) {
+        Some(unknown) => Err(unknown),
+        None if words.is_empty() => Ok(TARGETS.into()),
+        None => Ok(words),
+    }
+}
+
+fn pack(folder: &Path, name: &Path, to: &Path) -> io::Result<()> {
+    let mut archive = tar::Builder::new(GzEncoder::new(private_file(to)?, Default::default()));
+    archive.append_dir_all(name.file_name().unwrap_or_default(), folder)?;
+    archive.into_inner()?.finish()?.keep()?;
+    Ok(())
+}

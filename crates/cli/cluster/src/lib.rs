@@ -1,0 +1,14 @@
+//! The commands for operators of a cluster: members, servers, datacenters, backups, keys and
+//! certificates.
+
+#![forbid(unsafe_code)]
+
+pub mod agent_control;
+pub mod debug;
+pub mod event;
+pub mod members;
+pub mod monitor;
+pub mod operator;
+pub mod recover;
+pub mod security;
+pub mod snapshot;

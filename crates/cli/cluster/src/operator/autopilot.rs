@@ -1,0 +1,199 @@
+//! `operator autopilot`: when servers get a vote and are removed, and their health.
+
+use std::fmt::Write as _;
+
+use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::agent::Member;
+use tribune_client::api::duration::GoDuration;
+use tribune_client::api::operator::{AutopilotConfiguration, AutopilotState};
+
+use crate::members::build;
+
+pub const COMMAND: Command = Command {
+    name: "operator autopilot",
+    synopsis: "Shows the health of servers, and when they vote",
+    help: "
+Shows the health of the servers. Shows and changes the settings for their
+votes, and for the removal of those that are gone.
+
+    $ {program} operator autopilot state
+    $ {program} operator autopilot get-config
+    $ {program} operator autopilot set-config -min-quorum=3
+",
+    ..Command::PARENT
+};
+
+pub const GET_CONFIG: Command = Command {
+    name: "operator autopilot get-config",
+    synopsis: "Shows the settings",
+    help: "
+Shows the settings of autopilot, which all servers share.
+
+    $ {program} operator autopilot get-config
+",
+    run: Run::Flags(get_config),
+    ..Command::FOR_SERVERS
+};
+
+pub const SET_CONFIG: Command = Command {
+    name: "operator autopilot set-config",
+    synopsis: "Changes the settings",
+    help: "
+Changes settings of autopilot. Settings that you omit are left unchanged.
+
+    $ {program} operator autopilot set-config -cleanup-dead-servers=false
+",
+    flags: &[
+        Flag::bool("cleanup-dead-servers", "Remove servers that are gone and have a replacement."),
+        Flag::text("last-contact-threshold", "A server that is silent for longer is unhealthy."),
+        Flag::count("max-trailing-logs", "How many log entries a healthy server may lag."),
+        Flag::count("min-quorum", "The minimum number of running voters to keep."),
+        Flag::text(
+            "server-stabilization-time",
+            "How long a server must be healthy before it votes.",
+        ),
+        Flag::text("redundancy-zone-tag", "Has an effect only in Consul Enterprise."),
+        Flag::bool("disable-upgrade-migration", "Has an effect only in Consul Enterprise."),
+        Flag::text("upgrade-version-tag", "Has an effect only in Consul Enterprise."),
+    ],
+    run: Run::Flags(set_config),
+    ..Command::FOR_SERVERS
+};
+
+pub const STATE: Command = Command {
+    name: "operator autopilot state",
+    synopsis: "Shows the health of the servers",
+    help: "
+Shows how many servers may fail, and the health and role of each.
+
+    $ {program} operator autopilot state
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(state),
+    ..Command::FOR_SERVERS
+};
+
+/// Source: transcripts/cli/operator.txt.
+fn get_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let client = console.client(flags)?;
+    let found = client.operator().autopilot();
+    let found = console.wait(found, "Error querying Autopilot configuration")?;
+    console.line(&format!("CleanupDeadServers = {}", found.cleanup_dead_servers));
+    console.line(&format!("LastContactThreshold = {}", found.last_contact_threshold));
+    console.line(&format!("MaxTrailingLogs = {}", found.max_trailing_logs));
+    console.line(&format!("MinQuorum = {}", found.min_quorum));
+    console.line(&format!("ServerStabilizationTime = {}", found.server_stabilization_time));
+    console.line(&format!("RedundancyZoneTag = {:?}", found.redundancy_zone_tag));
+    console.line(&format!("DisableUpgradeMigration = {}", found.disable_upgrade_migration));
+    console.line(&format!("UpgradeVersionTag = {:?}", found.upgrade_version_tag));
+    Ok(())
+}
+
+/// Source: transcripts/cli/operator.txt.
+fn set_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let client = console.client(flags)?;
+    let read = client.operator().autopilot();
+    let mut settings = console.wait(read, "Error querying Autopilot configuration")?;
+    change(&mut settings, flags)?;
+    let write = client.operator().set_autopilot(&settings);
+    let is_done = console.wait(write, "Error setting Autopilot configuration")?;
+    let outcome = if is_done {
+        "Configuration updated!"
+    } else {
+        "Configuration could not be atomically updated, please try again"
+    };
+    console.line(outcome);
+    Ok(())
+}
+
+/// Replaces the settings that have a flag.
+fn change(settings: &mut AutopilotConfiguration, flags: &Parsed) -> Result<(), Failure> {
+    let duration = |name: &str, setting: &mut GoDuration| {
+        let Some(text) = flags.text(name) else { return Ok(()) };
+        let why = |error| format!("invalid value {text:?} for flag -{name}: {error}");
+        *setting = text.parse().map_err(|error| Failure::with_usage(why(error)))?;
+        Ok(())
+    };
+    duration("last-contact-threshold", &mut settings.last_contact_threshold)?;
+    duration("server-stabilization-time", &mut settings.server_stabilization_time)?;
+    let flag = |name: &str, setting: &mut bool| {
+        *setting = if flags.text(name).is_some() { flags.bool(name) } else { *setting };
+    };
+    flag("cleanup-dead-servers", &mut settings.cleanup_dead_servers);
+    flag("disable-upgrade-migration", &mut settings.disable_upgrade_migration);
+    let count = |name: &str, setting: &mut u64| {
+        *setting = flags.text(name).and_then(|text| text.parse().ok()).unwrap_or(*setting);
+    };
+    count("max-trailing-logs", &mut settings.max_trailing_logs);
+    count("min-quorum", &mut settings.min_quorum);
+    let text = |name: &str, setting: &mut String| {
+        *setting = flags.text_or(name, setting).to_owned();
+    };
+    text("redundancy-zone-tag", &mut settings.redundancy_zone_tag);
+    text("upgrade-version-tag", &mut settings.upgrade_version_tag);
+    Ok(())
+}
+
+/// Source: transcripts/cli/operator.txt.
+fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
+    let found = client.operator().autopilot_state();
+    let found = console.wait(found, "Error checking autopilot state")?;
+    // Without them, the rest is still of use.
+    let members = match console.is_consul() || as_json {
+        true => Vec::new(),
+        false => console.wait(client.agent().members(), "").unwrap_or_default(),
+    };
+    show(console, as_json, &found, |state| text(state, &members));
+    if !as_json && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), "") {
+        console
+            .line(&format!("Last Backup:                  {}", super::backup::summary(&backups)));
+    }
+    Ok(())
+}
+
+/// `members` have the builds of the servers.
+fn text(state: &AutopilotState, members: &[Member]) -> String {
+    let mut text = format!(
+        "Healthy:                      {}\n\
+         Failure Tolerance:            {}\n\
+         Optimistic Failure Tolerance: {}\n\
+         Leader:                       {}\n\
+         Voters:\n",
+        state.healthy, state.failure_tolerance, state.optimistic_failure_tolerance, state.leader
+    );
+    for voter in &state.voters {
+        let _ = writeln!(text, "   {voter}");
+    }
+    text.push_str("Servers:\n");
+    for (id, server) in &state.servers {
+        let _ = writeln!(text, "   {id}");
+        for (name, value) in [
+            ("Name", &server.name),
+            ("Address", &server.address),
+            ("Version", &server.version),
+            ("Status", &server.status),
+            ("Node Type", &server.node_type),
+            ("Node Status", &server.node_status),
+            ("Healthy", &server.healthy.to_string()),
+            ("Last Contact", &server.last_contact.to_string()),
+            ("Last Term", &server.last_term.to_string()),
+            ("Last Index", &server.last_index.to_string()),
+        ] {
+            let _ = writeln!(text, "      {:<16} {value}", format!("{name}:"));
+        }
+        if let Some(member) = members.iter().find(|member| member.tags.get("id") == Some(id)) {
+            let _ = writeln!(text, "      Build:           {}", build(member));
+        }
+        if !server.reason.is_empty() {
+            let _ = writeln!(text, "      Reason:          {}", server.reason);
+        }
+        text.push_str("      Meta\n");
+        for (name, value) in &server.meta {
+            let _ = writeln!(text, "         {name:?}: {value:?}");
+        }
+    }
+    text
+}

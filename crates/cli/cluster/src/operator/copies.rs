@@ -1,0 +1,216 @@
+//! `operator copies` and `operator promote`.
+
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tribune_api::operator::copies::{Difference, Differences, Promotion, Settlement, Side};
+use tribune_api::operator::datacenter::DatacenterStatus;
+use tribune_api::visible;
+use tribune_cli_base::http::DATACENTERS_ROUTE;
+use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::raw;
+
+pub const COPIES: Command = Command {
+    name: "operator copies",
+    synopsis: "Shows and settles the differences of copies",
+    arguments: "[options] [NAME...]",
+    help: "
+After a restore or a promotion, a datacenter may have tokens, entries or keys
+that their source lacks. It keeps them until you decide. Without -keep, this
+shows them for all datacenters, and exits with 2 if there are any. With -keep,
+it settles the rows of one datacenter: all, or the ones that you name. '*'
+names each of them, for the cases in which the command asks for names.
+
+    $ {program} operator copies
+    $ {program} operator copies -datacenter=west -keep=copy
+    $ {program} operator copies -datacenter=west -keep=source key/app/color
+",
+    flags: &[
+        FORMAT_FLAG,
+        Flag::text("keep", "Which side is right: copy or source. The other one is changed."),
+    ],
+    run: Run::Flags(copies),
+    ..Command::FOR_SERVERS
+};
+
+pub const PROMOTE: Command = Command {
+    name: "operator promote",
+    synopsis: "Makes another datacenter the primary",
+    arguments: "[options] DATACENTER",
+    help: "
+Moves the tokens, policies and mesh entries to another datacenter, as planned
+or after the primary is lost. The others follow by themselves. It refuses a
+datacenter that lags behind another, or has only some of the tokens.
+
+    $ {program} operator promote -dry-run west
+    $ {program} operator promote west
+",
+    flags: &[
+        Flag::bool("dry-run", "Only show what stands in the way, and what would be missing."),
+        Flag::bool("force", "Promote it even if the checks fail."),
+        FORMAT_FLAG,
+    ],
+    run: Run::Flags(promote),
+    ..Command::FOR_SERVERS
+};
+
+/// A copy that lags less may be storing a change.
+const STOPPED_LAG_MS: u64 = 1000;
+const COPIES_ROUTE: &str = "/v1/operator/copies";
+
+fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
+    serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))
+}
+
+fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let keep = match flags.text("keep") {
+        None if flags.words.is_empty() => return list(console, flags),
+        Some("copy") => Side::Copy,
+        Some("source") => Side::Source,
+        _ => return Err(Failure::with_usage("Specify -keep=copy or -keep=source")),
+    };
+    let (as_json, client, failure) = (wants_json(flags)?, console.client(flags)?, "Error settling");
+    let body = json!(Settlement { keep, names: flags.words.clone() });
+    let settled = console.wait(raw::send(&client, "PUT", COPIES_ROUTE, "", &body), failure)?;
+    let settled: Differences = decode(settled, failure)?;
+    if settled.count == 0 {
+        let hint = ". Use -datacenter to name the datacenter of the copy";
+        let hint = if flags.given("datacenter").is_some() { "" } else { hint };
+        return Err(Failure::text(format!("Nothing differs in {}{hint}", settled.datacenter)));
+    }
+    let kept = if keep == Side::Copy { "The source has taken" } else { "The copy has dropped" };
+    show(console, as_json, &settled, |settled| {
+        let (name, count) = (&settled.datacenter, rows(settled.count));
+        format!("{}{kept} what {name} had of {count}\n", describe(settled))
+    });
+    Ok(())
+}
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (as_json, failure) = (wants_json(flags)?, "Error listing the differences");
+    let (mut all, mut errors) = (Vec::<Differences>::new(), Vec::new());
+    let names = match flags.given("datacenter") {
+        Some(name) => vec![name.to_owned()],
+        None => {
+            let client = console.client(flags)?;
+            let statuses = console.wait(raw::get(&client, DATACENTERS_ROUTE, "", &[]), failure)?;
+            let statuses: Vec<DatacenterStatus> = decode(statuses, failure)?;
+            errors.extend(statuses.iter().flat_map(stopped_copies));
+            statuses.into_iter().map(|it| it.name).collect()
+        }
+    };
+    for name in names {
+        let client = console.client(&flags.with("datacenter", &name))?;
+        let failure = format!("Cannot ask {name}");
+        match console.wait(raw::get(&client, COPIES_ROUTE, "", &[]), &failure) {
+            Ok(differences) => all.push(decode(differences, &failure)?),
+            Err(Failure { text, .. }) => errors.extend(text),
+        }
+    }
+    show(console, as_json, all.as_slice(), |all| all.iter().map(describe).collect());
+    let differing = all.iter().filter(|differences| differences.count > 0);
+    errors.extend(differing.map(|Differences { datacenter, count, .. }| {
+        format!(
+            "Settle {} with -datacenter={datacenter} and -keep=copy or -keep=source",
+            rows(*count)
+        )
+    }));
+    if errors.is_empty() {
+        if !as_json {
+            console.line("No copy keeps a row that differs from its source");
+        }
+        return Ok(());
+    }
+    let code = if all.iter().any(|differences| differences.count > 0) { 2 } else { 1 };
+    Err(Failure { code, ..Failure::text(errors.join("\n")) })
+}
+
+/// The listed differences of these copies may be out of date.
+fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
+    let copies = status.report.iter().flat_map(|report| &report.replication);
+    copies.filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty()).map(|copy| {
+        let (name, rows, source) = (&status.name, copy.subject(), &copy.source);
+        let why = format!("{name} cannot compare {rows} with {source}: {}", copy.error);
+        visible::line(&why).to_string()
+    })
+}
+
+fn rows(count: usize) -> String {
+    format!("{count} {}", if count == 1 { "row" } else { "rows" })
+}
+
+/// Each row with both versions.
+fn describe(all: &Differences) -> String {
+    let mut lines = Vec::new();
+    for Difference { kind, name, source, state, copy_content, source_content } in &all.rows {
+        lines.push(format!("{kind}/{name}: {state}"));
+        let width = all.datacenter.len().max(source.len()) + 1;
+        for (datacenter, content) in [(&all.datacenter, copy_content), (source, source_content)] {
+            let content = content.as_deref().unwrap_or("(absent)");
+            lines.push(format!("  {:width$} {content}", format!("{datacenter}:")));
+        }
+    }
+    if let hidden @ 1.. = all.count.saturating_sub(all.rows.len()) {
+        lines.push(format!(
+            "{} not shown: the list is cut, or your token cannot read them",
+            rows(hidden)
+        ));
+    }
+    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+}
+
+fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let [name] = flags.words.as_slice() else {
+        return Err(Failure::with_usage("Specify the name of one datacenter"));
+    };
+    let (as_json, is_dry_run, is_forced) =
+        (wants_json(flags)?, flags.bool("dry-run"), flags.bool("force"));
+    let route = if is_dry_run { "/v1/dry-run/operator/promote/" } else { "/v1/operator/promote/" };
+    let params: &[_] = if is_forced { &[("force", "")] } else { &[] };
+    let (client, failure) = (console.client(flags)?, "Error promoting the datacenter");
+    let request = raw::send_with(&client, "PUT", (route, name), params, &Value::Null);
+    let report: Promotion = decode(console.wait(request, failure)?, failure)?;
+    show(console, as_json, &report, promotion_text);
+    if is_dry_run && !is_forced && !report.obstacles.is_empty() {
+        let unless = if report.previous.is_empty() { "" } else { " without -force" };
+        return Err(Failure { code: 2, ..Failure::text(format!("It would be refused{unless}")) });
+    }
+    Ok(())
+}
+
+fn promotion_text(report: &Promotion) -> String {
+    let Promotion { datacenter, previous, obstacles, unanswered, missing, .. } = report;
+    let mut lines = Vec::from_iter(obstacles.iter().map(|why| format!("Warning: {why}")));
+    for name in unanswered {
+        lines.push(format!(
+            "{name} does not answer. If it has changes that {datacenter} lacks, it keeps and names \
+             them when it returns"
+        ));
+    }
+    lines.push(match (report.is_done, previous == datacenter) {
+        (_, true) => format!("{datacenter} is already the primary datacenter"),
+        (true, false) => {
+            format!("{datacenter} is now the primary datacenter, instead of {previous}")
+        }
+        (false, false) if previous.is_empty() => format!("{datacenter} cannot become the primary"),
+        (false, false) => format!("{datacenter} would become the primary, instead of {previous}"),
+    });
+    for (names, state) in [(&report.following, "Following"), (&report.pending, "Not following yet")]
+    {
+        lines.extend((!names.is_empty()).then(|| format!("{state}: {}", names.join(", "))));
+    }
+    let lines: String = lines.iter().map(|line| format!("{}\n", visible::line(line))).collect();
+    describe(missing) + &lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_datacenter_that_cannot_name_its_primary_is_not_called_the_next_one() {
+        let (datacenter, obstacles) = ("west".to_owned(), vec!["it is too old".to_owned()]);
+        let text = promotion_text(&Promotion { datacenter, obstacles, ..Promotion::default() });
+        assert_eq!(text, "Warning: it is too old\nwest cannot become the primary\n");
+    }
+}

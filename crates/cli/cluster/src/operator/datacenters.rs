@@ -1,0 +1,174 @@
+//! `operator datacenters`, `operator remove-datacenter` and `why datacenter`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tribune_api::operator::datacenter::{DatacenterStatus, LinkState, LinkTest, Replication};
+use tribune_api::visible;
+use tribune_cli_base::http::DATACENTERS_ROUTE;
+use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_client::raw;
+
+pub const LIST: Command = Command {
+    name: "operator datacenters",
+    synopsis: "Shows the health and lag of all datacenters",
+    help: "
+Shows each datacenter with its servers and round-trip time, and how far its
+copies of tokens, mesh entries and keys lag behind.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(list),
+    ..Command::FOR_AGENT
+};
+
+pub const REMOVE: Command = Command {
+    name: "operator remove-datacenter",
+    synopsis: "Removes a datacenter that is gone for good",
+    arguments: "[options] NAME",
+    help: "
+Makes all datacenters forget one whose servers have all failed. Also remove
+them from retry_join_wan. A server that starts again joins again.
+
+    $ {program} operator remove-datacenter west
+",
+    run: Run::Flags(remove),
+    ..Command::FOR_SERVERS
+};
+
+pub const WHY: Command = Command {
+    name: "why datacenter",
+    synopsis: "Tests the links to another datacenter",
+    arguments: "[options] NAME",
+    help: "
+Tests what two datacenters need of each other, in both directions: gossip, the
+server port, the TLS name, the gossip key, the primary datacenter, your token
+and replication. It names each broken link, and then exits with 2.
+
+    $ {program} why datacenter west
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(why),
+    ..Command::FOR_SERVERS
+};
+
+const ROUTE: &str = "/v1/operator/datacenter/";
+/// `-format=json` has all causes.
+const CAUSES_SHOWN_MAX: usize = 3;
+
+fn read<T: DeserializeOwned>(
+    console: &mut Console,
+    flags: &Parsed,
+    (route, name): (&str, &str),
+    failure: &str,
+) -> Result<T, Failure> {
+    let client = console.client(flags)?;
+    let value = console.wait(raw::get(&client, route, name, &[]), failure)?;
+    serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))
+}
+
+fn name(flags: &Parsed) -> Result<&str, Failure> {
+    match flags.words.as_slice() {
+        [name] if !name.is_empty() => Ok(name),
+        _ => Err(Failure::with_usage("Specify the name of one datacenter")),
+    }
+}
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    flags.no_words()?;
+    let as_json = wants_json(flags)?;
+    let all: Vec<DatacenterStatus> =
+        read(console, flags, (DATACENTERS_ROUTE, ""), "Error listing datacenters")?;
+    show(console, as_json, all.as_slice(), tables);
+    Ok(())
+}
+
+fn tables(all: &[DatacenterStatus]) -> String {
+    let head = |names: &[&str]| vec![Vec::from_iter(names.iter().map(ToString::to_string))];
+    let mut rows = head(&["Datacenter", "Servers", "RTT", "Primary", "State"]);
+    let mut copies = head(&["Datacenter", "Copies", "From", "Lag", "Error"]);
+    let primaries = all.iter().filter_map(|it| Some(&it.report.as_ref()?.primary));
+    let is_disputed = BTreeSet::from_iter(primaries.filter(|name| !name.is_empty())).len() > 1;
+    for DatacenterStatus { name, servers, alive_servers, round_trip_ms, error, report } in all {
+        let state = match report {
+            Some(report) if !report.has_leader => "no leader",
+            Some(report) if is_disputed && !report.primary.is_empty() => "the primary is disputed",
+            Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
+            Some(_) => "see its copies",
+            None => error,
+        };
+        let primary = report.as_ref().map(|it| it.primary.clone()).filter(|it| !it.is_empty());
+        rows.push(vec![
+            name.clone(),
+            if *servers == 0 { "-".to_owned() } else { format!("{alive_servers}/{servers}") },
+            round_trip_ms.map_or("-".to_owned(), |time| format!("{time:.1} ms")),
+            primary.unwrap_or("-".to_owned()),
+            state.to_owned(),
+        ]);
+        for copy in report.iter().flat_map(|report| &report.replication) {
+            let Replication { source, lag_ms, error, .. } = copy.clone();
+            let lag = format!("{}.{} s", lag_ms / 1000, lag_ms % 1000 / 100);
+            copies.push(vec![name.clone(), copy.subject().to_owned(), source, lag, error]);
+        }
+    }
+    if copies.len() > 1 { table(&rows) + "\n" + &table(&copies) } else { table(&rows) }
+}
+
+fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (name, client) = (name(flags)?, console.client(flags)?);
+    let request = raw::send(&client, "DELETE", ROUTE, name, &Value::Null);
+    console.wait(request, "Error removing the datacenter")?;
+    console.line(&format!("Removed the datacenter {name}"));
+    Ok(())
+}
+
+fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (name, as_json) = (name(flags)?, wants_json(flags)?);
+    let tests: Vec<LinkTest> = read(console, flags, (ROUTE, name), "Error testing the links")?;
+    show(console, as_json, tests.as_slice(), results);
+    let (state, title) = match tests.iter().map(|test| test.state).max() {
+        Some(state @ LinkState::Broken) => (state, "Broken"),
+        Some(state @ LinkState::Untested) => (state, "Not tested"),
+        _ => return Ok(()),
+    };
+    let worst = tests.iter().filter(|test| test.state == state);
+    let worst = BTreeSet::from_iter(worst.map(|test| (test.link, &test.from, &test.to)));
+    let names = worst.iter().map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
+    Err(Failure {
+        code: 2,
+        ..Failure::text(format!("{title}: {}", Vec::from_iter(names).join(", ")))
+    })
+}
+
+/// One line for each link and direction, with the worst result of all servers.
+fn results(tests: &[LinkTest]) -> String {
+    let mut directions = BTreeMap::<_, BTreeMap<_, Vec<&LinkTest>>>::new();
+    for test in tests {
+        let is_back = tests.first().is_some_and(|first| first.from != test.from);
+        let links = directions.entry((is_back, &test.from, &test.to)).or_default();
+        links.entry(test.link).or_default().push(test);
+    }
+    let mut lines = Vec::new();
+    for ((_, from, to), links) in directions {
+        lines.push(format!("{from} to {to}"));
+        for (link, tests) in links {
+            let worst = tests.iter().map(|test| test.state).max().unwrap_or(LinkState::Untested);
+            let state = match worst {
+                LinkState::Unused => "not used",
+                LinkState::Ok => "ok",
+                LinkState::Untested if tests.iter().any(|it| it.state < worst) => "partly tested",
+                LinkState::Untested => "not tested",
+                LinkState::Broken => "broken",
+            };
+            lines.push(format!("  {:13}{state}", format!("{}:", link.name())));
+            let causes = tests.iter().filter(|test| test.state == worst && worst > LinkState::Ok);
+            let causes = causes.map(|test| format!("    {}", test.detail));
+            // The same cause keeps several links from being tested.
+            let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
+            let causes = Vec::from_iter(causes.filter(is_new).take(CAUSES_SHOWN_MAX));
+            lines.extend(causes);
+        }
+    }
+    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+}

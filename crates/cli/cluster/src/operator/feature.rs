@@ -1,0 +1,159 @@
+//! `operator feature`: the feature gates of the cluster.
+//!
+//! Source: Consul 2.1 documentation, "Consul Operator Feature".
+
+use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::operator::feature::FeatureGate;
+
+pub const COMMAND: Command = Command {
+    name: "operator feature",
+    synopsis: "Shows and sets the feature gates",
+    arguments: "<subcommand> [options]",
+    help: "
+Shows and sets feature gates: switches for experimental features of Consul's
+service mesh. They are stored, and have no effect here.
+
+    $ {program} operator feature list
+    $ {program} operator feature set consul-ai enabled
+",
+    ..Command::PARENT
+};
+
+pub const LIST: Command = Command {
+    name: "operator feature list",
+    synopsis: "Lists the feature gates",
+    help: "
+Lists the feature gates of the cluster with their states.
+
+    $ {program} operator feature list
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(list),
+    ..Command::FOR_SERVERS
+};
+
+pub const GET: Command = Command {
+    name: "operator feature get",
+    synopsis: "Shows a feature gate",
+    arguments: "[options] <name>",
+    help: "
+Shows the state of one feature gate.
+
+    $ {program} operator feature get consul-ai
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(get),
+    ..Command::FOR_SERVERS
+};
+
+pub const SET: Command = Command {
+    name: "operator feature set",
+    synopsis: "Sets a feature gate",
+    arguments: "[options] <name> <enabled|disabled>",
+    help: "
+Sets a feature gate for all servers. With -cas it fails if somebody else has
+set one since its index was read.
+
+    $ {program} operator feature set consul-ai enabled
+",
+    flags: &[
+        Flag::text("cas", "Only if the policy index of the gates is this one; 0 for any."),
+        FORMAT_FLAG,
+    ],
+    run: Run::Flags(set),
+    ..Command::FOR_SERVERS
+};
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
+    let found = console.wait(client.operator().features(), "Error listing feature gates")?;
+    if found.is_empty() {
+        console.error("There are no feature gates until all servers support them: try again later");
+    }
+    show(console, as_json, found.as_slice(), text);
+    Ok(())
+}
+
+fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = later_flags(flags, &GET)?;
+    let as_json = wants_json(&flags)?;
+    let [name] = flags.words.as_slice() else {
+        return Err(Failure::with_usage("Specify the name of one feature gate"));
+    };
+    let client = console.client(&flags)?;
+    let found = console.wait(client.operator().feature(name), "Error reading the feature gate")?;
+    show(console, as_json, [found].as_slice(), text);
+    Ok(())
+}
+
+fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = later_flags(flags, &SET)?;
+    let as_json = wants_json(&flags)?;
+    let [name, state] = flags.words.as_slice() else {
+        return Err(Failure::with_usage("Specify the name of a feature gate, and its new state"));
+    };
+    let enabled = match state.as_str() {
+        "enabled" | "true" => true,
+        "disabled" | "false" => false,
+        other => {
+            let why = format!("The state must be \"enabled\" or \"disabled\", not {other:?}");
+            return Err(Failure::with_usage(why));
+        }
+    };
+    let cas = match flags.text_or("cas", "") {
+        // A script that found no index writes the last one.
+        "" | "null" => 0,
+        text => text.parse().map_err(|_| {
+            Failure::with_usage(format!("invalid value {text:?} for flag -cas: parse error"))
+        })?,
+    };
+    let client = console.client(&flags)?;
+    let write = client.operator().set_feature(name, enabled, cas);
+    let changed = console.wait(write, "Error setting the feature gate")?;
+    if !changed.applied {
+        return Err(Failure::text(format!(
+            "Feature gate was not updated because policy index {cas} did not match"
+        )));
+    }
+    show(console, as_json, [changed.feature].as_slice(), text);
+    Ok(())
+}
+
+/// These commands take their flags also after their words.
+fn later_flags(flags: &Parsed, command: &Command) -> Result<Parsed, Failure> {
+    let read = flags.clone().with_later_flags(&command.all_flags());
+    read.map_err(|error| Failure::with_usage(error.to_string()))
+}
+
+fn text(gates: &[FeatureGate]) -> String {
+    let head = [
+        "Name",
+        "Stage",
+        "Desired",
+        "Effective",
+        "Eligible",
+        "Source",
+        "Reason",
+        "Min Version",
+        "Policy Index",
+        "Status Index",
+    ];
+    let row = |gate: &FeatureGate| {
+        vec![
+            gate.name.clone(),
+            gate.stage.clone(),
+            gate.desired_enabled.to_string(),
+            gate.effective_enabled.to_string(),
+            gate.eligible.to_string(),
+            gate.source.clone(),
+            gate.reason.clone(),
+            gate.min_version.clone(),
+            gate.policy_index.to_string(),
+            gate.status_index.to_string(),
+        ]
+    };
+    let head = (!gates.is_empty()).then(|| head.map(str::to_owned).to_vec());
+    table(&head.into_iter().chain(gates.iter().map(row)).collect::<Vec<_>>())
+}

@@ -1,0 +1,137 @@
+//! `operator raft`: shows and changes the servers of the cluster.
+
+use tribune_cli_base::output::table;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::operator::RaftServer;
+
+pub const REMOVE_PEER: Command = Command {
+    name: "operator raft remove-peer",
+    synopsis: "Removes a server from the cluster",
+    help: "
+Removes a server from the cluster permanently. If it is still running, it gets
+no new data. It can come back only with an empty data directory. For a server
+that is gone and may return, use force-leave.
+
+    $ {program} operator raft remove-peer -address=10.0.0.3:8300
+",
+    flags: &[
+        Flag::text("address", "The address of the server, with its port."),
+        Flag::text("id", "The id of the server's node."),
+    ],
+    run: Run::Flags(remove_peer),
+    ..Command::FOR_SERVERS
+};
+
+pub const TRANSFER_LEADER: Command = Command {
+    name: "operator raft transfer-leader",
+    synopsis: "Transfers leadership to another server",
+    help: "
+Transfers leadership to another server, without an election timeout: for
+example before work on the leader's machine.
+
+    $ {program} operator raft transfer-leader
+",
+    flags: &[Flag::text("id", "The id of the next leader's node; by default the best one.")],
+    run: Run::Flags(transfer_leader),
+    ..Command::FOR_SERVERS
+};
+
+/// Source: transcripts/cli/operator.txt.
+fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (id, address) = (flags.text_or("id", ""), flags.text_or("address", ""));
+    let refuse = |why: &str| Err(Failure::text(format!("Error removing peer: {why}")));
+    let client = console.client(flags)?;
+    let operator = client.operator();
+    let (write, removed) = match (id, address) {
+        ("", "") => return refuse("an address or id is required for the peer to remove"),
+        (id, "") => (operator.remove_peer(id), format!("id {id:?}")),
+        ("", address) => (operator.remove_peer_at(address), format!("address {address:?}")),
+        _ => return refuse("cannot give both an address and id"),
+    };
+    console.wait(write, "Error removing peer")?;
+    console.line(&format!("Removed peer with {removed}"));
+    Ok(())
+}
+
+/// Source: transcripts/cli/operator.txt.
+fn transfer_leader(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let client = console.client(flags)?;
+    let id = flags.given("id");
+    let write = client.operator().transfer_leader(id);
+    let transfer =
+        async { write.await.map_err(|error| format!("Failed to transfer leadership {error}")) };
+    console.wait(transfer, "Error transfering leadership")?;
+    console.line("Success");
+    Ok(())
+}
+
+/// `operator raft list-peers`: the servers, their votes and their logs.
+pub const LIST_PEERS: Command = Command {
+    name: "operator raft list-peers",
+    synopsis: "Lists the servers of the cluster",
+    help: "
+Lists the servers of the cluster, whether each has a vote, and how far its log
+is behind. Without a leader, use -stale.
+
+    $ {program} operator raft list-peers
+",
+    run: Run::Flags(list_peers),
+    ..Command::FOR_SERVERS
+};
+
+/// Source: transcripts/cli/operator.txt.
+fn list_peers(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let client = console.client(flags)?;
+    let read = client.operator().raft_configuration();
+    let found = console.wait(read, "Error getting peers: Failed to retrieve raft configuration")?;
+    console.print(&table(&rows(&found.servers)));
+    Ok(())
+}
+
+fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
+    let head = [
+        "Node",
+        "ID",
+        "Address",
+        "State",
+        "Voter",
+        "RaftProtocol",
+        "Commit Index",
+        "Trails Leader By",
+    ];
+    let leader = servers.iter().find(|server| server.leader);
+    let row = |server: &RaftServer| {
+        let trails = match leader {
+            Some(leader) if !server.leader => {
+                format!("{} commits", leader.last_index.saturating_sub(server.last_index))
+            }
+            _ => "-".to_owned(),
+        };
+        vec![
+            server.node.clone(),
+            server.id.clone(),
+            server.address.clone(),
+            if server.leader { "leader" } else { "follower" }.to_owned(),
+            server.voter.to_string(),
+            server.protocol_version.clone(),
+            server.last_index.to_string(),
+            trails,
+        ]
+    };
+    let head = head.map(str::to_owned).to_vec();
+    std::iter::once(head).chain(servers.iter().map(row)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_show_how_far_they_are_behind() {
+        let server =
+            |leader, last_index| RaftServer { leader, last_index, ..RaftServer::default() };
+        let rows = rows(&[server(false, 48), server(true, 50)]);
+        assert_eq!(rows[1][6..], ["48", "2 commits"]);
+        assert_eq!(rows[2][6..], ["50", "-"]);
+    }
+}

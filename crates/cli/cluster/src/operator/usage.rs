@@ -1,0 +1,70 @@
+//! `operator usage`: how much is in the catalog.
+//!
+//! Source: transcripts/cli/operator.txt.
+
+use tribune_cli_base::output::columns;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+pub const COMMAND: Command = Command {
+    name: "operator usage",
+    synopsis: "Shows how much is in the catalog",
+    help: "
+Shows how much is in the catalog.
+
+    $ {program} operator usage instances
+",
+    ..Command::PARENT
+};
+
+pub const INSTANCES: Command = Command {
+    name: "operator usage instances",
+    synopsis: "Counts nodes, services and their instances",
+    help: "
+Counts nodes, services and their instances. Consul calls an instance billable
+unless it is a server, a proxy or a gateway.
+
+    $ {program} operator usage instances
+",
+    flags: &[
+        Flag::bool("all-datacenters", "Has no effect: only one datacenter can be asked."),
+        Flag::bool("billable", "Show only services and nodes."),
+        Flag::bool("connect", "Show only the instances of the service mesh."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+const COLUMN_GAP: usize = 6;
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if flags.bool("billable") && flags.bool("connect") {
+        return Err(Failure::text("Cannot specify both -billable and -connect flags"));
+    }
+    let client = console.client(flags)?;
+    let mut found = console.wait(client.operator().usage(), "Error fetching usage information")?;
+    let (datacenter, usage) = found.usage.pop_first().unwrap_or_default();
+    let head = |first: &str, second: &str| vec![first.to_owned(), second.to_owned()];
+    let row = |name: &str, count: usize| head(name, &count.to_string());
+    let mut parts = Vec::new();
+    if !flags.bool("connect") {
+        let billable = usage.billable_service_instances;
+        console.line(&format!("Billable Service Instances Total: {billable}"));
+        console.line(&format!("{datacenter} Billable Service Instances: {billable}"));
+        let rows =
+            [head("Services", "Service instances"), row(&usage.services.to_string(), billable)];
+        parts.push(format!("\nBillable Services\n{}", columns(&rows, COLUMN_GAP)));
+        let (own, total) = (row(&datacenter, usage.nodes), row("Total", usage.nodes));
+        let rows = [head("Datacenter", "Count"), own, Vec::new(), total];
+        parts.push(format!("Nodes\n{}", columns(&rows, COLUMN_GAP)));
+    }
+    if !flags.bool("billable") {
+        // Scripts for Consul before 2.1 do not expect this kind.
+        let kinds = usage.connect_service_instances.iter();
+        let kinds = kinds.filter(|(kind, count)| **count > 0 || *kind != "inference-gateway");
+        let mut rows = vec![head("Type", "Service instances")];
+        rows.extend(kinds.map(|(kind, count)| row(kind, *count)));
+        parts.push(format!("Connect Services\n{}", columns(&rows, COLUMN_GAP)));
+    }
+    console.print(&parts.join("\n\n"));
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! `recover`: shows the data of a server after most servers of its cluster were lost, and makes it
+//! lead alone. It works on the data directory of a stopped server.
+
+use std::path::Path;
+
+use tribune_cli_base::output::{block, table};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_server::recovery::SurvivingServer;
+
+pub const COMMAND: Command = Command {
+    name: "recover",
+    synopsis: "Continues with one server after most were lost",
+    arguments: "-data-dir=DIR [-lead]",
+    help: "
+Use this when the data of most servers of a cluster is lost for good. If
+the data still exists, start those servers instead: then nothing is lost.
+
+Shows the data of a stopped server, and changes nothing:
+
+    $ {program} recover -data-dir=/var/lib/tribune
+
+Makes this server the leader when it starts. The others join it again, with
+empty data directories:
+
+    $ {program} recover -data-dir=/var/lib/tribune -lead
+",
+    flags: &[
+        Flag::text("data-dir", "The data directory of a stopped server."),
+        Flag::bool("lead", "Make this server the only one in its cluster. It cannot be undone."),
+    ],
+    run: Run::Flags(run),
+    ..Command::LOCAL
+};
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let Some(path) = flags.text("data-dir").filter(|_| flags.words.is_empty()) else {
+        return Err(Failure::with_usage("recover needs -data-dir=DIR, and accepts only flags"));
+    };
+    let failed = |error: &dyn std::fmt::Display| Failure::text(format!("Error! {error}"));
+    let server = SurvivingServer::open(Path::new(path)).map_err(|error| failed(&error))?;
+    console.print(&description(&server));
+    server.data.check().map_err(|error| failed(&error))?;
+    let lost = names_of_others(&server);
+    if !flags.bool("lead") {
+        console.print(&format!(
+            "
+If this server leads alone:
+- Writes that {lost} acknowledged and that are not in its log are lost. It cannot know how many.
+- Writes in its log that were perhaps never acknowledged are kept.
+
+Nothing has changed. If other servers have data, run this command there too. Choose the one whose
+last entry has the highest term and, if those are equal, the highest index. Then run there:
+
+    {} recover -data-dir={path} -lead
+",
+            console.program()
+        ));
+        return Ok(());
+    }
+    server.lead_alone().map_err(|error| failed(&error))?;
+    console.print(&format!(
+        "
+This server is now the only one of its cluster. Next:
+1. Delete the data directories of {lost}. With old data they are refused.
+2. Start this server. It becomes the leader immediately.
+3. Start the others with empty data directories, and with this server in -retry-join.
+"
+    ));
+    Ok(())
+}
+
+/// The server, the end of its log, and the cluster that it belonged to.
+fn description(server: &SurvivingServer) -> String {
+    let data = &server.data;
+    let own_row = data.view().server(server.identity.raft_id());
+    let committed = data.committed_index();
+    let unsure = match data.last_index > committed {
+        true => format!("entries after index {committed}"),
+        false => "none".to_owned(),
+    };
+    let text = block(&[
+        ("Server", own_row.map_or_else(|| "unknown".to_owned(), |row| row.name.to_string())),
+        ("Node ID", server.identity.node_id.to_string()),
+        ("Last entry", format!("term {}, index {}", data.last_term, data.last_index)),
+        ("Perhaps not committed", unsure),
+        ("Snapshot", format!("up to index {}", data.snapshot_index)),
+    ]);
+    let mut rows = vec![["Other servers", "Address", "Voter"].map(str::to_owned).to_vec()];
+    rows.extend(data.others().into_iter().map(|other| {
+        let name = other.server.as_ref().map(|row| row.name.to_string());
+        let address = other.server.map(|row| row.address);
+        vec![
+            name.unwrap_or_else(|| format!("{:x}", other.raft_id)),
+            address.unwrap_or_else(|| "unknown".to_owned()),
+            other.is_voter.to_string(),
+        ]
+    }));
+    format!("{text}\n{}", table(&rows))
+}
+
+fn names_of_others(server: &SurvivingServer) -> String {
+    let others = server.data.others().into_iter();
+    let names = others.filter_map(|other| Some(other.server?.name.to_string()));
+    let names: Vec<String> = names.collect();
+    if names.is_empty() { "the other servers".to_owned() } else { names.join(" and ") }
+}

@@ -1,0 +1,8 @@
+//! The commands that make and change keys and certificates.
+
+pub mod keygen;
+pub mod keyring;
+pub mod setup;
+mod setup_files;
+mod setup_primary;
+pub mod tls;

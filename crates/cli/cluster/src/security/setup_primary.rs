@@ -1,0 +1,134 @@
+//! `setup -primary`: adds a secondary datacenter, or records that the primary has moved.
+
+use tribune_cli_base::{Failure, Parsed};
+use uuid::Uuid;
+
+use super::setup::{CA_CERTIFICATE, CA_KEY, Folder, authority};
+use super::setup_files::{ClusterPlan, PrimaryPlan};
+use super::tls::plain_name;
+
+/// The directory that `-primary` names.
+pub(super) struct Primary {
+    folder: Folder,
+    plan: ClusterPlan,
+}
+
+/// What a run has changed about the primary datacenter.
+#[derive(Clone, Copy)]
+pub(super) struct PrimaryChange {
+    has_new_token: bool,
+    has_old_servers: bool,
+}
+
+impl Primary {
+    pub fn of(flags: &Parsed) -> Result<Option<Primary>, Failure> {
+        let Some(path) = flags.text("primary") else { return Ok(None) };
+        let folder = Folder(path.into());
+        let unknown =
+            || Failure::text(format!("-primary: {path:?} is not the -out directory of a setup"));
+        Ok(Some(Primary { plan: folder.plan()?.ok_or_else(unknown)?, folder }))
+    }
+
+    /// Copies the CA, and returns the plan of a new datacenter. It shares the gossip key and the
+    /// global tokens.
+    pub fn add(
+        self,
+        out: &Folder,
+        flags: &Parsed,
+        datacenter: String,
+        servers: &[String],
+    ) -> Result<ClusterPlan, Failure> {
+        let ClusterPlan { datacenter: name, domain, .. } = &self.plan;
+        if flags.text("datacenter").is_none() || datacenter == *name {
+            return Err(
+                self.refusal(&format!("is for the datacenter {name:?}: give another -datacenter"))
+            );
+        }
+        if !plain_name(flags, "domain", domain)?.eq_ignore_ascii_case(domain) {
+            return Err(self.refusal(&format!(
+                "uses the domain {domain:?}, which all datacenters must share"
+            )));
+        }
+        if let Some(server) = servers.iter().find(|server| self.plan.servers.contains(server)) {
+            return Err(self.refusal(&format!("already has the server {server}")));
+        }
+        let (primary, ca) =
+            (Some(self.for_secondary(Uuid::new_v4())?), authority(&self.folder, false)?);
+        out.write(CA_CERTIFICATE, &ca.certificate)?;
+        out.write(CA_KEY, &ca.key)?;
+        let (servers, recovery_token) = (servers.to_vec(), Uuid::new_v4());
+        Ok(ClusterPlan { datacenter, servers, recovery_token, primary, ..self.plan })
+    }
+
+    fn for_secondary(&self, replication_token: Uuid) -> Result<PrimaryPlan, Failure> {
+        if self.plan.primary.is_some() {
+            return Err(self.refusal(
+                "is the directory of a secondary datacenter. If that has become the primary, first \
+                 run setup with it as both -out and -primary",
+            ));
+        }
+        let (datacenter, servers) = (self.plan.datacenter.clone(), self.plan.servers.clone());
+        Ok(PrimaryPlan { datacenter, servers, replication_token })
+    }
+
+    fn refusal(&self, why: &str) -> Failure {
+        Failure::text(format!("-primary: {:?} {why}", self.folder.0))
+    }
+}
+
+/// On a later run, puts the datacenter of `-primary` and its current servers into the plan.
+pub(super) fn update(
+    out: &Folder,
+    flags: &Parsed,
+    plan: &mut ClusterPlan,
+    is_first: bool,
+) -> Result<Option<PrimaryChange>, Failure> {
+    let Some(primary) = Primary::of(flags)? else { return Ok(None) };
+    if is_first {
+        return Ok(Some(PrimaryChange { has_new_token: true, has_old_servers: false }));
+    }
+    if primary.folder.read(CA_KEY)? != out.read(CA_KEY)? {
+        return Err(primary.refusal("belongs to another cluster: its CA differs"));
+    }
+    let token = plan.primary.as_ref().map(|old| old.replication_token);
+    let is_other = primary.plan.datacenter != plan.datacenter;
+    let new =
+        is_other.then(|| primary.for_secondary(token.unwrap_or_else(Uuid::new_v4))).transpose()?;
+    let is_changed = std::mem::replace(&mut plan.primary, new) != plan.primary;
+    Ok(is_changed
+        .then_some(PrimaryChange { has_new_token: token.is_none(), has_old_servers: true }))
+}
+
+/// What the operator must do after a change.
+pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryChange>) -> String {
+    let mut text = String::new();
+    let Some(change) = change else { return text };
+    let name = plan.primary.as_ref().map_or(&plan.datacenter, |it| &it.datacenter);
+    if change.has_old_servers {
+        text += &format!(
+            "Servers that you add use the primary datacenter {name}. In the directories of the \
+             existing servers, change primary_datacenter and retry_join_wan yourself.\n"
+        );
+    }
+    if let Some(primary) = plan.primary.as_ref().filter(|_| change.has_new_token) {
+        if change.has_old_servers {
+            text += &format!(
+                "Also add this to them:\n  acl {{ enable_token_replication = true tokens {{ \
+                 replication = \"{}\" }} }}\n",
+                primary.replication_token
+            );
+            text += &format!(
+                "New client agents now get local tokens. For DNS to reach other datacenters, add \
+                 this to clients/agent.hcl:\n  acl {{ tokens {{ dns = \"{}\" }} }}\n",
+                plan.dns_token
+            );
+        }
+        text += &format!(
+            "\nThe servers copy all tokens from {name}. Create their token there, with your \
+             management token:\n  {program} acl token create -templated-policy=tribune/replication \
+             -description='Replication to {}' -secret={}\n",
+            plan.datacenter, primary.replication_token
+        );
+    }
+    text
+}

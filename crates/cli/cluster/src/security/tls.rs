@@ -1,0 +1,274 @@
+//! `tls ca create` and `tls cert create`: a CA and certificates, in the working directory.
+//!
+//! Invariant: no file is replaced, and only the owner can read a key.
+//! Source: recording cli/tls.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tribune_cli_base::output::private_file;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::io_text;
+use tribune_pki::{Authority, LeafSpec, LeafUse, PemPair, RootSpec, server_name};
+use uuid::Uuid;
+
+pub const COMMAND: Command = Command {
+    name: "tls",
+    synopsis: "Creates a CA and certificates",
+    arguments: "<subcommand> <subcommand> [options]",
+    help: "
+Creates a CA and certificates for TLS between agents, and for HTTPS. For a new
+cluster, \"setup\" does all of this.
+
+    $ {program} tls ca create
+    $ {program} tls cert create -server
+",
+    ..Command::PARENT
+};
+
+pub const CA: Command = Command {
+    name: "tls ca",
+    synopsis: "Creates a CA",
+    arguments: "<subcommand> [options]",
+    help: "
+Creates a certificate authority.
+
+    $ {program} tls ca create
+",
+    ..Command::PARENT
+};
+
+pub const CERT: Command = Command {
+    name: "tls cert",
+    synopsis: "Creates certificates",
+    arguments: "<subcommand> [options]",
+    help: "
+Creates certificates for servers, client agents and commands.
+
+    $ {program} tls cert create -server
+",
+    ..Command::PARENT
+};
+
+pub const CA_CREATE: Command = Command {
+    name: "tls ca create",
+    synopsis: "Creates a CA",
+    help: "
+Writes the certificate and the key of a new CA into the working directory. All
+agents need the certificate. Whoever has the key can create a server
+certificate.
+
+    $ {program} tls ca create
+",
+    flags: &[
+        Flag::uint("days", "Days for which the CA is valid; 1825 by default."),
+        Flag::text(
+            "domain",
+            "Domain of the cluster, and prefix of the file names; consul by default.",
+        ),
+        Flag::bool("name-constraint", "Let the CA sign only for the domain and localhost."),
+        Flag::list("additional-name-constraint", "An additional domain for -name-constraint."),
+        Flag::text("common-name", "Name of the CA."),
+        Flag::text("cluster-id", "Id of the cluster, for a SPIFFE URI in the certificate."),
+    ],
+    run: Run::Flags(create_ca),
+    ..Command::LOCAL
+};
+
+pub const CERT_CREATE: Command = Command {
+    name: "tls cert create",
+    synopsis: "Creates a certificate",
+    help: "
+Writes a certificate and its key into the working directory. Their names end
+with the first free number.
+
+    $ {program} tls cert create -server -dc=dc1
+    $ {program} tls cert create -client
+",
+    flags: &[
+        Flag::bool("server", "Create the certificate of a server."),
+        Flag::bool("client", "Create the certificate of a client agent."),
+        Flag::bool("cli", "Create the certificate of a command or another program."),
+        Flag::text("ca", "Certificate of the CA; DOMAIN-agent-ca.pem by default."),
+        Flag::text("key", "Key of the CA; DOMAIN-agent-ca-key.pem by default."),
+        Flag::uint("days", "Days for which the certificate is valid; 365 by default."),
+        Flag::text("dc", "Datacenter; dc1 by default."),
+        Flag::text("domain", "Domain of the cluster; consul by default."),
+        Flag::text("node", "With -server: also be valid for NODE.server.DC.DOMAIN."),
+        Flag::list("additional-dnsname", "An additional DNS name, besides localhost."),
+        Flag::list("additional-ipaddress", "An additional address, besides 127.0.0.1."),
+    ],
+    run: Run::Flags(create_certificate),
+    ..Command::LOCAL
+};
+
+const SERVER_WARNING: &str = "\
+==> WARNING: Server Certificates grants authority to become a
+    server and access all state in the cluster including root keys
+    and all ACL tokens. Do not distribute them to production hosts
+    that are not server nodes. Store them as securely as CA keys.
+";
+
+fn create_ca(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let domain = plain_name(flags, "domain", "consul")?;
+    let stem = format!("{domain}-agent-ca");
+    if let Some(file) = file_names(&stem).into_iter().find(|file| exists(file)) {
+        return Err(Failure::text(format!("{file} already exists.")));
+    }
+    let mut domains = Vec::new();
+    if flags.bool("name-constraint") {
+        domains = [
+            &[domain.to_owned(), "localhost".to_owned()],
+            flags.list("additional-name-constraint"),
+        ]
+        .concat();
+    }
+    let spec = RootSpec {
+        common_name: flags.given("common-name").map_or_else(new_ca_name, str::to_owned),
+        uri: flags.given("cluster-id").map(|id| format!("spiffe://{id}.{domain}")),
+        domains,
+        valid_for: valid_for(flags, 1825)?,
+    };
+    save(console, &stem, &spec.create(None).map_err(failed)?)
+}
+
+fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let kinds: Vec<_> =
+        ["server", "client", "cli"].into_iter().filter(|kind| flags.bool(kind)).collect();
+    let [kind] = kinds[..] else {
+        return Err(Failure::text("Please provide either -server, -client, or -cli"));
+    };
+    let (datacenter, domain) =
+        (plain_name(flags, "dc", "dc1")?, plain_name(flags, "domain", "consul")?);
+    let mut spec = agent_spec(&format!("{kind}.{datacenter}.{domain}"), valid_for(flags, 365)?);
+    match (kind, plain_name(flags, "node", "")?) {
+        ("cli", "") => (spec.used_by, spec.addresses) = (LeafUse::Command, Vec::new()),
+        (_, "") => {}
+        ("server", node) => {
+            spec.dns_names.push(format!("{node}.{}", server_name(datacenter, domain)))
+        }
+        _ => return Err(Failure::text("-node requires -server")),
+    }
+    let names = flags.list("additional-dnsname").iter().map(|name| name.trim().to_owned());
+    spec.dns_names.extend(names.filter(|name| !name.is_empty()));
+    for text in flags.list("additional-ipaddress").iter().filter(|text| !text.is_empty()) {
+        let invalid =
+            |_| Failure::text(format!("-additional-ipaddress: {text:?} is not an IP address"));
+        spec.addresses.push(text.trim().parse().map_err(invalid)?);
+    }
+    let [ca, key] = [("ca", ""), ("key", "-key")].map(|(flag, end)| {
+        flags.text_or(flag, &format!("#DOMAIN#-agent-ca{end}.pem")).replace("#DOMAIN#", domain)
+    });
+    let authority = Authority::load(&read(&ca, "CA")?, &read(&key, "CA key")?);
+    let pair = authority.and_then(|authority| authority.create(&spec)).map_err(failed)?;
+    if kind == "server" {
+        console.print(SERVER_WARNING);
+    }
+    console.line(&format!("==> Using {ca} and {key}"));
+    let mut stems = (0u64..).map(|number| format!("{datacenter}-{kind}-{domain}-{number}"));
+    let is_free = |stem: &String| !file_names(stem).iter().any(|file| exists(file));
+    save(console, &stems.find(is_free).unwrap_or_default(), &pair)
+}
+
+/// A name that no other CA has.
+pub(super) fn new_ca_name() -> String {
+    format!("{CA_NAME} {}", Uuid::new_v4().as_fields().0)
+}
+
+/// The certificate of an agent with this name, which is also valid on its own machine.
+pub(super) fn agent_spec(name: &str, valid_for: Duration) -> LeafSpec {
+    LeafSpec {
+        common_name: name.to_owned(),
+        dns_names: vec![name.to_owned(), "localhost".to_owned()],
+        addresses: vec![IpAddr::from(Ipv4Addr::LOCALHOST)],
+        valid_for,
+        ..LeafSpec::default()
+    }
+}
+
+/// The time of the flag `-days`.
+pub(super) fn valid_for(flags: &Parsed, default: u64) -> Result<Duration, Failure> {
+    match flags.uint("days").unwrap_or(default) {
+        days @ 1..=100_000 => Ok(Duration::from_hours(24 * days)),
+        _ => Err(Failure::text("-days must be between 1 and 100000")),
+    }
+}
+
+/// The value of a flag that becomes a part of DNS names and file names.
+pub(super) fn plain_name<'a>(
+    flags: &'a Parsed,
+    flag: &str,
+    default: &'a str,
+) -> Result<&'a str, Failure> {
+    let name = flags.text_or(flag, default).trim_end_matches('.');
+    if is_dns_name(name) || name == default {
+        return Ok(name);
+    }
+    Err(Failure::text(format!("-{flag}: {name:?} is not a valid part of a DNS name")))
+}
+
+pub(super) fn is_dns_name(name: &str) -> bool {
+    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_".contains(sign);
+    name.len() <= 200
+        && name
+            .split('.')
+            .all(|label| (1..=63).contains(&label.len()) && label.chars().all(is_plain))
+}
+
+pub(super) fn failed(error: impl ToString) -> Failure {
+    Failure::text(error.to_string())
+}
+
+fn read(file: &str, what: &str) -> Result<Vec<u8>, Failure> {
+    let unopened =
+        |why| Failure::text(format!("Error reading {what}: open {file}: {}", io_text(&why)));
+    fs::metadata(file).map_err(unopened)?;
+    tribune_client::tls::read(Path::new(file))
+        .map_err(|why| Failure::text(format!("Error reading {what}: {why}")))
+}
+
+fn file_names(stem: &str) -> [String; 2] {
+    [format!("{stem}.pem"), format!("{stem}-key.pem")]
+}
+
+fn exists(file: &str) -> bool {
+    fs::symlink_metadata(file).is_ok()
+}
+
+/// A new P-256 key in the form of RFC 5915, since Consul signs with no key in PKCS #8.
+fn as_sec1(pkcs8: &str) -> Option<String> {
+    // The DER around the private key, with the name of the curve, and before the public key.
+    const BEFORE: &[u8] = b"\x30\x77\x02\x01\x01\x04\x20";
+    const BETWEEN: &[u8] = b"\xa0\x0a\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\xa1\x44\x03\x42\x00";
+    let text: String = pkcs8.lines().filter(|line| !line.starts_with('-')).collect();
+    let der: [u8; 138] = STANDARD.decode(text).ok()?.try_into().ok()?;
+    let der = [BEFORE, &der[36..68], BETWEEN, &der[73..]].concat();
+    let lines: String = der.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
+    Some(format!("-----BEGIN EC PRIVATE KEY-----\n{lines}-----END EC PRIVATE KEY-----\n"))
+}
+
+/// Writes both files, or none.
+fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure> {
+    let names = file_names(stem);
+    let write = || -> io::Result<()> {
+        let (mut certificate, mut key) =
+            (private_file(names[0].as_ref())?, private_file(names[1].as_ref())?);
+        certificate.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        certificate.write_all(pair.certificate.as_bytes())?;
+        key.write_all(as_sec1(&pair.key).as_ref().unwrap_or(&pair.key).as_bytes())?;
+        [certificate, key].into_iter().try_for_each(|file| file.keep()?.0.sync_all())
+    };
+    write()
+        .map_err(|why| Failure::text(format!("Error writing {}: {}", names[0], io_text(&why))))?;
+    names.iter().for_each(|name| console.line(&format!("==> Saved {name}")));
+    Ok(())
+}
+
+/// The start of the name of each CA that these commands make.
+pub(super) const CA_NAME: &str = "Tribune Agent CA";

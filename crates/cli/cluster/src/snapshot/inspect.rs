@@ -1,0 +1,132 @@
+//! `snapshot inspect` and `snapshot decode`: what is in a file. Neither needs an agent.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use tribune_api::visible;
+use tribune_archive::{Count, Meta, Row, record_name, to_json};
+use tribune_cli_base::output::{FORMAT_FLAG, columns, indented, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::{is_selected, size};
+
+pub const COMMAND: Command = Command {
+    name: "snapshot inspect",
+    synopsis: "Checks a file, and counts its records",
+    arguments: "[options] FILE",
+    help: "
+Checks a file that Tribune or Consul has saved, and shows the number and the
+size of its records.
+
+    $ {program} snapshot inspect backup.snap
+    $ {program} snapshot inspect -kvdetails -kvdepth=1 backup.snap
+",
+    flags: &[
+        FORMAT_FLAG,
+        Flag::uint("kvdepth", "With -kvdetails: how many key segments to group by; 2 by default."),
+        Flag::bool("kvdetails", "Also show the number and the size of keys by prefix."),
+        Flag::text("kvfilter", "With -kvdetails: only the keys that begin with this."),
+    ],
+    run: Run::Flags(inspect),
+    ..Command::LOCAL
+};
+
+pub const DECODE: Command = Command {
+    name: "snapshot decode",
+    synopsis: "Prints the records of a file as JSON",
+    arguments: "FILE",
+    help: "
+Prints one line of JSON for each record that a restore would import.
+
+    $ {program} snapshot decode backup.snap
+",
+    run: Run::Flags(decode),
+    ..Command::LOCAL
+};
+
+const COLUMN_GAP: usize = 6;
+
+fn decode(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let print = |row| {
+        let line = json!({ "Type": record_name(&row), "Data": to_json(&row) });
+        console.print(&visible::json(&format!("{line}\n")));
+    };
+    super::read(super::open(flags)?, print).map(drop)
+}
+
+fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let file = super::open(flags)?;
+    let as_json = wants_json(flags).map_err(|failure| {
+        let why = failure.text.unwrap_or_default();
+        Failure::text(format!("Error outputting enhanced snapshot data: {why}"))
+    })?;
+    let depth = flags.uint("kvdepth").map_or(2, |depth| depth.try_into().unwrap_or(usize::MAX));
+    let (has_details, filter) = (flags.bool("kvdetails"), flags.text("kvfilter"));
+    let mut keys = BTreeMap::<String, Count>::new();
+    let contents = super::read(file, |row| {
+        if let Row::Key(key) = &row
+            && has_details
+            && is_selected(&row, filter)
+        {
+            let key = String::from_utf8_lossy(key.key());
+            let segments: Vec<&str> = key.split('/').take(depth.max(1)).collect();
+            keys.entry(segments.join("/")).or_default().add(row.bytes() as u64);
+        }
+    })?;
+    let (records, keys) = (Sizes::of(contents.records), Sizes::of(keys));
+    if as_json {
+        let shown = json!({
+            "Meta": contents.meta,
+            "Stats": records.json(),
+            "StatsKV": keys.json(),
+            "TotalSize": records.total(),
+            "TotalSizeKV": keys.total(),
+        });
+        console.print(&visible::json(&indented(&shown, "   ")?));
+        return Ok(());
+    }
+    let Meta { id, size, index, term, version } = contents.meta;
+    console.line(&format!(" {:<12} {id}", "ID"));
+    for (name, number) in [("Size", size), ("Index", index), ("Term", term), ("Version", version)] {
+        console.line(&format!(" {name:<12} {number}"));
+    }
+    console.print(&records.table("Type"));
+    if has_details {
+        console.print(&keys.table("Key Name"));
+    }
+    Ok(())
+}
+
+/// Groups of records, the largest first.
+struct Sizes(Vec<(String, Count)>);
+
+impl Sizes {
+    fn of(groups: BTreeMap<impl Into<String>, Count>) -> Sizes {
+        let mut groups: Vec<_> = groups.into_iter().map(|(name, sum)| (name.into(), sum)).collect();
+        groups.sort_by_key(|(_, sum)| Reverse(sum.bytes));
+        Sizes(groups)
+    }
+
+    fn total(&self) -> u64 {
+        self.0.iter().map(|(_, sum)| sum.bytes).sum()
+    }
+
+    fn json(&self) -> Value {
+        let groups = self.0.iter();
+        groups
+            .map(|(name, sum)| json!({ "Name": name, "Sum": sum.bytes, "Count": sum.records }))
+            .collect()
+    }
+
+    fn table(&self, title: &str) -> String {
+        let row =
+            |name, count: &str, size: &str| vec![format!(" {name}"), count.into(), size.into()];
+        let mut rows = vec![row(title, "Count", "Size"), row("----", "----", "----")];
+        for (name, sum) in &self.0 {
+            rows.push(row(name, &sum.records.to_string(), &size(sum.bytes)));
+        }
+        rows.extend([row("----", "----", "----"), row("Total", "", &size(self.total()))]);
+        format!("\n{}", columns(&rows, COLUMN_GAP))
+    }
+}

@@ -1,0 +1,81 @@
+//! `snapshot`: backups of the whole state.
+//!
+//! Source: transcripts/cli/snapshot.txt.
+
+pub mod diff;
+mod download;
+pub mod inspect;
+mod origin;
+pub mod restore;
+pub mod save;
+
+use std::fs::File;
+use std::io::{self, Read};
+
+use tribune_archive::{Contents, Row};
+use tribune_cli_base::input::one_word;
+use tribune_cli_base::{Command, Failure, Parsed};
+use tribune_client::io_text;
+
+pub const COMMAND: Command = Command {
+    name: "snapshot",
+    synopsis: "Saves, checks and restores backups",
+    help: "
+Saves the keys, sessions, nodes, services and checks of the cluster to a file,
+and restores them. It also reads and writes the snapshots of Consul.
+
+    $ {program} snapshot save backup.snap
+    $ {program} snapshot diff backup.snap
+    $ {program} snapshot restore backup.snap
+",
+    ..Command::PARENT
+};
+
+fn path(flags: &Parsed) -> Result<&str, Failure> {
+    let path = one_word(&flags.words)?.filter(|path| !path.is_empty());
+    path.ok_or_else(|| Failure::text("Missing FILE argument"))
+}
+
+fn open(flags: &Parsed) -> Result<File, Failure> {
+    let path = path(flags)?;
+    let file = File::open(path).and_then(|file| match file.metadata()?.is_dir() {
+        true => Err(io::ErrorKind::IsADirectory.into()),
+        false => Ok(file),
+    });
+    file.map_err(failed(&format!("Error opening snapshot file: open {path}")))
+}
+
+fn read(mut archive: impl Read, mut visit: impl FnMut(Row)) -> Result<Contents, Failure> {
+    let mut visit = |row| {
+        visit(row);
+        Ok(())
+    };
+    tribune_archive::read(&mut archive, &mut visit).map_err(failed("Error reading snapshot"))
+}
+
+/// Keys have no slash at their start.
+fn prefix(flags: &Parsed) -> Option<&str> {
+    flags.text("prefix").map(|text| text.strip_prefix('/').unwrap_or(text))
+}
+
+/// True for a key with the prefix. Without a prefix, for every row.
+fn is_selected(row: &Row, prefix: Option<&str>) -> bool {
+    prefix.is_none_or(|text| matches!(row, Row::Key(row) if row.key().starts_with(text.as_bytes())))
+}
+
+fn failed(what: &str) -> impl Fn(io::Error) -> Failure {
+    move |error| {
+        let why = if error.raw_os_error().is_some() { io_text(&error) } else { error.to_string() };
+        Failure::text(format!("{what}: {why}"))
+    }
+}
+
+/// Bytes as Consul shows them: `512B`, `1.5KB`.
+fn size(bytes: u64) -> String {
+    let units = [(30, "GB"), (20, "MB"), (10, "KB")];
+    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+        return format!("{bytes}B");
+    };
+    let tenths = (bytes * 10 + (1 << (shift - 1))) >> shift;
+    format!("{}.{}{unit}", tenths / 10, tenths % 10).replace(".0", "")
+}

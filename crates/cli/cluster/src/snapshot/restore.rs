@@ -1,0 +1,238 @@
+//! `snapshot restore`: everything, or the keys with a prefix.
+
+use std::fs::File;
+use std::io::Seek as _;
+use std::time::Duration;
+
+use tribune_api::operator::backup::{RestoreReport, SavedBackup, TokenChanges};
+use tribune_api::visible;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::output::table;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::raw;
+
+use super::is_selected;
+
+pub const COMMAND: Command = Command {
+    name: "snapshot restore",
+    synopsis: "Restores the state of the cluster from a file",
+    arguments: "[options] FILE",
+    help: "
+Replaces all data in the running cluster with the contents of a file that
+Tribune or Consul has saved. A damaged file changes nothing. A server first
+saves the current data. The tokens that you and the agents need keep working.
+If the file is from another datacenter that is running, the command warns, and
+asks for confirmation on a terminal.
+
+    $ {program} snapshot restore -dry-run backup.snap
+    $ {program} snapshot restore backup.snap
+    $ {program} snapshot restore -prefix=app/ backup.snap
+",
+    flags: &[
+        Flag::bool("dry-run", "Only check the file, and show what a restore would take from it."),
+        Flag::text(
+            "prefix",
+            "Restore only the keys that begin with this. Matching keys that are not in the file \
+             are deleted. Keys that a session holds stay as they are.",
+        ),
+        Flag::text("only", "With acl: replace only tokens, policies, roles and auth methods."),
+        Flag::bool("save", "Let a server save the current data first; true by default."),
+        Flag::bool("yes", "Do not ask for confirmation."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (mut file, prefix) = (super::open(flags)?, super::prefix(flags));
+    if prefix == Some("") {
+        return Err(Failure::text("Error restoring snapshot: -prefix is empty"));
+    }
+    let only_acl = match (flags.text("only"), prefix) {
+        (None, _) => false,
+        (Some("acl"), None) => true,
+        _ => {
+            return Err(Failure::text(
+                "Error restoring snapshot: -only must be acl, and cannot be used with -prefix",
+            ));
+        }
+    };
+    if flags.bool("dry-run") {
+        return dry_run(console, flags, file, only_acl);
+    }
+    let client = console.client(flags)?;
+    let has_warned = super::origin::check(console, flags, &client, &mut file)?;
+    let (route, mut params) = match prefix {
+        Some(prefix) => ("/v1/snapshot/keys", vec![("prefix", prefix)]),
+        None => (if only_acl { "/v1/snapshot/acl" } else { "/v1/snapshot" }, Vec::new()),
+    };
+    let skips_save = prefix.is_none() && flags.text("save").is_some() && !flags.bool("save");
+    params.extend(skips_save.then_some(("save", "false")));
+    let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
+    let report = runtime()?.block_on(async {
+        let (mut restore, mut seconds) = (std::pin::pin!(restore), 0);
+        loop {
+            match tokio::time::timeout(Duration::from_secs(1), &mut restore).await {
+                Ok(report) => break report,
+                Err(_) => seconds += 1,
+            }
+            console.progress(&format!("Restoring, {seconds} s"));
+        }
+    });
+    console.progress("");
+    let report = report.map_err(|why| Failure::text(format!("Error restoring snapshot: {why}")))?;
+    match prefix {
+        Some(prefix) => console.line(&format!("Restored the keys that begin with {prefix:?}")),
+        None if only_acl => console.line("Restored the tokens, policies, roles and auth methods"),
+        None => console.line("Restored snapshot"),
+    }
+    if report.is_from_consul && prefix.is_none() {
+        console.print(&text(&report));
+    }
+    // Scripts read the standard output, and those that call it `consul` get Consul's.
+    if !console.is_consul() {
+        if !has_warned {
+            warn_of_origin(console, &report);
+        }
+        console.eprint(&report.tokens.as_ref().map(tokens_text).unwrap_or_default());
+        if let Some(SavedBackup { node, path }) = &report.previous {
+            let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
+            console.error(&format!("The previous data is saved on {node}. To go back, run there:"));
+            console.error(&format!("  tribune snapshot restore{only} {path}"));
+        }
+        warn_of_copies(console, flags, &report)?;
+    }
+    Ok(())
+}
+
+fn dry_run(
+    console: &mut Console,
+    flags: &Parsed,
+    mut file: File,
+    only_acl: bool,
+) -> Result<(), Failure> {
+    let (prefix, mut selected) = (super::prefix(flags), 0);
+    let mut report =
+        super::read(&file, |row| selected += u64::from(is_selected(&row, prefix)))?.report;
+    if let Some(prefix) = prefix {
+        report.keep_keys(prefix, selected).map_err(Failure::text)?;
+    }
+    if only_acl {
+        report.keep_acl().map_err(Failure::text)?;
+    }
+    let source = if report.is_from_consul { "Consul" } else { "Tribune" };
+    console.line(&format!("A valid snapshot of {source}, at index {}", report.index));
+    console.print(&text(&report));
+    let mut params = Vec::from_iter(prefix.map(|prefix| ("prefix", prefix)));
+    params.extend(only_acl.then_some(("only", "acl")));
+    match file.rewind() {
+        Ok(()) => ask_cluster(console, flags, &params, file)?,
+        Err(_) => console.error(&format!("{NOT_ASKED}: a pipe can be read only once")),
+    }
+    console.print(match prefix {
+        Some(_) => "\nOther keys with the prefix are deleted. Those that a session holds stay.",
+        None if only_acl => "\nThis replaces all tokens, policies, roles and auth methods.",
+        None => "\nThis replaces all data of the cluster.",
+    });
+    console.print(" `snapshot diff` lists the changes.");
+    console.print("\nThis was a dry run: nothing was changed.\n");
+    Ok(())
+}
+
+const NOT_ASKED: &str = "Permissions and tokens were not checked";
+
+/// Without an agent, a dry run still checks the file.
+fn ask_cluster(
+    console: &mut Console,
+    flags: &Parsed,
+    params: &[(&'static str, &str)],
+    file: File,
+) -> Result<(), Failure> {
+    let (client, file) = (console.client(flags)?, tokio::fs::File::from_std(file));
+    let report = runtime()?.block_on(raw::restore(&client, "/v1/dry-run/snapshot", params, file));
+    match report.inspect(|report| warn_of_origin(console, report)) {
+        Ok(report) => match report.tokens.as_ref().map(tokens_text).filter(|it| !it.is_empty()) {
+            Some(text) => {
+                console.print(&format!("\n{text}"));
+                warn_of_copies(console, flags, &report)?;
+            }
+            None if report.tokens.is_some() => {
+                console.print("\nThe file has the same tokens as the cluster.\n")
+            }
+            None => {}
+        },
+        Err(why) if why.status() == Some(404) => {
+            console.error(&format!("{NOT_ASKED}: the agent runs an older version"));
+        }
+        Err(why) if why.status().is_none() => console.error(&format!("{NOT_ASKED}: {why}")),
+        Err(why) => return Err(Failure::text(format!("The restore would fail: {why}"))),
+    }
+    Ok(())
+}
+
+fn warn_of_origin(console: &mut Console, report: &RestoreReport) {
+    if let Some(name) = &report.other_datacenter {
+        console.error(&format!(
+            "Warning: this snapshot is from another datacenter, {name:?}. To restore it there, \
+             use an agent of that datacenter"
+        ));
+    }
+}
+
+/// An operator may restore to get rid of a token.
+fn warn_of_copies(
+    console: &mut Console,
+    flags: &Parsed,
+    report: &RestoreReport,
+) -> Result<(), Failure> {
+    if report.tokens.as_ref().is_none_or(|changes| changes.removed.is_empty()) {
+        return Ok(());
+    }
+    let client = console.client(flags)?;
+    let names = runtime()?.block_on(raw::get(&client, "/v1/catalog/datacenters", "", &[]));
+    if names.is_ok_and(|names| names.as_array().is_some_and(|names| names.len() > 1)) {
+        console.error(
+            "Warning: tokens that the file lacks keep working in the datacenters that copy from \
+             this one. Delete them, or settle them with `tribune operator copies`",
+        );
+    }
+    Ok(())
+}
+
+fn tokens_text(changes: &TokenChanges) -> String {
+    const SHOWN_MAX: usize = 20;
+    let mut text = String::new();
+    for (title, tokens) in [
+        ("Tokens that stay, because you or the agents need them", &changes.kept),
+        ("Tokens that stop working, because the file lacks them", &changes.removed),
+        ("Tokens in the backup that become valid, even if they were deleted", &changes.added),
+    ] {
+        text.extend((!tokens.is_empty()).then(|| format!("{title}:\n")));
+        text.extend(
+            tokens.iter().take(SHOWN_MAX).map(|token| format!("  {}\n", visible::line(token))),
+        );
+        text.extend(
+            (tokens.len() > SHOWN_MAX)
+                .then(|| format!("  and {} more\n", tokens.len() - SHOWN_MAX)),
+        );
+    }
+    text
+}
+
+fn shell_word(path: &str) -> String {
+    let is_plain = path.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
+    if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
+}
+
+fn text(report: &RestoreReport) -> String {
+    let taken = report.taken.iter().map(|(what, count)| vec![format!("  {count}"), what.clone()]);
+    let text = format!("\nTaken:\n{}", table(&taken.collect::<Vec<_>>()));
+    if report.left_out.is_empty() {
+        return text;
+    }
+    let left_out = report.left_out.iter();
+    let left_out = left_out
+        .map(|(what, left)| vec![format!("  {}", left.count), format!("{what}: {}", left.reason)]);
+    let left_out = table(&left_out.collect::<Vec<_>>());
+    format!("{text}Not taken:\n{left_out}Keep the archive: it is the only copy of these records.\n")
+}

@@ -1,0 +1,118 @@
+//! `snapshot save`.
+//! Invariant: the file has its name only when it is complete, verified and durable.
+
+use std::fs::File;
+use std::io::{self, Read, Seek as _};
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+use tribune_cli_base::output::private_file;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::download::LiveArchive;
+use super::failed;
+
+pub const COMMAND: Command = Command {
+    name: "snapshot save",
+    synopsis: "Saves the state of the cluster to a file",
+    arguments: "[options] FILE",
+    help: "
+Saves a point-in-time snapshot while the cluster keeps running. Only its owner
+can read the file. With -stale it also works without a leader.
+
+    $ {program} snapshot save backup.snap
+    $ {program} snapshot save -format=consul for-consul.snap
+",
+    flags: &[
+        Flag::text(
+            "append-filename",
+            "What to add to the name of the file, separated by commas: version, dc, node, status.",
+        ),
+        Flag::text("format", "tribune (the default), or consul for a file that Consul restores."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+const UNWRITABLE: &str = "Error writing unverified snapshot file";
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let is_for_consul = match flags.text_or("format", "tribune") {
+        "tribune" => false,
+        "consul" => true,
+        other => return Err(Failure::text(format!("Unknown format: {other}"))),
+    };
+    let path = file_name(console, flags)?;
+    // The new file would take the place of a device such as /dev/stdout.
+    let is_stream = path.as_os_str() == "-" || path.parent() == Some("/dev".as_ref());
+    if is_stream || path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(Failure::text(format!(
+            "{UNWRITABLE}: {} is not a regular file",
+            path.display()
+        )));
+    }
+    let mut archive = LiveArchive::open(console, flags)?;
+    let mut file = temporary(&path, "unverified")?;
+    copy(&mut archive, file.as_file_mut()).map_err(failed(UNWRITABLE))?;
+    drop(archive);
+    let meta = file.rewind().and_then(|()| tribune_archive::verify(&file));
+    let meta = meta.map_err(failed("Error verifying snapshot file"))?;
+    let index = meta.index;
+    if is_for_consul {
+        let mut ours = std::mem::replace(&mut file, temporary(&path, "converted")?);
+        tribune_archive::convert_for_consul(&mut ours, meta, file.as_file_mut())
+            .map_err(failed("Error converting snapshot file"))?;
+    }
+    keep(file, &path).map_err(failed("Error writing snapshot file"))?;
+    console.line(&format!("Saved and verified snapshot to index {index}"));
+    Ok(())
+}
+
+fn copy(archive: &mut impl Read, file: &mut File) -> io::Result<()> {
+    while io::copy(&mut archive.take(tribune_archive::SYNC_BYTES), file)? > 0 {
+        file.sync_data()?;
+    }
+    Ok(())
+}
+
+/// A new file next to `path`, which is deleted unless it is kept.
+fn temporary(path: &Path, state: &str) -> Result<NamedTempFile, Failure> {
+    let name =
+        format!("{}.{state}.tmp{}", path.display(), jiff::Timestamp::now().subsec_nanosecond());
+    private_file(Path::new(&name)).map_err(failed(&format!("{UNWRITABLE}: open {name}")))
+}
+
+fn keep(file: NamedTempFile, path: &Path) -> io::Result<()> {
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+/// The file, with the additions of `-append-filename` before its extension.
+fn file_name(console: &mut Console, flags: &Parsed) -> Result<PathBuf, Failure> {
+    let path = Path::new(super::path(flags)?);
+    let Some(wanted) = flags.given("append-filename") else {
+        return Ok(path.to_owned());
+    };
+    let client = console.client(flags)?;
+    let agent = console.wait(client.agent().itself(), "Error connecting to Consul agent")?;
+    let agent = serde_json::json!(agent);
+    let text =
+        |pointer| agent.pointer(pointer).and_then(|value| value.as_str()).unwrap_or_default();
+    let additions = [
+        ("version", text("/Config/Version")),
+        ("dc", text("/Config/Datacenter")),
+        ("node", text("/Config/NodeName")),
+        ("status", if text("/Stats/consul/leader") == "true" { "leader" } else { "follower" }),
+    ];
+    let wanted: Vec<&str> = wanted.split(',').map(str::trim).collect();
+    if let Some(other) = wanted.iter().find(|word| additions.iter().all(|known| known.0 != **word))
+    {
+        return Err(Failure::with_usage(format!("Unknown part of -append-filename: {other}")));
+    }
+    let mut name = path.file_stem().unwrap_or_default().to_owned();
+    for (_, addition) in additions.iter().filter(|(word, _)| wanted.contains(word)) {
+        name.push(format!("-{}", addition.replace('/', "_")));
+    }
+    Ok(path.with_file_name(name).with_added_extension(path.extension().unwrap_or_default()))
+}

@@ -1,0 +1,64 @@
+//! `kv delete`: one key or a tree.
+
+use tribune_cli_base::input::one_word;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::requests::{REASON, with_reason};
+use super::{key_bytes, missing_key, without_slash};
+
+pub const COMMAND: Command = Command {
+    name: "kv delete",
+    synopsis: "Deletes a key or a tree of keys",
+    arguments: "[options] KEY_OR_PREFIX",
+    help: "
+Deletes a key. It is not an error if the key does not exist.
+
+    $ {program} kv delete web/port
+    $ {program} kv delete -recurse web/
+    $ {program} kv delete -cas -modify-index=120 web/port
+",
+    flags: &[
+        Flag::bool("cas", "Delete only if the key's index is still -modify-index."),
+        Flag::uint("modify-index", "The index -cas expects."),
+        REASON,
+        Flag::bool("recurse", "Delete every key with the prefix."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let recurse = flags.bool("recurse");
+    let word = one_word(&flags.words)?.unwrap_or("");
+    let key = without_slash(word);
+    if key.is_empty() && !recurse {
+        return Err(missing_key());
+    }
+    if flags.text("modify-index").is_some() && !flags.bool("cas") {
+        return Err(Failure::text("Error! Missing -cas (required with -modify-index)"));
+    }
+    let index = flags.bool("cas").then(|| flags.uint("modify-index").unwrap_or(0));
+    if recurse && index.is_some() {
+        return Err(Failure::text("Cannot specify both -cas and -recurse!"));
+    }
+    if index == Some(0) {
+        // The doubled word is the recorded one. Source: transcripts/cli/kv.txt.
+        let text = "Cannot delete a key that does not exist. \
+                    Provide a -modify-index greater than than 0.";
+        return Err(Failure::text(text));
+    }
+    let client = console.client(flags)?;
+    let (kv, failed) = (client.kv(), format!("Error! Failed deleting key {key}"));
+    let exact = key_bytes(console, word);
+    if let Some(index) = index {
+        if !console.wait(with_reason(kv.delete_cas(exact, index), flags), &failed)? {
+            return Err(Failure::text(format!("Error! Did not delete key {key}: CAS failed")));
+        }
+    } else {
+        let delete = if recurse { kv.delete_tree(exact) } else { kv.delete(exact) };
+        console.wait(with_reason(delete, flags), &failed)?;
+    }
+    let what = if recurse { "keys with prefix" } else { "key" };
+    console.line(&format!("Success! Deleted {what}: {key}"));
+    Ok(())
+}

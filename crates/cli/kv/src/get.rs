@@ -1,0 +1,92 @@
+//! `kv get`: one key, a tree, or the names below a prefix.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tribune_cli_base::input::one_word;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::kv::KvPair;
+use tribune_client::api::visible;
+
+use super::{key_bytes, missing_key, without_slash};
+
+pub const COMMAND: Command = Command {
+    name: "kv get",
+    synopsis: "Shows a key, a tree of keys, or their names",
+    arguments: "[options] [KEY_OR_PREFIX]",
+    help: "
+Shows the value of a key, and exits 1 if there is none.
+
+    $ {program} kv get web/port
+    $ {program} kv get -recurse web/
+    $ {program} kv get -keys web/
+",
+    flags: &[
+        Flag::bool("base64", "Show values in base64."),
+        Flag::bool("detailed", "Show the indexes, flags and session of a key too."),
+        Flag::bool("keys", "Show only names with the prefix, up to the next separator."),
+        Flag::bool("recurse", "Show every key with the prefix, as key:value."),
+        Flag::text("separator", "The separator for -keys; a slash by default."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let (names, tree, in_base64) =
+        (flags.bool("keys"), flags.bool("recurse"), flags.bool("base64"));
+    let word = one_word(&flags.words)?.unwrap_or("");
+    let key = without_slash(word);
+    if key.is_empty() && !names && !tree {
+        return Err(missing_key());
+    }
+    let client = console.client(flags)?;
+    let exact = key_bytes(console, word);
+    if names {
+        let read = client.kv().keys(exact, flags.text_or("separator", "/"));
+        for name in console.wait(read, FAILED)? {
+            console.data(format!("{}\n", console.name(&name)).as_bytes());
+        }
+    } else if tree {
+        let pairs = console.wait(client.kv().list(exact), FAILED)?;
+        let is_detailed = flags.bool("detailed");
+        let shown = pairs.iter().map(|pair| {
+            let key = console.name(&pair.key);
+            let begin = if is_detailed { details(pair, &key) } else { format!("{key}:") };
+            with_value(&begin, pair, in_base64)
+        });
+        let shown: Vec<Vec<u8>> = shown.collect();
+        console.data(&shown.join(if is_detailed { b"\n".as_slice() } else { b"" }));
+    } else {
+        let found = console.wait(client.kv().get(exact), FAILED)?;
+        let pair = found.ok_or_else(|| Failure::text(format!("Error! No key exists at: {key}")))?;
+        let key = console.name(&pair.key);
+        let begin = if flags.bool("detailed") { details(&pair, &key) } else { String::new() };
+        console.data(&with_value(&begin, &pair, in_base64));
+    }
+    Ok(())
+}
+
+const FAILED: &str = "Error querying Consul agent";
+
+/// A text, the value and a line end.
+fn with_value(begin: &str, pair: &KvPair, in_base64: bool) -> Vec<u8> {
+    let bytes = pair.value.0.as_ref();
+    let encoded = if in_base64 { STANDARD.encode(bytes) } else { String::new() };
+    let value = if in_base64 { encoded.as_bytes() } else { bytes };
+    [begin.as_bytes(), value, b"\n"].concat()
+}
+
+/// All but the value, which comes last, since it may have several lines.
+fn details(pair: &KvPair, key: &str) -> String {
+    let session = if pair.session.is_empty() { "-" } else { &pair.session };
+    let rows = [
+        ("CreateIndex", pair.create_index.to_string()),
+        ("Flags", pair.flags.to_string()),
+        ("Key", key.to_owned()),
+        ("LockIndex", pair.lock_index.to_string()),
+        ("ModifyIndex", pair.modify_index.to_string()),
+        ("Session", visible::line(session).into_owned()),
+    ];
+    let rows = rows.map(|(name, value)| format!("{name:<17}{value}\n")).concat();
+    format!("{rows}{:<17}", "Value")
+}

@@ -1,0 +1,368 @@
+//! `kv import`: sets the keys that `kv export` printed.
+
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::input::{load, one_word};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::decode::parse::ParseError;
+use tribune_client::api::decode::{DecodeError, Unknown, decode};
+use tribune_client::api::json::decode_base64;
+use tribune_client::api::text;
+use tribune_client::kv::Value;
+use tribune_client::txn::{self, TxnOutcome};
+use tribune_client::{Client, Error};
+
+use super::{FAILED, leading_slash};
+
+pub const COMMAND: Command = Command {
+    name: "kv import",
+    synopsis: "Sets keys from JSON",
+    arguments: "[options] [DATA]",
+    help: "
+Sets the keys that kv export printed. The data is the argument itself, the
+content of a file (@file), or standard input (-).
+
+    $ {program} kv import @web.json
+    $ {program} kv import -prefix=copy/ @web.json
+",
+    flags: &[Flag::text("prefix", "Prefix to add to each key, followed by a slash.")],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+/// One key of an export. Source: transcripts/cli/kv.txt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Entry {
+    pub(super) key: String,
+    pub(super) flags: u64,
+    /// Base64.
+    pub(super) value: String,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let Some(word) = one_word(&flags.words)?.filter(|word| !word.is_empty()) else {
+        return Err(Failure::text("Error! Missing DATA argument"));
+    };
+    let bytes = load(console, word).map_err(|text| Failure::text(format!("Error! {text}")))?;
+    let unreadable = |error: String| Failure::text(format!("Cannot unmarshal data: {error}"));
+    let text = text::read(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    let entries = parse(text.as_bytes()).map_err(|error| {
+        let is_path = !word.starts_with('@') && std::path::Path::new(word).exists();
+        let advice = format!(". To import the file, write @{word}");
+        unreadable(format!("{error}{}", if is_path { &advice } else { "" }))
+    })?;
+    let values = entries.iter().map(value).collect::<Result<Vec<_>, _>>()?;
+    let client = console.client(flags)?;
+    let prefix = flags.text_or("prefix", "");
+    let key = |(entry, value): (&Entry, Value)| {
+        let key = joined(prefix, &entry.key);
+        let body_bytes = OP_BYTES + key.len() + entry.value.len();
+        Key { key, value, body_bytes }
+    };
+    let keys: Vec<Key> = entries.iter().zip(values).map(key).collect();
+    if let Some(Key { key, .. }) = keys.iter().find(|entry| entry.key.starts_with('/')) {
+        return Err(Failure::text(format!("{FAILED} for key {key}: {}", leading_slash(key))));
+    }
+    let write = async |batch: &[Key]| write(&client, batch).await;
+    let lines = |key: &str| console.line(&format!("Imported: {key}"));
+    runtime()?.block_on(write_all(&keys, write, lines))
+}
+
+/// A key to write.
+struct Key {
+    key: String,
+    value: Value,
+    /// About its size in the body of a transaction.
+    body_bytes: usize,
+}
+
+/// Writes the keys in their order, many in one transaction. A transaction that is refused is tried
+/// again by halves, until the key that is to blame is alone or the server takes the size.
+async fn write_all(
+    keys: &[Key],
+    write: impl AsyncFn(&[Key]) -> Result<(), Error>,
+    mut imported: impl FnMut(&str),
+) -> Result<(), Failure> {
+    let mut rest = keys;
+    let (mut count_max, mut limit) = (TXN_OPS_MAX, TXN_OPS_MAX);
+    while !rest.is_empty() {
+        let (batch, others) = rest.split_at(batch_len(rest, count_max));
+        match write_patiently(&write, batch).await {
+            Ok(()) => {
+                batch.iter().for_each(|entry| imported(&entry.key));
+                (rest, count_max) = (others, limit.min(2 * count_max));
+            }
+            Err(error) if batch.len() > 1 && !error.is_transient() => {
+                count_max = batch.len() / 2;
+                if error.status() == Some(TOO_LARGE) {
+                    limit = count_max;
+                }
+            }
+            Err(error) => return Err(failure(keys, rest, batch, &error)),
+        }
+    }
+    Ok(())
+}
+
+/// Writes a batch. While the servers limit requests it waits.
+async fn write_patiently(
+    write: impl AsyncFn(&[Key]) -> Result<(), Error>,
+    batch: &[Key],
+) -> Result<(), Error> {
+    let mut waited = Duration::ZERO;
+    loop {
+        let error = match write(batch).await {
+            Err(error) if error.status() == Some(TOO_MANY_REQUESTS) => error,
+            result => return result,
+        };
+        waited += PAUSE;
+        if waited > WAIT_MAX {
+            return Err(error);
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// What is imported, and what is not.
+fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure {
+    let first = rest.first().map_or("", |entry| &entry.key);
+    let (done, total, unknown) = (keys.len() - rest.len(), keys.len(), batch.len());
+    let others = if error.is_transient() {
+        // The answer may be lost after the write.
+        format!("of the next {unknown}, from {first:?}, either all are or none")
+    } else {
+        format!("the others, from {first:?}, are not")
+    };
+    let advice = match error.status() {
+        Some(TOO_LARGE) => {
+            "Raise limits.kv_max_value_size of the agent, to at most 1 MB, or take this key out of \
+             the file. Then import the whole file again."
+        }
+        _ => "You can import the whole file again.",
+    };
+    Failure::text(format!(
+        "{FAILED} for key {first}: {error}\n{done} of {total} keys are imported; \
+         {others}. {advice}"
+    ))
+}
+
+/// How many of the next keys fit into a transaction. An agent may refuse to read a key with unusual
+/// characters, such as control characters, but a transaction would write it. So it goes alone.
+fn batch_len(keys: &[Key], count_max: usize) -> usize {
+    let is_usual = |symbol: char| matches!(symbol, ' '..='~') || symbol.is_alphanumeric();
+    let mut bytes = 0;
+    let fitting = keys.iter().take(count_max).take_while(|entry| {
+        bytes += entry.body_bytes;
+        bytes <= TXN_BYTES_MAX && entry.key.chars().all(is_usual)
+    });
+    fitting.count().max(1)
+}
+
+async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
+    if let [Key { key, value, .. }] = batch {
+        // Alone, a value may be larger than in a transaction.
+        return client.kv().put(key, value.clone()).await;
+    }
+    let ops: Vec<_> =
+        batch.iter().map(|entry| txn::set(&*entry.key, entry.value.clone())).collect();
+    match client.txn(&ops).await? {
+        TxnOutcome::Applied(_) => Ok(()),
+        TxnOutcome::Refused(errors) => {
+            let body = errors.into_iter().map(|error| error.what).collect::<Vec<_>>().join("; ");
+            Err(Error::Status { status: 409, body })
+        }
+    }
+}
+
+/// The most operations of a transaction that every version of Consul takes.
+const TXN_OPS_MAX: usize = 64;
+
+/// The size of a transaction's body. Servers take half a MiB by default.
+const TXN_BYTES_MAX: usize = 384 << 10;
+
+/// The bytes of an operation in JSON besides its key and its value.
+const OP_BYTES: usize = 128;
+
+/// The status of a request beyond the limits of the servers. It has changed nothing.
+const TOO_MANY_REQUESTS: u16 = 429;
+
+/// The pause after such an answer: what servers ask for.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest time without any progress.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The status of a body with too many bytes or operations.
+const TOO_LARGE: u16 = 413;
+
+/// A whole document: unlike a request's body it must end where its value ends, since a file that
+/// was cut or joined badly must not be imported in part. Errors are worded as Go words them.
+fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
+    let entries = decode(bytes, Unknown::Ignore).map_err(|error| match error {
+        DecodeError::Syntax(ParseError::Empty | ParseError::Truncated) => {
+            "unexpected end of JSON input".to_string()
+        }
+        other => other.to_string(),
+    })?;
+    match serde_json::from_slice::<IgnoredAny>(bytes) {
+        Ok(_) => Ok(entries),
+        Err(_) => Err("invalid character after top-level value".to_string()),
+    }
+}
+
+/// All values are decoded before the first write, so that a bad entry changes nothing.
+fn value(entry: &Entry) -> Result<Value, Failure> {
+    let bytes = decode_base64(&entry.value).map_err(|error| {
+        Failure::text(format!("Error base 64 decoding value for key {}: {error}", entry.key))
+    })?;
+    Ok(Value::from(bytes).flags(entry.flags))
+}
+
+fn joined(prefix: &str, key: &str) -> String {
+    if prefix.is_empty() || prefix.ends_with('/') {
+        return format!("{prefix}{key}");
+    }
+    format!("{prefix}/{key}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::{Cell, RefCell};
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_a_folder() {
+        assert_eq!(joined("", "a/b"), "a/b");
+        assert_eq!(joined("under/", "a/b"), "under/a/b");
+        assert_eq!(joined("under", "a/"), "under/a/");
+    }
+
+    #[test]
+    fn a_file_that_was_cut_or_joined_is_refused() {
+        for text in ["", "[{\"key\":\"a\"", "[]x", "[{\"key\":\"a\"}][]"] {
+            assert!(parse(text.as_bytes()).is_err(), "{text}");
+        }
+        assert_eq!(parse(b"[]\n"), Ok(vec![]));
+    }
+
+    fn keys(count: usize) -> Vec<Key> {
+        let key = |at: usize| Key { key: at.to_string(), value: "".into(), body_bytes: 1000 };
+        (0..count).map(key).collect()
+    }
+
+    /// The keys that a server gets, which refuses one of them, and more than some at a time.
+    async fn written(count: usize, bad: usize, ops_max: usize) -> (Vec<String>, usize, bool) {
+        let (written, requests) = (RefCell::new(Vec::new()), Cell::new(0));
+        let write = async |batch: &[Key]| {
+            requests.set(requests.get() + 1);
+            let has_bad = batch.iter().any(|entry| entry.key == bad.to_string());
+            let status = match batch.len() > ops_max {
+                true => 413,
+                false if has_bad => 409,
+                false => {
+                    written.borrow_mut().extend(batch.iter().map(|entry| entry.key.clone()));
+                    return Ok(());
+                }
+            };
+            Err(Error::Status { status, body: String::new() })
+        };
+        let mut shown = Vec::new();
+        let done = write_all(&keys(count), write, |key| shown.push(key.to_owned())).await;
+        assert_eq!(shown, *written.borrow());
+        (shown, requests.get(), done.is_ok())
+    }
+
+    #[tokio::test]
+    async fn a_large_import_needs_few_requests() {
+        let (written, requests, done) = written(6400, usize::MAX, 64).await;
+        assert_eq!((written.len(), requests, done), (6400, 100, true));
+    }
+
+    #[tokio::test]
+    async fn an_error_says_what_is_imported() {
+        let lost = async |batch: &[Key]| match batch[0].key.as_str() {
+            "0" => Ok(()),
+            _ => {
+                let body = "No cluster leader".to_owned();
+                Err(Error::Status { status: 500, body })
+            }
+        };
+        let failure = write_all(&keys(100), lost, |_| {}).await.err().unwrap().text.unwrap();
+        let expected = "Error! Failed writing data for key 64: Unexpected response code: 500 (No \
+                        cluster leader)\n64 of 100 keys are imported; of the next 36, from \"64\", \
+                        either all are or none. You can import the whole file again.";
+        assert_eq!(failure, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_import_waits_while_the_servers_limit_requests() {
+        let start = tokio::time::Instant::now();
+        let requests = Cell::new(0);
+        let busy = || Err(Error::Status { status: 429, body: String::new() });
+        let every_second = async |_: &[Key]| {
+            requests.set(requests.get() + 1);
+            if requests.get() % 2 == 0 { Ok(()) } else { busy() }
+        };
+        let mut count = 0;
+        assert!(write_all(&keys(640), every_second, |_| count += 1).await.is_ok());
+        assert_eq!((count, requests.get(), start.elapsed().as_secs()), (640, 20, 10));
+        let start = tokio::time::Instant::now();
+        let never = async |_: &[Key]| busy();
+        assert!(write_all(&keys(640), never, |_| {}).await.is_err());
+        assert_eq!(start.elapsed(), WAIT_MAX);
+    }
+
+    #[test]
+    fn a_transaction_has_a_limit_in_bytes() {
+        let mut large = keys(64);
+        large.iter_mut().for_each(|entry| entry.body_bytes = TXN_BYTES_MAX / 4);
+        assert_eq!(batch_len(&large, 64), 4);
+        large[0].body_bytes = 2 * TXN_BYTES_MAX;
+        assert_eq!(batch_len(&large, 64), 1);
+        assert_eq!(batch_len(&keys(100), 64), 64);
+    }
+
+    #[test]
+    fn a_key_that_may_be_refused_goes_alone() {
+        let mut list = keys(9);
+        list[3].key = "a\u{7}b".into();
+        assert_eq!((batch_len(&list, 64), batch_len(&list[3..], 64)), (3, 1));
+        list[3].key = "gr\u{fc}n b".into();
+        assert_eq!(batch_len(&list, 64), 9);
+    }
+
+    proptest! {
+        #[test]
+        fn all_keys_before_a_refused_one_are_written_in_order(
+            count in 0_usize..300, bad in 0_usize..400, ops_max in 1_usize..70
+        ) {
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            let (written, _, done) = runtime.block_on(written(count, bad, ops_max));
+            let expected: Vec<String> = (0..count.min(bad)).map(|key| key.to_string()).collect();
+            prop_assert_eq!(written, expected);
+            prop_assert_eq!(done, bad >= count);
+        }
+
+        #[test]
+        fn an_export_can_be_imported(key in "\\PC{0,8}", flags: u64, value: Vec<u8>) {
+            use base64::Engine as _;
+            let value = base64::engine::general_purpose::STANDARD.encode(value);
+            let entries = vec![Entry { key, flags, value }];
+            let text = serde_json::to_vec(&entries).unwrap();
+            prop_assert_eq!(parse(&text).unwrap(), entries);
+        }
+
+        #[test]
+        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+            let _ = parse(&bytes);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! `kv`, and the commands that build on keys: `session`, `lock`, `sync`, `run` and `watch`.
+
+#![forbid(unsafe_code)]
+
+pub mod applied;
+mod datacenters;
+pub mod delete;
+mod difference;
+pub mod export;
+mod folder;
+mod formats;
+pub mod get;
+pub mod history;
+pub mod import;
+pub mod limits;
+pub mod lock;
+pub mod push;
+pub mod put;
+mod requests;
+pub mod session;
+pub mod steps;
+pub mod sync;
+pub mod undo;
+pub mod watch;
+
+use tribune_cli_base::{Command, Console, Failure};
+
+pub const COMMAND: Command = Command {
+    name: "kv",
+    synopsis: "Reads and writes keys",
+    help: "
+Reads, writes, deletes, exports and imports keys of the key/value store.
+Pushes directories of files to the nodes, shows the history, and undoes
+changes.
+
+    $ {program} kv put web/port 8080
+    $ {program} kv get web/port
+    $ {program} kv delete web/port
+",
+    ..Command::PARENT
+};
+
+/// Old habits put a slash before a key; no key begins with one.
+fn without_slash(key: &str) -> &str {
+    key.strip_prefix('/').unwrap_or(key)
+}
+
+/// The same of a word that may not be UTF-8.
+fn key_bytes<'a>(console: &'a Console, word: &'a str) -> &'a [u8] {
+    let bytes = console.bytes_of(word);
+    bytes.strip_prefix(b"/").unwrap_or(bytes)
+}
+
+/// What the error of a failed write begins with. Source: transcripts/cli/kv.txt.
+const FAILED: &str = "Error! Failed writing data";
+
+/// Why a key with a slash at its start is not written: [`without_slash`] would read another one.
+fn leading_slash(key: &str) -> String {
+    format!("Invalid key. Key must not begin with a '/': {key}")
+}
+
+fn missing_key() -> Failure {
+    Failure::text("Error! Missing KEY argument")
+}

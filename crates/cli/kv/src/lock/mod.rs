@@ -1,0 +1,175 @@
+//! `lock`: runs a program while it holds a lock, or a slot of a semaphore.
+//! Invariant: the lock is released only after the program has ended.
+//!
+//! Source: transcripts/cli/lock.txt; Consul 2.1 documentation, `consul lock`.
+
+mod child;
+pub(super) mod processes;
+mod semaphore;
+
+use std::time::Duration;
+
+use tribune_api::session::SessionCreate;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::signals::Signals;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::lock::LOCK_FLAGS;
+use tribune_client::{Client, Error, LockGuard};
+
+use self::child::End;
+use self::semaphore::Slot;
+
+pub const COMMAND: Command = Command {
+    name: "lock",
+    synopsis: "Runs a program while it holds a lock",
+    arguments: "[options] PREFIX PROGRAM...",
+    help: "
+Waits for the lock PREFIX/.lock, runs a program, and releases the lock when
+the program exits. Signals are passed on to it. If the lock is lost, the
+program gets SIGTERM, and a second later SIGKILL.
+
+    $ {program} lock jobs/report ./report.sh
+    $ {program} lock -n=3 -child-exit-code jobs/restart systemctl restart web
+",
+    flags: &[
+        Flag::bool("child-exit-code", "Exit with 2 if the program fails."),
+        Flag::uint(
+            "monitor-retry",
+            "Has no effect: errors are tolerated until the lock is in doubt.",
+        ),
+        Flag::text("n", "How many may hold the lock at a time; 1 by default."),
+        Flag::text("name", "The name of the session."),
+        Flag::bool("pass-stdin", "Let the program read the standard input."),
+        Flag::bool("shell", "Run the command with $SHELL; true by default."),
+        Flag::text("timeout", "Give up if the lock is not free within this time, such as 30s."),
+        Flag::text("try", "The same as -timeout."),
+        Flag::bool("verbose", "Show each step."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+const EXIT_CHILD_FAILED: u8 = 2;
+/// A wait that was interrupted ends its session in the background, within this time.
+const CLEANUP_TIME: Duration = Duration::from_millis(300);
+
+/// What to lock.
+struct Wanted {
+    client: Client,
+    /// With a slash at its end.
+    prefix: String,
+    key: String,
+    holders_max: usize,
+    session_name: String,
+    wait_max: Duration,
+}
+
+enum Holding {
+    Lock(Box<LockGuard>),
+    Slot(Slot),
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let holders_max = flags.text_or("n", "1").parse().ok().filter(|limit| *limit > 0);
+    let holders_max = holders_max.ok_or(Failure::text("Lock holder limit must be positive"))?;
+    let (prefix, words) = match flags.words.as_slice() {
+        [prefix, dashes, words @ ..] if dashes == "--" && !words.is_empty() => (prefix, words),
+        [prefix, words @ ..] if words.first().is_some_and(|word| word != "--") => (prefix, words),
+        _ => return Err(Failure::text("Key prefix and child command must be specified")),
+    };
+    let wait_max = flags.duration("timeout")?.or(flags.duration("try")?);
+    let session_name = format!("Consul lock for '{}' at '{prefix}'", words.join(" "));
+    let segments = prefix.split('/').filter(|segment| !matches!(*segment, "" | "."));
+    let prefix: String = segments.flat_map(|segment| [segment, "/"]).collect();
+    let wanted = Wanted {
+        client: console.client(flags)?,
+        key: format!("{prefix}.lock"),
+        prefix,
+        holders_max,
+        session_name: flags.text_or("name", &session_name).to_owned(),
+        wait_max: wait_max.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX),
+    };
+    runtime()?.block_on(hold_and_run(console, flags, &wanted, words))
+}
+
+async fn hold_and_run(
+    console: &mut Console,
+    flags: &Parsed,
+    wanted: &Wanted,
+    words: &[String],
+) -> Result<(), Failure> {
+    let say = |console: &mut Console, text: &str| {
+        if flags.bool("verbose") {
+            console.line(text);
+        }
+    };
+    let setup = match wanted.holders_max {
+        1 => format!("lock at path: {}", wanted.key),
+        limit => format!("semaphore (limit {limit}) at prefix: {}", flags.words[0]),
+    };
+    say(console, &format!("Setting up {setup}"));
+    say(console, "Attempting lock acquisition");
+    let mut signals = Signals::listen()?;
+    let holding = wanted.acquire(&mut signals).await;
+    if !matches!(holding, Ok(Some(_))) {
+        tokio::time::sleep(CLEANUP_TIME).await;
+    }
+    let holding = holding
+        .map_err(|why| Failure::text(format!("Lock acquisition failed: {why}")))?
+        .ok_or(Failure::text("Shutdown triggered or timeout during lock acquisition"))?;
+    say(console, "Starting handler");
+    let lost = async {
+        match &holding {
+            Holding::Lock(guard) => guard.lost().await,
+            Holding::Slot(slot) => slot.lost(wanted).await,
+        }
+    };
+    let end = child::run(child::start(console, flags, words), &mut signals, lost).await;
+    if let End::Failed(why) = &end {
+        console.error(why);
+    }
+    say(console, "Child terminated, releasing lock");
+    match wanted.release(holding).await {
+        _ if end == End::LockLost => {
+            return Err(Failure::text("Lock lost: the program was terminated"));
+        }
+        Ok(true) => say(console, "Cleanup succeeded"),
+        Ok(false) => say(console, "Cleanup aborted, lock in use"),
+        Err(why) => return Err(Failure::text(format!("Lock release failed: {why}"))),
+    }
+    let has_failed = end != End::Succeeded && flags.bool("child-exit-code");
+    if has_failed { Err(Failure::code(EXIT_CHILD_FAILED)) } else { Ok(()) }
+}
+
+impl Wanted {
+    /// None after a signal, or if the time is over.
+    async fn acquire(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
+        let session = SessionCreate { name: self.session_name.clone(), ..Default::default() };
+        if self.holders_max > 1 {
+            return Ok(Slot::acquire(self, session, signals).await?.map(Holding::Slot));
+        }
+        let acquire = async {
+            // A wrong address is an error at once.
+            self.client.status().leader().await?;
+            self.client.lock(&self.key).session(session).try_acquire(self.wait_max).await
+        };
+        tokio::select! {
+            guard = acquire => Ok(guard?.map(|guard| Holding::Lock(guard.into()))),
+            _ = signals.next() => Ok(None),
+        }
+    }
+
+    /// True if the key is deleted too, because nobody else holds it.
+    async fn release(&self, holding: Holding) -> Result<bool, Error> {
+        match holding {
+            Holding::Slot(slot) => return slot.release(self).await,
+            Holding::Lock(guard) => guard.release().await?,
+        }
+        match self.client.kv().get(&self.key).await? {
+            Some(pair) if pair.session.is_empty() && pair.flags == LOCK_FLAGS => {
+                self.client.kv().delete_cas(&self.key, pair.modify_index).await
+            }
+            pair => Ok(pair.is_none()),
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! `session`: sessions, which hold locks. Consul's program has no such command; this one is ours.
+
+use tribune_cli_base::output::{FORMAT_FLAG, block, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::duration::GoDuration;
+use tribune_client::api::session::{
+    LockDelay, ServiceCheck, Session, SessionCreate, SessionCreated,
+};
+
+pub const COMMAND: Command = Command {
+    name: "session",
+    synopsis: "Creates, lists, renews and destroys sessions",
+    help: "
+Creates, lists, renews and destroys sessions. A session holds the locks of
+keys; when it ends, they are released or deleted.
+
+    $ {program} session create -name=deploy -ttl=30s
+    $ {program} kv put -acquire -session=<id> deploy/lock me
+    $ {program} session destroy <id>
+",
+    ..Command::PARENT
+};
+
+/// The only argument: the id of a session.
+fn only_id(flags: &Parsed) -> Result<&str, Failure> {
+    match flags.words.as_slice() {
+        [id] if !id.is_empty() => Ok(id),
+        [] | [_] => Err(Failure::text("Error! Missing ID argument")),
+        more => {
+            let count = more.len();
+            Err(Failure::text(format!("Error! Too many arguments (expected 1, got {count})")))
+        }
+    }
+}
+
+fn existing(session: Option<Session>, id: &str) -> Result<Session, Failure> {
+    session.ok_or_else(|| Failure::text(format!("Error! No session exists with ID: {id}")))
+}
+
+fn details(session: &Session) -> String {
+    let service_checks = session.service_checks.iter().flatten().map(|check| check.id.as_str());
+    block(&[
+        ("ID", session.id.clone()),
+        ("Name", session.name.clone()),
+        ("Node", session.node.clone()),
+        ("TTL", session.ttl.clone()),
+        ("Behavior", session.behavior.clone()),
+        ("Lock Delay", session.lock_delay.to_string()),
+        ("Node Checks", session.node_checks.clone().unwrap_or_default().join(", ")),
+        ("Service Checks", service_checks.collect::<Vec<_>>().join(", ")),
+        ("Create Index", session.create_index.to_string()),
+        ("Modify Index", session.modify_index.to_string()),
+    ])
+}
+
+/// `session create`: prints the id alone, so that scripts can take it.
+pub const CREATE: Command = Command {
+    name: "session create",
+    synopsis: "Creates a session and prints its id",
+    help: "
+Creates a session on the agent's node and prints its id.
+
+    $ {program} session create -name=deploy -ttl=30s -behavior=delete
+",
+    flags: &[
+        Flag::text(
+            "behavior",
+            "What becomes of the keys it holds when it ends: release (the default) or delete.",
+        ),
+        FORMAT_FLAG,
+        Flag::text(
+            "lock-delay",
+            "How long a key it lost stays unavailable, such as 15s (the default); at most 1m.",
+        ),
+        Flag::text("name", "A human-readable name."),
+        Flag::text("node", "The node, if not the agent's own."),
+        Flag::bool("no-checks", "Do not depend on the health of the node."),
+        Flag::list("node-check", "Depend on this check of the node; may be repeated."),
+        Flag::list("service-check", "Depend on this check of a service; may be repeated."),
+        Flag::text("ttl", "Expire it unless it is renewed within this time, from 10s to 24h."),
+    ],
+    run: Run::Flags(create),
+    ..Command::FOR_SERVERS
+};
+
+fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let as_json = wants_json(flags)?;
+    if let Some(word) = flags.words.first() {
+        return Err(Failure::text(format!("Error! Unexpected argument: {word}")));
+    }
+    let request = request(flags)?;
+    let client = console.client(flags)?;
+    let id = console.wait(client.session().create(&request), "Error! Failed creating session")?;
+    show(console, as_json, &SessionCreated { id }, |created| format!("{}\n", created.id));
+    Ok(())
+}
+
+fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
+    let option = |name: &str| flags.text_or(name, "").to_string();
+    let lock_delay = flags.text("lock-delay").map(str::parse::<GoDuration>).transpose();
+    let lock_delay =
+        lock_delay.map_err(|error| Failure::text(format!("Error! Bad -lock-delay: {error}")))?;
+    if lock_delay.is_some_and(|delay| delay.0 > LOCK_DELAY_MAX_NS) {
+        return Err(Failure::text("Error! Bad -lock-delay: it must be at most one minute"));
+    }
+    let node_checks = flags.list("node-check");
+    let service_checks = flags.list("service-check");
+    if flags.bool("no-checks") && !(node_checks.is_empty() && service_checks.is_empty()) {
+        let text = "Error! Only one of -no-checks and -node-check or -service-check may be given";
+        return Err(Failure::text(text));
+    }
+    let names_none = node_checks.is_empty() && !flags.bool("no-checks");
+    let check = |id: &String| ServiceCheck { id: id.clone(), ..ServiceCheck::default() };
+    Ok(SessionCreate {
+        node: option("node"),
+        name: option("name"),
+        lock_delay: lock_delay.map(LockDelay),
+        // Absent means the node's health, empty means nothing.
+        node_checks: (!names_none).then(|| node_checks.to_vec()),
+        service_checks: (!service_checks.is_empty())
+            .then(|| service_checks.iter().map(check).collect()),
+        behavior: option("behavior"),
+        ttl: option("ttl"),
+        ..SessionCreate::default()
+    })
+}
+
+/// Source: Consul 2.1 documentation, "Create session".
+const LOCK_DELAY_MAX_NS: i64 = 60_000_000_000;
+
+/// `session destroy`: ends a session, and with it its locks.
+pub const DESTROY: Command = Command {
+    name: "session destroy",
+    synopsis: "Destroys a session",
+    arguments: "[options] ID",
+    help: "
+Destroys a session; the keys it holds are released or deleted, as its behavior
+says. Exits 1 if there is none with this id.
+",
+    run: Run::Flags(destroy),
+    ..Command::FOR_SERVERS
+};
+
+fn destroy(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let id = only_id(flags)?;
+    let client = console.client(flags)?;
+    // The servers accept any id: a typing error must not look like a success.
+    existing(console.wait(client.session().info(id), "Error! Failed reading session")?, id)?;
+    console.wait(client.session().destroy(id), "Error! Failed destroying session")?;
+    console.line(&format!("Success! Destroyed session: {id}"));
+    Ok(())
+}
+
+/// `session info`: one session in detail.
+pub const INFO: Command = Command {
+    name: "session info",
+    synopsis: "Shows a session",
+    arguments: "[options] ID",
+    help: "
+Shows a session, and exits 1 if there is none with this id.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(info),
+    ..Command::FOR_SERVERS
+};
+
+fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let as_json = wants_json(flags)?;
+    let id = only_id(flags)?;
+    let client = console.client(flags)?;
+    let found = console.wait(client.session().info(id), "Error! Failed reading session")?;
+    show(console, as_json, &existing(found, id)?, details);
+    Ok(())
+}
+
+/// `session list`: all of them, or those of a node.
+pub const LIST: Command = Command {
+    name: "session list",
+    synopsis: "Lists the sessions",
+    help: "
+Lists the sessions of the datacenter, or of one node.
+",
+    flags: &[FORMAT_FLAG, Flag::text("node", "Only sessions of this node.")],
+    run: Run::Flags(list),
+    ..Command::FOR_SERVERS
+};
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let as_json = wants_json(flags)?;
+    if let Some(word) = flags.words.first() {
+        return Err(Failure::text(format!("Error! Unexpected argument: {word}")));
+    }
+    let client = console.client(flags)?;
+    let read = match flags.text_or("node", "") {
+        "" => client.session().list(),
+        node => client.session().node(node),
+    };
+    let sessions = console.wait(read, "Error! Failed listing sessions")?;
+    show(console, as_json, sessions.as_slice(), listing);
+    Ok(())
+}
+
+fn listing(sessions: &[Session]) -> String {
+    if sessions.is_empty() {
+        return String::new();
+    }
+    let or_dash = |text: &str| if text.is_empty() { "-".to_string() } else { text.to_string() };
+    let head = ["ID", "Name", "Node", "TTL", "Behavior", "Lock Delay"];
+    let mut rows = vec![head.map(str::to_string).to_vec()];
+    rows.extend(sessions.iter().map(|session| {
+        vec![
+            session.id.clone(),
+            or_dash(&session.name),
+            session.node.clone(),
+            or_dash(&session.ttl),
+            session.behavior.clone(),
+            session.lock_delay.to_string(),
+        ]
+    }));
+    table(&rows)
+}
+
+/// `session renew`: starts a session's TTL again.
+pub const RENEW: Command = Command {
+    name: "session renew",
+    synopsis: "Renews a session's TTL",
+    arguments: "[options] ID",
+    help: "
+Renews the TTL of a session, and exits 1 if there is none with this id.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(renew),
+    ..Command::FOR_SERVERS
+};
+
+fn renew(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let as_json = wants_json(flags)?;
+    let id = only_id(flags)?;
+    let client = console.client(flags)?;
+    let found = console.wait(client.session().renew(id), "Error! Failed renewing session")?;
+    let text = |_: &_| format!("Success! Renewed session: {id}\n");
+    show(console, as_json, &existing(found, id)?, text);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_cli_base::flags::parse;
+
+    use super::*;
+
+    fn created(words: &[&str]) -> Result<SessionCreate, Failure> {
+        let words: Vec<String> = words.iter().map(ToString::to_string).collect();
+        request(&parse(&CREATE.all_flags(), &words).unwrap())
+    }
+
+    #[test]
+    fn no_checks_differs_from_absent_checks() {
+        assert_eq!(created(&[]).unwrap().node_checks, None);
+        assert_eq!(created(&["-no-checks"]).unwrap().node_checks, Some(vec![]));
+        let named = created(&["-node-check=a", "-node-check=b"]).unwrap();
+        assert_eq!(named.node_checks, Some(vec!["a".into(), "b".into()]));
+        assert!(created(&["-no-checks", "-node-check=a"]).is_err());
+    }
+
+    #[test]
+    fn a_bad_lock_delay_is_refused_here() {
+        let refused = created(&["-lock-delay=abc"]).unwrap_err();
+        let text = "Error! Bad -lock-delay: time: invalid duration \"abc\"";
+        assert_eq!(refused.text.as_deref(), Some(text));
+        assert!(created(&["-lock-delay=61s"]).is_err());
+        assert_eq!(created(&["-lock-delay=0s"]).unwrap().lock_delay, Some(LockDelay::default()));
+    }
+}

@@ -1,0 +1,118 @@
+//! `sync`: does what a `sync` block does, without one in an agent's files.
+
+mod report;
+pub mod run;
+
+use std::io::{IsTerminal, stderr};
+use std::path::absolute;
+
+use rustix::process::Signal;
+use serde_json::{Map, Value, json};
+use tribune_api::push::SyncStatus;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::signals::Signals;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_file_sync::folder::Files;
+use tribune_file_sync::{Block, SyncSettings};
+
+use self::report::{Reporter, fetch};
+
+pub const COMMAND: Command = Command {
+    name: "sync",
+    synopsis: "Keeps a directory or a file up to date from keys",
+    help: "
+Keeps a directory in sync with the keys below a prefix, or a file rendered
+from a template over keys and services. New files replace the old ones only if
+the check accepts them. Then a command runs, or a process gets a signal. The
+result is reported for kv push -wait. In both commands, {} stands for the
+directory or file; do not quote it.
+
+    $ {program} sync -prefix=app/ -folder=/etc/app
+    $ {program} sync -template=nginx.conf.j2 -file=/etc/nginx/nginx.conf \\
+        -check='nginx -t -c {}' -command='nginx -s reload'
+",
+    flags: &[
+        Flag::text("check", "A shell command that must accept the new files."),
+        Flag::text("command", "A shell command to run after a change."),
+        Flag::text("file", "The file that the template writes."),
+        Flag::text("folder", "The directory that gets one file for each key."),
+        Flag::text("interval", "The minimum time between two updates; 200ms by default."),
+        Flag::text(
+            "mode",
+            "The mode of the files. Without it, files keep theirs; new ones get 0644.",
+        ),
+        Flag::bool("once", "Update once, and exit."),
+        Flag::text("owner", "The owner of the files: user, user:group or :group."),
+        Flag::text("pid-file", "The file with the id of the process for -signal."),
+        Flag::text("prefix", "The prefix of the keys."),
+        Flag::text("signal", "The signal to send after a change, such as HUP."),
+        Flag::text("template", "The template file."),
+        Flag::text("timeout", "The time limit of each command; 30s by default."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, pass -prefix=/";
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let settings = settings(flags).map_err(Failure::with_usage)?;
+    let (client, is_once) = (console.client(flags)?, flags.bool("once"));
+    let has_report = settings.prefix.is_some() && !is_once;
+    runtime()?.block_on(async {
+        let mut signals = Signals::listen()?;
+        let mut block = Block::new(settings, fetch(&client));
+        let reporter = Reporter::start(&client);
+        let updates = async {
+            loop {
+                reporter.set(has_report.then(|| block.status().clone()));
+                let is_news = block.update().await;
+                let SyncStatus { name, prefix, hash, error, .. } = block.status();
+                match error.as_str() {
+                    _ if !is_news => {}
+                    "" if *hash == tribune_file_sync::hash(&Files::new()) => {
+                        console.line(&format!("{name} is up to date: no key is below {prefix:?}"));
+                    }
+                    "" => console.line(&format!("{name} is up to date")),
+                    _ if is_once => return Err(Failure::text(format!("Error! {error}"))),
+                    _ if stderr().is_terminal() => console.error(&format!("Error! {error}")),
+                    // This goes into a log.
+                    _ => console.error(&format!("Error! {}", block.error_without_values())),
+                }
+                if is_once {
+                    return Ok(());
+                }
+            }
+        };
+        let ends = async { while [Signal::USR1, Signal::USR2].contains(&signals.next().await) {} };
+        let result = tokio::select! {
+            result = updates => result,
+            () = ends => if is_once { Err(Failure::code(1)) } else { Ok(()) },
+        };
+        reporter.end(false).await;
+        result
+    })
+}
+
+fn settings(flags: &Parsed) -> Result<SyncSettings, String> {
+    if let Some(word) = flags.words.first() {
+        return Err(format!("Unexpected argument: {word}"));
+    }
+    let mut block = Map::new();
+    for Flag { name, .. } in COMMAND.flags.iter().filter(|flag| flag.name != "once") {
+        let Some(text) = flags.text(name) else { continue };
+        let value = match *name {
+            // A path may have any character, so the shell gets it as a variable.
+            "check" | "command" => {
+                json!(["/bin/sh", "-c", text.replace("{}", "\"$TRIBUNE_PATH\"")])
+            }
+            "prefix" if text.trim().is_empty() => return Err(EMPTY_PREFIX.to_owned()),
+            "file" | "folder" | "template" => {
+                json!(absolute(text).map_err(|error| format!("-{name}: {error}"))?)
+            }
+            _ => json!(text),
+        };
+        block.insert(name.replace('-', "_"), value);
+    }
+    SyncSettings::parse(&Value::Object(block))
+}

@@ -1,0 +1,327 @@
+//! `run`: starts a program with keys as environment variables, and again when they change.
+//! Invariant: keys that cannot be variables leave the running program alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::io::{self, IsTerminal as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::process::Child;
+use tokio::time::{Instant, sleep_until, timeout};
+use tribune_api::push::SyncStatus;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::signals::{Signals, exit_code};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::io_text;
+use tribune_file_sync::folder::Files;
+use tribune_file_sync::inputs::Inputs;
+use tribune_file_sync::{HeldKeys, LostKey, folder_prefix, hash, shortened, signal_named};
+
+use super::report::{Reporter, fetch};
+use crate::lock::processes::Processes;
+
+pub const COMMAND: Command = Command {
+    name: "run",
+    synopsis: "Runs a program with keys as environment variables",
+    arguments: "[options] -- PROGRAM [ARGUMENTS]",
+    help: "
+Starts a program with one variable for each key below a prefix: app/db/host
+becomes DB_HOST. When the keys change, it stops the program and starts it
+again. It passes signals on, and exits when the program does, with the same
+exit code.
+
+    $ {program} run -prefix=app/ -- ./server -port=8080
+",
+    flags: &[
+        Flag::list("allow", "Take this variable from a key, even if it is PATH or LD_*."),
+        Flag::text("interval", "The minimum time between two restarts; 1s by default."),
+        Flag::bool("once", "Keep the first values: never restart."),
+        Flag::list("prefix", "The prefix of the keys. If repeated, the last one wins."),
+        Flag::text("signal", "Send this signal on a change, such as HUP, and do not restart."),
+        Flag::text("timeout", "The time from SIGTERM to SIGKILL at a restart; 30s by default."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+/// The limits of Linux for one variable, and half of its usual one for all of them.
+///
+/// Source: the manual page execve(2).
+const VARIABLE_BYTES_MAX: usize = 128 << 10;
+const VARIABLES_BYTES_MAX: usize = 1 << 20;
+const ENDING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
+
+struct Runner<'a> {
+    flags: &'a Parsed,
+    inputs: Inputs,
+    /// One for each prefix.
+    statuses: Vec<SyncStatus>,
+    signal: Option<Signal>,
+    stop_time: Duration,
+    program: Option<(Child, Processes)>,
+    /// Those that the program was last told of.
+    variables: Files,
+    /// The keys behind them, by prefix.
+    held: BTreeMap<String, HeldKeys>,
+    /// True until a new process has run for one interval: bad keys may end it at once.
+    is_on_trial: bool,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if flags.list("prefix").iter().any(|prefix| prefix.trim().is_empty()) {
+        return Err(Failure::with_usage(super::EMPTY_PREFIX));
+    }
+    let prefixes = Vec::from_iter(flags.list("prefix").iter().map(|it| folder_prefix(it)));
+    let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
+        return Err(Failure::with_usage("Specify -prefix and a program"));
+    };
+    let signal = flags.text("signal").map(signal_named).transpose().map_err(Failure::with_usage)?;
+    let interval = flags.duration("interval")?.unwrap_or(Duration::from_secs(1));
+    let stop_time = flags.duration("timeout")?.unwrap_or(Duration::from_secs(30));
+    let (client, name) = (console.client(flags)?, format!("{program} ({})", std::process::id()));
+    let status =
+        |it: &String| SyncStatus { name: name.clone(), prefix: it.clone(), ..Default::default() };
+    let (statuses, inputs) =
+        (prefixes.iter().map(status).collect(), Inputs::new(fetch(&client), prefixes));
+    let (program, variables) = (None, Files::new());
+    let mut runner = Runner {
+        flags,
+        inputs,
+        statuses,
+        signal,
+        stop_time,
+        program,
+        variables,
+        held: BTreeMap::new(),
+        is_on_trial: false,
+    };
+    runtime()?.block_on(async {
+        let reporter = Reporter::start(&client);
+        let (result, has_failed) = runner.supervise(console, &reporter, interval).await;
+        reporter.set(runner.reported());
+        reporter.end(has_failed).await;
+        result
+    })
+}
+
+impl Runner<'_> {
+    fn reported(&self) -> Vec<SyncStatus> {
+        if self.flags.bool("once") { Vec::new() } else { self.statuses.clone() }
+    }
+
+    /// Returns the end of the command, and whether the program has failed by itself.
+    async fn supervise(
+        &mut self,
+        console: &mut Console,
+        reporter: &Reporter,
+        interval: Duration,
+    ) -> (Result<(), Failure>, bool) {
+        let mut signals = match Signals::listen() {
+            Ok(signals) => signals,
+            Err(failure) => return (Err(failure), false),
+        };
+        let (mut next_at, mut is_ending) = (Instant::now(), false);
+        loop {
+            reporter.set(self.reported());
+            let Runner { inputs, program, flags, is_on_trial, .. } = &mut *self;
+            let follows = !is_ending && (program.is_none() || !flags.bool("once"));
+            let changed = async {
+                sleep_until(next_at).await;
+                inputs.changed().await;
+            };
+            tokio::select! {
+                biased;
+                signal = signals.next() => {
+                    let Some((_, processes)) = &self.program else {
+                        return (Err(Failure::code(1)), false);
+                    };
+                    // A terminal sends these to the program too.
+                    let is_of_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
+                    if !(is_of_terminal && matches!(processes, Processes::Descendants)) {
+                        processes.send(signal);
+                    }
+                    is_ending |= ENDING.contains(&signal);
+                }
+                Some(status) = async { program.as_mut()?.0.wait().await.ok() } => {
+                    self.stop().await;
+                    self.fail(&format!("the program has exited ({status})"), true);
+                    return (exit(status), !is_ending && !status.success());
+                }
+                () = sleep_until(next_at), if *is_on_trial => self.confirm(),
+                () = changed, if follows => {
+                    match self.update(console, &mut signals).await {
+                        Ok(true) => {}
+                        Ok(false) => return (Ok(()), false),
+                        Err(why) => {
+                            self.fail(&why, true);
+                            return (Err(Failure::text(format!("Error! {why}"))), true);
+                        }
+                    }
+                    if self.program.is_some() {
+                        next_at = Instant::now() + interval;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives the program the newest keys. False if a signal has ended it meanwhile.
+    async fn update(
+        &mut self,
+        console: &mut Console,
+        signals: &mut Signals,
+    ) -> Result<bool, String> {
+        if let Some(error) = self.inputs.error(&BTreeSet::new()).cloned() {
+            if error.is_refusal && self.program.is_none() {
+                return Err(error.text);
+            }
+            console.error(&format!("Error! {}", error.text));
+            for status in &mut self.statuses {
+                (status.failed, status.error) = (error.version(), shortened(&error.text));
+            }
+            return Ok(true);
+        }
+        if !self.inputs.is_complete() {
+            return Ok(true);
+        }
+        let Some(held) = self.unless_lost(console) else { return Ok(true) };
+        let variables = match self.wanted(console) {
+            Ok(variables) => variables,
+            Err(why) if self.program.is_none() => return Err(why),
+            Err(why) => {
+                console.error(&format!("Error! {why}. The program keeps its variables"));
+                self.fail(&why, false);
+                return Ok(true);
+            }
+        };
+        match (&self.program, self.signal) {
+            (Some(_), _) if variables == self.variables => {}
+            (Some((_, processes)), Some(signal)) => processes.send(signal),
+            _ => {
+                self.stop().await;
+                while let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
+                    if ENDING.contains(&signal) {
+                        return Ok(false);
+                    }
+                }
+                self.is_on_trial = true;
+                let started = start(&self.flags.words, &variables);
+                let failed =
+                    |error| format!("cannot start {}: {}", self.flags.words[0], io_text(&error));
+                self.program = Some(started.map_err(failed)?);
+            }
+        }
+        (self.variables, self.held) = (variables, held);
+        if !self.is_on_trial {
+            self.confirm();
+        }
+        Ok(true)
+    }
+
+    /// What to remember of the newest keys; none if the cluster may have lost some.
+    fn unless_lost(&mut self, console: &mut Console) -> Option<BTreeMap<String, HeldKeys>> {
+        let all = self.inputs.keys.iter().map(|(prefix, keys)| {
+            let before = self.held.get(prefix).cloned().unwrap_or_default();
+            Ok((prefix.clone(), before.replaced_by(keys.held())?))
+        });
+        let all: Result<_, LostKey> = all.collect();
+        if let Err(why @ LostKey::Lost(_)) = &all {
+            let why = format!(
+                "{why}. The program keeps its variables until then, or until you restart it"
+            );
+            console.error(&format!("Error! {why}"));
+            self.fail(&why, false);
+        }
+        all.ok()
+    }
+
+    /// Reports the newest keys as applied.
+    fn confirm(&mut self) {
+        self.is_on_trial = false;
+        for status in &mut self.statuses {
+            status.applied = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
+            (status.hash, status.failed, status.error) =
+                (hash(&self.variables), None, String::new());
+        }
+    }
+
+    fn fail(&mut self, why: &str, has_ended: bool) {
+        for status in &mut self.statuses {
+            status.failed = self.inputs.keys.get(&status.prefix).map(|keys| keys.version.clone());
+            status.error = shortened(why);
+            status.applied.take_if(|_| has_ended);
+        }
+    }
+
+    fn wanted(&self, console: &mut Console) -> Result<Files, String> {
+        let mut variables = Files::new();
+        for SyncStatus { prefix, .. } in &self.statuses {
+            let mut keys = BTreeMap::new();
+            for (rest, value) in self.inputs.keys.get(prefix).iter().flat_map(|keys| &keys.values) {
+                let (name, key) = (variable_name(rest), format!("{prefix}{rest}"));
+                let loads_code = name == "PATH" || name.starts_with("LD_");
+                if loads_code && !self.flags.list("allow").contains(&name) {
+                    console.error(&format!("The key {key:?} is ignored without -allow={name}"));
+                } else if value.contains(&0) || name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
+                    return Err(format!("{key:?} contains a NUL byte, or is larger than 128 KiB"));
+                } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
+                    return Err(format!("{other:?} and {key:?} both map to the variable {name}"));
+                } else {
+                    variables.insert(name, value.slice_ref(without_file_marks(value)));
+                }
+            }
+        }
+        if variables.is_empty() && self.program.is_none() {
+            console.error("No key maps to a variable: check -prefix");
+        }
+        let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+        match bytes > VARIABLES_BYTES_MAX {
+            true => Err("the variables exceed 1 MiB".to_owned()),
+            false => Ok(variables),
+        }
+    }
+
+    /// Ends the program, and all that it has started.
+    async fn stop(&mut self) {
+        let Some((mut child, processes)) = self.program.take() else { return };
+        processes.send(Signal::TERM);
+        let ended = async {
+            let _ = child.wait().await;
+            processes.ended().await;
+        };
+        if timeout(self.stop_time, ended).await.is_err() {
+            processes.send(Signal::KILL);
+            let _ = child.wait().await;
+        }
+    }
+}
+
+/// Files may begin with a byte-order mark and end with a line end. A variable should not.
+fn without_file_marks(value: &[u8]) -> &[u8] {
+    let text = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+    text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n")).unwrap_or(text)
+}
+
+fn variable_name(key: &str) -> String {
+    let sign =
+        |sign: char| if sign.is_ascii_alphanumeric() { sign.to_ascii_uppercase() } else { '_' };
+    key.chars().map(sign).collect()
+}
+
+fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> {
+    let mut command = tokio::process::Command::new(&words[0]);
+    command
+        .args(&words[1..])
+        .envs(variables.iter().map(|(name, it)| (name, OsStr::from_bytes(it))));
+    Processes::spawn(&mut command, io::stdin().is_terminal())
+}
+
+fn exit(status: ExitStatus) -> Result<(), Failure> {
+    match exit_code(status) {
+        0 => Ok(()),
+        code => Err(Failure::code(code)),
+    }
+}

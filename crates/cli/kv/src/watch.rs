@@ -1,0 +1,244 @@
+//! `watch`: shows data of the cluster once, or runs a program at each change.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use serde_json::{Map, Value, json};
+use tribune_api::operator::datacenter::ALL_DATACENTERS;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::output::json;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::Client;
+use tribune_client::feed::Feed;
+use tribune_watch::{Exec, Plan, Runner};
+
+pub const COMMAND: Command = Command {
+    name: "watch",
+    synopsis: "Shows cluster data, or runs a program on each change",
+    arguments: "[options] [child...]",
+    help: "
+Watches keys, services, nodes, checks or events. Without a program it prints
+the current data as JSON and exits. With a program it runs the program at once
+and at every change. The program reads the JSON from its standard input and
+the index from CONSUL_INDEX. The command exits when the program fails.
+
+    $ {program} watch -type=key -key=web/motd
+    $ {program} watch -type=service -service=web -passingonly=1 ./reload.sh
+    $ {program} watch -type=query -name=db ./reload.sh
+    $ {program} watch -type=event -name=deploy -shell=false cat
+
+With -feed it prints all rows of some topics, and then each change, as one
+line of JSON for each event. The topics are service:NAME, services, nodes,
+kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
+
+    $ {program} watch -feed service:web kv:web/
+",
+    flags: &[
+        Flag::bool("feed", "Follow the feed of the topics that the arguments name."),
+        Flag::text("filter", "Only rows for which this filter expression is true."),
+        Flag::text("from", "The ID of an event, an index or now: where -feed begins."),
+        Flag::text("key", "The key, for -type=key."),
+        Flag::text(
+            "name",
+            "The prepared query for -type=query, or only this event for -type=event.",
+        ),
+        Flag::text("passingonly", "true for instances that pass, for -type=service."),
+        Flag::text("prefix", "The key prefix, for -type=keyprefix."),
+        Flag::text("service", "The service, for -type=service and checks."),
+        Flag::text("service-id", "The id on this agent, for -type=agent_service."),
+        Flag::bool("shell", "Run the program in a shell, $SHELL or /bin/sh; the default."),
+        Flag::text("state", "passing, warning, critical or any, for -type=checks."),
+        Flag::list("tag", "A tag that instances must have; may be repeated."),
+        Flag::text(
+            "type",
+            "What to watch: key, keyprefix, services, nodes, service, checks, event, query, \
+             agent_service, connect_roots or connect_leaf.",
+        ),
+        Flag::text("values", "new, both or hash: which values a -feed event includes."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+/// Source: transcripts/cli/watch.txt.
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if flags.bool("feed") {
+        return run_feed(console, flags);
+    }
+    if let Some(flag) = ["from", "values"].iter().find(|flag| flags.text(flag).is_some()) {
+        return Err(Failure::text(format!("-{flag} needs -feed")));
+    }
+    let plan = plan(flags)?;
+    let client = console.client(flags)?;
+    // An agent that is not there is an error now; the watch retries after later errors.
+    let is_for_all = flags.text("datacenter") == Some(ALL_DATACENTERS);
+    let first =
+        if is_for_all { console.client(&flags.without("datacenter"))? } else { client.clone() };
+    console.wait(first.status().leader(), "Error querying Consul agent")?;
+    let program = program(console, flags);
+    runtime()?.block_on(follow(console, plan, &client, program))
+}
+
+fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let flags = &flags.clone().with_later_flags(&COMMAND.all_flags());
+    let flags = flags.as_ref().map_err(|error| Failure::with_usage(error.to_string()))?;
+    let others =
+        ["type", "key", "prefix", "service", "service-id", "state", "name", "passingonly", "tag"];
+    if flags.words.is_empty() || others.iter().any(|flag| flags.text(flag).is_some()) {
+        return Err(Failure::text("-feed takes topics and no -type, such as: -feed service:web"));
+    }
+    let mut feed =
+        Feed::new(&console.client(flags)?, &flags.words).after(flags.text_or("from", ""));
+    for name in ["filter", "values"] {
+        feed = feed.option(name, flags.text_or(name, ""));
+    }
+    runtime()?.block_on(print_feed(console, feed))
+}
+
+/// Ends when nobody reads the output.
+async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure> {
+    let mut has_begun = false;
+    while !console.is_output_closed && console.write_error.is_none() {
+        match feed.next_json().await {
+            Ok((name, data)) => {
+                let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
+                let fields = data.strip_prefix('{').unwrap_or("}");
+                console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
+                has_begun = true;
+            }
+            Err(error) if has_begun && error.is_transient() => {
+                console.error(&format!("Watch errored: {error}"));
+            }
+            Err(error) => return Err(Failure::text(format!("Error reading the feed: {error}"))),
+        }
+    }
+    Ok(())
+}
+
+fn plan(flags: &Parsed) -> Result<Plan, Failure> {
+    let mut parameters = Map::new();
+    for flag in ["type", "key", "prefix", "service", "state", "name", "filter"] {
+        if let Some(text) = flags.given(flag) {
+            parameters.insert(flag.to_owned(), text.into());
+        }
+    }
+    if let Some(id) = flags.text("service-id") {
+        parameters.insert("service_id".to_owned(), id.into());
+    }
+    if !flags.list("tag").is_empty() {
+        parameters.insert("tag".to_owned(), flags.list("tag").into());
+    }
+    if let Some(text) = flags.given("passingonly") {
+        let only = tribune_api::flags::parse_bool(text).ok_or_else(|| {
+            let why = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
+            Failure::text(format!("Failed to parse passingonly flag: {why}"))
+        })?;
+        if only {
+            parameters.insert("passingonly".to_owned(), Value::Bool(true));
+        }
+    }
+    if !parameters.contains_key("type") {
+        return Err(Failure::with_usage("Watch type must be specified"));
+    }
+    Plan::parse(parameters).map_err(|error| Failure::text(error.to_string()))
+}
+
+/// The program for each change; None: show the value once.
+fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
+    let words = &flags.words;
+    let shell = flags.text("shell").is_none() || flags.bool("shell");
+    let args = match shell {
+        true => {
+            let shell = console.variable("SHELL").filter(|shell| !shell.is_empty());
+            let shell = shell.unwrap_or_else(|| SHELL_DEFAULT.to_owned());
+            vec![shell, "-c".to_owned(), words.join(" ")]
+        }
+        false => words.clone(),
+    };
+    (!words.is_empty()).then_some(Exec { args, timeout: Exec::TIMEOUT })
+}
+
+async fn follow(
+    console: &mut Console,
+    plan: Plan,
+    client: &Client,
+    program: Option<Exec>,
+) -> Result<(), Failure> {
+    let mut runner = Runner::new(plan);
+    loop {
+        let change = match runner.next_over_http(client).await {
+            Ok(change) => change,
+            Err(error) => {
+                console.error(&format!("Watch errored: {error}"));
+                // Without a program a final error ends the command; a watch tries again.
+                if program.is_none() && !error.is_transient() {
+                    return Err(Failure::code(1));
+                }
+                continue;
+            }
+        };
+        let Some(program) = &program else {
+            json(console, &change.value);
+            return Ok(());
+        };
+        match program.run_in_front(&change).await {
+            Ok(status) if status.success() => {}
+            Ok(status) => {
+                let how = how_ended(status);
+                return Err(Failure::text(format!("Error executing handler: {how}")));
+            }
+            Err(error) => return Err(Failure::text(format!("Error executing handler: {error}"))),
+        }
+    }
+}
+
+/// The texts of Go's programs.
+fn how_ended(status: ExitStatus) -> String {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("exit status {code}"),
+        (None, Some(signal)) => {
+            let known = SIGNALS.iter().find(|(number, _)| *number == signal);
+            known.map_or(format!("signal {signal}"), |(_, name)| format!("signal: {name}"))
+        }
+        (None, None) => status.to_string(),
+    }
+}
+
+/// The usual signals as Go names them.
+const SIGNALS: [(i32, &str); 5] =
+    [(1, "hangup"), (2, "interrupt"), (6, "aborted"), (9, "killed"), (15, "terminated")];
+
+const SHELL_DEFAULT: &str = "/bin/sh";
+
+#[cfg(test)]
+mod tests {
+    use tribune_cli_base::flags;
+
+    use super::*;
+
+    fn parse(line: &str) -> Result<Plan, Failure> {
+        let words: Vec<String> = line.split_whitespace().map(str::to_string).collect();
+        plan(&flags::parse(&COMMAND.all_flags(), &words).unwrap())
+    }
+
+    #[test]
+    fn flags_make_the_plan() {
+        let found = parse("-type=service -service=web -tag=a -tag=b -passingonly=1").unwrap();
+        assert_eq!(found.target, "/v1/health/service/web?tag=a&tag=b&passing=1");
+        let found = parse("-type=agent_service -service-id=web1").unwrap();
+        assert_eq!(found.target, "/v1/agent/service/web1");
+        // A flag that is empty is one that was not given.
+        assert!(parse("-type=nodes -key= -passingonly=").is_ok());
+    }
+
+    /// Source: transcripts/cli/watch.txt.
+    #[test]
+    fn an_invalid_plan_returns_the_reason() {
+        let text = |line: &str| parse(line).unwrap_err().text.unwrap();
+        assert_eq!(text(""), "Watch type must be specified");
+        assert_eq!(text("-type=key"), "Must specify a single key to watch");
+        let expected = "Failed to parse passingonly flag: \
+                        strconv.ParseBool: parsing \"x\": invalid syntax";
+        assert_eq!(text("-type=key -key=w -passingonly=x"), expected);
+    }
+}

@@ -1,0 +1,58 @@
+//! `connect ca`: the settings of the built-in CA. Source: recording cli/config.
+
+use tribune_cli_base::output::indented;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+
+use super::{Agent, failed, read_text};
+
+const ROUTE: &str = "/v1/connect/ca/configuration";
+
+pub const COMMAND: Command =
+    Command { name: "connect ca", synopsis: "Manages the built-in CA", ..Command::PARENT };
+
+pub const GET: Command = Command {
+    name: "connect ca get-config",
+    synopsis: "Shows the configuration of the CA",
+    run: Run::Flags(get),
+    ..Command::FOR_SERVERS
+};
+
+pub const SET: Command = Command {
+    name: "connect ca set-config",
+    synopsis: "Replaces the configuration of the CA",
+    help: "
+Replaces the configuration of the CA with a file in the form of get-config. A
+new PrivateKey rotates the root, without interrupting traffic.
+
+    $ {program} connect ca set-config -config-file=ca.json
+",
+    flags: &[
+        Flag::text("config-file", "The configuration as JSON."),
+        Flag::bool("force-without-cross-signing", "Not needed: the CA cross-signs if it can."),
+    ],
+    run: Run::Flags(set),
+    ..Command::FOR_SERVERS
+};
+
+fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let found = Agent::new(console, flags)?
+        .get(ROUTE, "", &[])
+        .map_err(failed("Error querying CA configuration"))?;
+    console.print(&(indented(&found, "\t")? + "\n"));
+    Ok(())
+}
+
+fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let path = flags
+        .given("config-file")
+        .ok_or_else(|| Failure::text("The -config-file flag is required"))?;
+    let text = read_text(console, path)
+        .map_err(|why| why.replace("Failed to read file: ", ""))
+        .map_err(failed("Error reading config file"))?;
+    let config = text.parse().map_err(failed("Error parsing config file"))?;
+    Agent::new(console, flags)?
+        .send("PUT", (ROUTE, ""), &[], &config)
+        .map_err(failed("Error setting CA configuration"))?;
+    console.line("Configuration updated!");
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! `config`: writes, reads, lists and deletes configuration entries. Source: recording cli/config.
+
+use serde_json::Value;
+use tribune_cli_base::output::indented;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_config::{hcl, json};
+use tribune_mesh::{EntryRow, Fields, entry};
+
+use super::{Agent, failed, read_text};
+
+const ROUTE: &str = "/v1/config/";
+const KIND: Flag = Flag::text("kind", "The kind of entry, such as service-defaults.");
+const NAME: Flag = Flag::text("name", "The name of the entry.");
+const CAS: Flag = Flag::bool("cas", "Only if the entry still has -modify-index.");
+const INDEX: Flag = Flag::uint("modify-index", "The ModifyIndex for -cas; 0 for a new entry.");
+
+pub const COMMAND: Command = Command {
+    name: "config",
+    synopsis: "Manages the configuration entries of the service mesh",
+    ..Command::PARENT
+};
+
+pub const WRITE: Command = Command {
+    name: "config write",
+    synopsis: "Creates or replaces a configuration entry",
+    arguments: "[options] FILE",
+    help: "
+Creates or replaces the entry in a file of HCL or JSON. The file - is the
+standard input. It warns of settings that have no effect.
+
+    $ {program} config write web-defaults.hcl
+",
+    flags: &[CAS, INDEX],
+    run: Run::Flags(write),
+    ..Command::FOR_SERVERS
+};
+
+pub const READ: Command = Command {
+    name: "config read",
+    synopsis: "Shows a configuration entry as JSON",
+    flags: &[KIND, NAME],
+    run: Run::Flags(read),
+    ..Command::FOR_SERVERS
+};
+
+pub const LIST: Command = Command {
+    name: "config list",
+    synopsis: "Lists the configuration entries of a kind",
+    flags: &[Flag::text("filter", "Only the service-defaults for which this is true."), KIND],
+    run: Run::Flags(list),
+    ..Command::FOR_SERVERS
+};
+
+pub const DELETE: Command = Command {
+    name: "config delete",
+    synopsis: "Deletes a configuration entry",
+    flags: &[
+        CAS,
+        Flag::text("filename", "A file with the entry, in place of -kind and -name."),
+        KIND,
+        INDEX,
+        NAME,
+    ],
+    run: Run::Flags(delete),
+    ..Command::FOR_SERVERS
+};
+
+fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let [path] = &*flags.words else {
+        return Err(Failure::text(
+            "Must provide exactly one positional argument to specify the config entry to write",
+        ));
+    };
+    let (row, index) = (load(console, path)?, cas(flags)?);
+    let (name, params) =
+        (format!("{}/{}", row.kind, row.name), index.as_deref().map(|index| ("cas", index)));
+    let done = Agent::new(console, flags)?.send(
+        "PUT",
+        ("/v1/config", ""),
+        params.as_slice(),
+        &row.fields(),
+    );
+    if done.map_err(failed(&format!("Error writing config entry {name}")))? == false {
+        return Err(Failure::text(format!("Config entry not updated: {name}")));
+    }
+    console.line(&format!("Config entry written: {name}"));
+    entry::support::warnings(&row).iter().for_each(|why| console.error(&format!("Warning: {why}")));
+    Ok(())
+}
+
+fn load(console: &mut Console, path: &str) -> Result<EntryRow, Failure> {
+    const UNDECODABLE: &str = "Failed to decode config entry input";
+    let text = read_text(console, path).map_err(failed("Failed to load data"))?;
+    let parsed =
+        if text.trim_start().starts_with('{') { json::parse(&text) } else { hcl::parse(&text) };
+    let parsed = parsed.map_err(|why| {
+        format!("{UNDECODABLE}: At {}:{}: {}", why.position.line, why.position.column, why.message)
+    });
+    parsed.and_then(|it| entry::decode(&it.to_json_with_blocks())).map_err(failed(UNDECODABLE))
+}
+
+fn cas(flags: &Parsed) -> Result<Option<String>, Failure> {
+    match (flags.bool("cas"), flags.uint("modify-index").unwrap_or(0)) {
+        (true, index) => Ok(Some(index.to_string())),
+        (false, 0) => Ok(None),
+        (false, _) => Err(Failure::text("Cannot specify -modify-index without -cas")),
+    }
+}
+
+fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
+    flags.given(name).ok_or_else(|| Failure::text(format!("Must specify the -{name} parameter")))
+}
+
+fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let kind = required(flags, "kind")?;
+    let name = format!("{kind}/{}", required(flags, "name")?);
+    let what = format!("Error reading config entry {name}");
+    entry::decode_as(kind, &Value::Null).map_err(failed(&what))?;
+    let mut found = Agent::new(console, flags)?.get(ROUTE, &name, &[]).map_err(failed(&what))?;
+    found
+        .as_object_mut()
+        .into_iter()
+        .for_each(|it| it.retain(|name, value| name != "Hash" && value != ""));
+    console.print(&(indented(&found, "    ")? + "\n"));
+    Ok(())
+}
+
+fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let kind = required(flags, "kind")?;
+    let found =
+        Agent::new(console, flags)?.get(ROUTE, kind, &[("filter", flags.text_or("filter", ""))]);
+    for entry in
+        found.map_err(failed(&format!("Error listing config entries for kind {kind:?}")))?.list("")
+    {
+        console.line(entry.at("Name").as_str().unwrap_or(kind));
+    }
+    Ok(())
+}
+
+fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let name = match flags.given("filename") {
+        Some(_) if flags.given("kind").or(flags.given("name")).is_some() => {
+            return Err(Failure::text("Give either -filename, or -kind and -name"));
+        }
+        Some(path) => load(console, path).map(|row| format!("{}/{}", row.kind, row.name))?,
+        None => format!("{}/{}", required(flags, "kind")?, required(flags, "name")?),
+    };
+    flags.no_words()?;
+    let index = cas(flags)?;
+    if index.as_deref() == Some("0") {
+        return Err(Failure::text("Must specify a -modify-index greater than 0 with -cas"));
+    }
+    let params = index.as_deref().map(|index| ("cas", index));
+    let done =
+        Agent::new(console, flags)?.send("DELETE", (ROUTE, &name), params.as_slice(), &Value::Null);
+    if done.map_err(failed(&format!("Error deleting config entry {name}")))? == false {
+        return Err(Failure::text(format!("Config entry not deleted: {name}")));
+    }
+    console.line(&format!("Config entry deleted: {name}"));
+    Ok(())
+}

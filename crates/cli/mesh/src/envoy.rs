@@ -1,0 +1,199 @@
+//! `connect envoy`: writes the bootstrap of a sidecar or a gateway, or runs Envoy with it.
+//!
+//! Source: Consul 2.1 documentation, "Consul Connect Envoy".
+
+use std::io::{self, Seek as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::process::CommandExt as _;
+
+use serde_json::{Value, json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_mesh::Fields;
+use tribune_xds::bootstrap::{self, ProxyOptions};
+
+use super::proxy::{address, find_proxy, gateway_kind};
+use super::{Agent, failed, link};
+
+const IGNORED: &str = "Accepted for compatibility; it has no effect.";
+
+pub const COMMAND: Command = Command {
+    name: "connect envoy",
+    synopsis: "Runs or configures Envoy as a sidecar proxy or a gateway",
+    arguments: "[options] [-- ENVOY OPTIONS]",
+    help: "
+Runs Envoy, which gets its configuration from the agent's gRPC port. With
+-bootstrap, it prints Envoy's bootstrap instead, which contains the token.
+
+    $ {program} connect envoy -sidecar-for=web -- -l debug
+    $ {program} connect envoy -gateway=ingress -service=edge -register
+",
+    flags: &[
+        Flag::text("address", "With -register: the gateway's address and port; :8443 by default."),
+        Flag::text("admin-access-log-path", "The file for the access log of the admin port."),
+        Flag::text("admin-bind", "Envoy's admin address; localhost:19000 by default."),
+        Flag::list("bind-address", "With -register: NAME=ADDRESS:PORT, where the gateway listens."),
+        Flag::bool("bootstrap", "Print the bootstrap instead of running Envoy."),
+        Flag::text(
+            "deregister-after-critical",
+            "With -register: remove a dead gateway after this.",
+        ),
+        Flag::bool("enable-config-gen-logging", IGNORED),
+        Flag::text("envoy-binary", "The program to run; envoy by default."),
+        Flag::text("envoy-ready-bind-address", "The address at which to serve /ready."),
+        Flag::port("envoy-ready-bind-port", "The port at which to serve /ready."),
+        Flag::text("envoy-version", IGNORED),
+        Flag::text("gateway", "ingress or terminating: run a gateway."),
+        link::ADDRESS,
+        link::CA_FILE,
+        link::CA_PATH,
+        link::CLIENT_CERT,
+        link::CLIENT_KEY,
+        Flag::bool("ignore-envoy-compatibility", IGNORED),
+        Flag::bool("no-central-config", "Leave the proxy's envoy_* settings out of the bootstrap."),
+        Flag::bool("omit-deprecated-tags", "Leave out the older labels, such as consul.service."),
+        Flag::text("prometheus-backend-port", "A local port that serves the metrics instead."),
+        Flag::text("prometheus-scrape-path", "The path of the metrics; /metrics by default."),
+        Flag::text("proxy-id", "The ID of the proxy's registration. Also CONNECT_PROXY_ID."),
+        Flag::bool("register", "Register the gateway first."),
+        Flag::text("service", "The name of the gateway; its kind by default."),
+        Flag::text("sidecar-for", "The ID of the sidecar's service. Also CONNECT_SIDECAR_FOR."),
+        Flag::text("wan-address", "With -register: the address for other datacenters."),
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    if flags.words.first().is_some_and(|word| !word.starts_with('-')) {
+        flags.no_words()?;
+    }
+    let agent = Agent::new(console, flags)?;
+    let link = link::find(console, &agent, flags)?;
+    let id = identify(console, &agent, flags)?;
+    let mut service = agent
+        .get("/v1/agent/service/", &id, &[])
+        .map_err(failed("Error reading the proxy's registration"))?;
+    match service.text("Kind") {
+        "connect-proxy" => {}
+        "" => {
+            return Err(Failure::text(format!(
+                "{id:?} is not a proxy: use -sidecar-for for its sidecar"
+            )));
+        }
+        kind => drop(gateway_kind(kind.trim_end_matches("-gateway"))?),
+    }
+    if flags.bool("no-central-config") {
+        service["Proxy"]["Config"].take();
+    }
+    let ready = flags.uint("envoy-ready-bind-port").filter(|port| *port > 0);
+    let ready = ready.map(|port| link::joined(flags.text_or("envoy-ready-bind-address", ""), port));
+    let options = ProxyOptions {
+        admin: flags.text_or("admin-bind", "localhost:19000"),
+        admin_log: flags.text_or("admin-access-log-path", ""),
+        ready_address: &ready.unwrap_or_default(),
+        metrics_backend_port: flags.text_or("prometheus-backend-port", ""),
+        metrics_path: flags.text_or("prometheus-scrape-path", "/metrics"),
+        has_deprecated_tags: !flags.bool("omit-deprecated-tags"),
+        variable: &|name| console.variable(name),
+    };
+    let text = format!(
+        "{:#}\n",
+        bootstrap::for_proxy(&link, &service, &options).map_err(failed("Error"))?
+    );
+    if flags.bool("bootstrap") {
+        console.data(text.as_bytes());
+        return Ok(());
+    }
+    let program = flags.given("envoy-binary").unwrap_or("envoy");
+    let Err(error) = become_envoy(program, &text, &flags.words);
+    Err(Failure::text(format!(
+        "Error running {program}: {error}. Install Envoy, name it with -envoy-binary, or use \
+         `connect proxy`"
+    )))
+}
+
+/// The id of the proxy's registration.
+fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, Failure> {
+    let mut ids = ["proxy-id", "sidecar-for"].map(|name| flags.given(name).map(str::to_owned));
+    if ids == [None, None] {
+        ids = ["CONNECT_PROXY_ID", "CONNECT_SIDECAR_FOR"]
+            .map(|name| console.variable(name).filter(|it| !it.is_empty()));
+    }
+    match (ids, flags.given("gateway").map(gateway_kind).transpose()?) {
+        (_, None) if flags.bool("register") => Err(Failure::text("-register needs -gateway")),
+        ([id, None], Some(kind)) if flags.bool("register") => {
+            let service = gateway(&kind, id.as_deref(), flags)?;
+            agent
+                .send("PUT", ("/v1/agent/service/register", ""), &[], &service)
+                .map_err(failed("Error registering the gateway"))?;
+            Ok(service.text("ID").to_owned())
+        }
+        ([Some(id), None], _) => Ok(id),
+        ([None, Some(id)], None) => {
+            find_proxy(agent, "sidecar proxy", ("Proxy.DestinationServiceID", &id))
+        }
+        ([None, None], Some(kind)) => {
+            let wanted = flags.given("service").map_or(("Kind", &*kind), |name| ("Service", name));
+            find_proxy(agent, "gateway", wanted)
+        }
+        _ => Err(Failure::with_usage("Give one of -sidecar-for, -proxy-id and -gateway")),
+    }
+}
+
+/// The flags as a registration.
+fn gateway(kind: &str, id: Option<&str>, flags: &Parsed) -> Result<Value, Failure> {
+    let place = |flag: &str, text: &str| {
+        let text = tribune_config::expand_address(text).map_err(failed(&format!("-{flag}")))?;
+        address(flag, &text).map(|(host, port)| json!({ "Address": host, "Port": port }))
+    };
+    let name = flags.given("service").unwrap_or(kind);
+    let (mut service, mut binds) =
+        (place("address", flags.given("address").unwrap_or(":8443"))?, json!({}));
+    for text in flags.list("bind-address") {
+        let (name, text) = text.split_once('=').unwrap_or(("default", text));
+        binds[name] = place("bind-address", text)?;
+    }
+    let checked = binds.pairs("").first().map_or(&service, |(_, it)| it);
+    let host = Some(checked.text("Address")).filter(|it| *it != "0.0.0.0").unwrap_or("");
+    let target = link::joined(host, checked.number("Port"));
+    service["Check"] =
+        json!({ "Name": format!("{kind} listening"), "TCP": target, "Interval": "10s" });
+    if let Some(time) = flags.given("deregister-after-critical") {
+        service["Check"]["DeregisterCriticalServiceAfter"] = time.into();
+    }
+    if let Some(text) = flags.given("wan-address") {
+        service["TaggedAddresses"]["wan"] = place("wan-address", text)?;
+    }
+    if binds.has("") {
+        service["Proxy"]["Config"]["envoy_gateway_no_default_bind"] = true.into();
+        service["Proxy"]["Config"]["envoy_gateway_bind_addresses"] = binds;
+    }
+    (service["Kind"], service["Name"], service["ID"]) =
+        (kind.into(), name.into(), id.unwrap_or(name).into());
+    Ok(service)
+}
+
+/// The bootstrap contains the token, so Envoy inherits it as a file without a name.
+fn become_envoy(
+    program: &str,
+    bootstrap: &str,
+    arguments: &[String],
+) -> io::Result<std::convert::Infallible> {
+    let mut file = tempfile::tempfile().or_else(|_| tempfile::tempfile_in("/dev/shm"))?;
+    file.write_all(bootstrap.as_bytes())?;
+    file.rewind()?;
+    rustix::io::fcntl_setfd(&file, rustix::io::FdFlags::empty())?;
+    let mut envoy = std::process::Command::new(program);
+    envoy.arg("--config-path").arg(format!("/dev/fd/{}", file.as_raw_fd()));
+    // With hot restart, a second Envoy on the machine would not start.
+    let names = [
+        "--disable-hot-restart",
+        "--restart-epoch",
+        "--hot-restart-version",
+        "--parent-shutdown-time-s",
+    ];
+    if !arguments.iter().any(|word| names.iter().any(|name| word.starts_with(name))) {
+        envoy.arg(names[0]);
+    }
+    Err(envoy.args(arguments).exec())
+}

@@ -1,0 +1,155 @@
+//! Finds the gRPC port of the agent, for the commands that write a bootstrap file.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tribune_api::address::host_and_port;
+use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_client::tls::{self, Credentials};
+use tribune_mesh::Fields;
+use tribune_xds::bootstrap::{AgentLink, LinkTls};
+
+use super::{Agent, failed};
+
+pub(super) const ADDRESS: Flag = Flag::text(
+    "grpc-addr",
+    "The agent's gRPC port: host:port, https://host:port or unix://path. Also CONSUL_GRPC_ADDR; \
+     by default, the agent is asked.",
+);
+pub(super) const CA_FILE: Flag =
+    Flag::text("grpc-ca-file", "The CA of that port, which turns TLS on. Also CONSUL_GRPC_CACERT.");
+pub(super) const CA_PATH: Flag =
+    Flag::text("grpc-ca-path", "A directory of such CAs. Also CONSUL_GRPC_CAPATH.");
+pub(super) const CLIENT_CERT: Flag =
+    Flag::text("grpc-client-cert", "A certificate to present at that port.");
+pub(super) const CLIENT_KEY: Flag = Flag::text("grpc-client-key", "The key of that certificate.");
+
+pub(super) fn find(
+    console: &mut Console,
+    agent: &Agent,
+    flags: &Parsed,
+) -> Result<AgentLink, Failure> {
+    let config = tribune_client::raw::config(&agent.client);
+    let setting = |flag: &Flag, variable| {
+        flags
+            .given(flag.name)
+            .map(str::to_owned)
+            .or(console.variable(variable))
+            .filter(|it| !it.is_empty())
+    };
+    let mut cas =
+        [setting(&CA_FILE, "CONSUL_GRPC_CACERT"), setting(&CA_PATH, "CONSUL_GRPC_CAPATH")]
+            .map(|it| it.map(PathBuf::from));
+    let has_own_ca = cas.iter().any(Option::is_some);
+    if !has_own_ca {
+        cas = [config.tls_files.ca_file.clone(), config.tls_files.ca_path.clone()];
+    }
+    let given = match setting(&ADDRESS, "CONSUL_GRPC_ADDR") {
+        Some(address) => address,
+        None => ask_agent(console, agent, has_own_ca)?,
+    };
+    let (address, has_tls) = match given.split_once("://").unwrap_or(("", &given)) {
+        ("unix", "") => return Err(Failure::text("-grpc-addr: a path must follow unix://")),
+        ("unix", _) => (given.clone(), has_own_ca),
+        (scheme @ ("" | "http" | "https"), rest) => {
+            let (host, port) = super::proxy::address(ADDRESS.name, rest.trim_end_matches('/'))?;
+            (joined(host, port.into()), scheme == "https" || scheme.is_empty() && has_own_ca)
+        }
+        (scheme, _) => return Err(Failure::text(format!("-grpc-addr: unknown scheme {scheme:?}"))),
+    };
+    if !has_tls && flags.given(CLIENT_CERT.name).is_some() {
+        return Err(Failure::text("-grpc-client-cert needs TLS: set -grpc-ca-file"));
+    }
+    let server_name = config.tls_files.server_name.clone().unwrap_or_default();
+    Ok(AgentLink {
+        address,
+        token: config.token.as_ref().map(|it| it.secret().to_owned()).unwrap_or_default(),
+        tls: has_tls.then(|| read_tls(cas, flags, server_name)).transpose()?,
+    })
+}
+
+/// The gRPC port is on the host of the API.
+fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<String, Failure> {
+    let host = tribune_client::raw::host(&agent.client);
+    let about = match agent.get("/v1/agent/self", "", &[]) {
+        Err(error) if error.status() == Some(403) => {
+            let address = joined(&host, if prefers_tls { 8503 } else { 8502 });
+            console.error(&format!(
+                "The token lacks agent:read, so the gRPC port is assumed to be {address}. If it \
+                 is not, set -grpc-addr."
+            ));
+            return Ok(address);
+        }
+        about => about.map_err(failed("Error asking the agent for its gRPC port"))?,
+    };
+    let port = |name: &str| about["xDS"]["Ports"][name].as_u64();
+    let socket = || {
+        about
+            .list("DebugConfig.GRPCAddrs")
+            .iter()
+            .filter_map(Value::as_str)
+            .find(|it| it.starts_with("unix://"))
+    };
+    match (port("Plaintext"), port("TLS")) {
+        (Some(_), Some(port)) if prefers_tls => Ok(format!("https://{}", joined(&host, port))),
+        (Some(port), _) => Ok(format!("http://{}", joined(&host, port))),
+        (None, port) => socket()
+            .map(str::to_owned)
+            .or(port.map(|port| format!("https://{}", joined(&host, port))))
+            .ok_or_else(|| {
+                Failure::text(
+                    "The agent has no open gRPC port: set ports.grpc to a free one, such as \
+                     8502, and restart it",
+                )
+            }),
+    }
+}
+
+fn read_tls(
+    [ca_file, ca_path]: [Option<PathBuf>; 2],
+    flags: &Parsed,
+    server_name: String,
+) -> Result<LinkTls, Failure> {
+    const WHAT: &str = "Error reading the CA of the gRPC port";
+    let (mut files, mut ca_pem) = (Vec::from_iter(ca_file.clone()), String::new());
+    if let Some(folder) = ca_path {
+        let entries = folder.read_dir().map_err(failed(&format!("{WHAT} in {folder:?}")))?;
+        files.extend(entries.flatten().map(|it| it.path()).filter(|it| it.is_file()));
+    }
+    for path in &files {
+        // A file may also contain a key, which must not reach the bootstrap.
+        let text = tls::read(path).map_err(failed(WHAT))?;
+        const END: &str = "-----END CERTIFICATE-----\n";
+        let text = String::from_utf8_lossy(&text);
+        let blocks = text.split_inclusive(END).filter(|it| it.ends_with(END));
+        ca_pem.extend(blocks.filter_map(|it| it.get(it.rfind("-----BEGIN")?..)));
+    }
+    if files.is_empty() {
+        return Err(Failure::text(
+            "The gRPC port uses TLS: name its CA with -grpc-ca-file, or set ports.grpc on the \
+             agent",
+        ));
+    } else if ca_pem.is_empty() || Credentials::trusting(&ca_pem).is_none() {
+        return Err(Failure::text(format!(
+            "{WHAT}: there is no valid PEM certificate in {files:?}"
+        )));
+    }
+    let [cert_file, key_file] =
+        [CLIENT_CERT, CLIENT_KEY].map(|it| absolute(flags.given(it.name).map(Path::new)));
+    if cert_file.is_empty() != key_file.is_empty() {
+        return Err(Failure::text("Give both -grpc-client-cert and -grpc-client-key"));
+    }
+    Ok(LinkTls { ca_pem, ca_file: absolute(ca_file.as_deref()), cert_file, key_file, server_name })
+}
+
+/// The program that reads the bootstrap may run in another directory.
+fn absolute(path: Option<&Path>) -> String {
+    path.and_then(|it| std::path::absolute(it).ok()).unwrap_or_default().display().to_string()
+}
+
+pub(super) fn joined(host: &str, port: u64) -> String {
+    match host {
+        "" | "localhost" => format!("127.0.0.1:{port}"),
+        _ => host_and_port(host, port),
+    }
+}

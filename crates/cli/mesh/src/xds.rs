@@ -1,0 +1,130 @@
+//! `xds bootstrap` and `why xds`. Consul has no such commands.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use serde_json::Value;
+use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_mesh::Fields;
+use tribune_xds::bootstrap;
+
+use super::{Agent, failed, link};
+
+pub const COMMAND: Command = Command {
+    name: "xds",
+    synopsis: "Connects gRPC programs and edge proxies without a sidecar",
+    ..Command::PARENT
+};
+
+pub const BOOTSTRAP: Command = Command {
+    name: "xds bootstrap",
+    synopsis: "Writes the bootstrap file for gRPC or a plain Envoy",
+    help: "
+Writes the file with which a gRPC program resolves xds:///NAME through this
+agent. The file contains the token of this command.
+
+    $ {program} xds bootstrap -out=xds.json
+    $ export GRPC_XDS_BOOTSTRAP=$PWD/xds.json
+
+With -format=envoy, it is for an Envoy that gets a cluster for each service.
+",
+    flags: &[
+        Flag::text("admin-bind", "With -format=envoy: the admin address; localhost:19000."),
+        Flag::text("format", "grpc (the default) or envoy."),
+        link::ADDRESS,
+        link::CA_FILE,
+        link::CLIENT_CERT,
+        link::CLIENT_KEY,
+        Flag::text("id", "The client's name in the agent's log and in `why xds`."),
+        Flag::text("out", "The file to write, instead of the standard output."),
+        Flag::list("service", "With -format=envoy: get only this service; may be repeated."),
+        Flag::text("zone", "Prefer the instances in this zone."),
+    ],
+    run: Run::Flags(write_bootstrap),
+    ..Command::FOR_AGENT
+};
+
+pub const WHY: Command = Command {
+    name: "why xds",
+    synopsis: "Shows whether Envoy and gRPC clients accept their configuration",
+    help: "
+Lists the xDS clients of this agent. It exits with 2 if one has rejected its
+configuration, or still waits for it.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(why),
+    ..Command::FOR_AGENT
+};
+
+fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    flags.no_words()?;
+    let is_grpc = match flags.text_or("format", "grpc") {
+        "grpc" if flags.given("service").or(flags.given("admin-bind")).is_some() => {
+            return Err(Failure::text("-service and -admin-bind need -format=envoy"));
+        }
+        format @ ("grpc" | "envoy") => format == "grpc",
+        other => return Err(Failure::text(format!("-format={other}: use grpc or envoy"))),
+    };
+    let agent = Agent::new(console, flags)?;
+    let (link, zone) = (link::find(console, &agent, flags)?, flags.text_or("zone", ""));
+    let id = flags.given("id").unwrap_or(if is_grpc { "grpc-client" } else { "edge-envoy" });
+    let file = if !is_grpc {
+        let admin = flags.text_or("admin-bind", "localhost:19000");
+        bootstrap::for_edge(&link, [id, zone, admin], flags.list("service"))
+            .map_err(failed("Error"))?
+    } else if link.tls.as_ref().is_some_and(|tls| tls.ca_file.is_empty()) {
+        return Err(Failure::text("gRPC cannot read a directory of CAs: set -grpc-ca-file"));
+    } else {
+        bootstrap::for_grpc(&link, id, zone)
+    };
+    let text = format!("{file:#}\n");
+    let Some(path) = flags.given("out").filter(|it| *it != "-") else {
+        console.data(text.as_bytes());
+        return Ok(());
+    };
+    // Only its owner can read it.
+    let written = tempfile::NamedTempFile::new_in(Path::new(path).with_file_name(".")).and_then(
+        |mut file| {
+            file.write_all(text.as_bytes())?;
+            Ok(file.persist(path)?)
+        },
+    );
+    written.map(drop).map_err(failed(&format!("Error writing {path}")))
+}
+
+fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    flags.no_words()?;
+    let as_json = wants_json(flags)?;
+    let clients = Agent::new(console, flags)?
+        .get("/v1/agent/xds", "", &[])
+        .map_err(failed("Error reading the xDS clients"))?;
+    let mut rows =
+        vec![["Client", "Program", "Address", "Updates", "Status"].map(str::to_owned).to_vec()];
+    for client in clients.list("") {
+        let mut row =
+            ["ID", "Program", "Address"].map(|name| client.text(name).to_owned()).to_vec();
+        let status = fault(client).unwrap_or("ok".to_owned());
+        row.extend([
+            client.number("Updates").to_string(),
+            [vec![&*status], client.texts("Warnings")].concat().join("; "),
+        ]);
+        rows.push(row);
+    }
+    let none = "No xDS client is connected. The agent logs the ones that it refuses.";
+    let text = if clients.has("") { &table(&rows) } else { none };
+    show(console, as_json, &clients, |_| format!("{}\n", text.trim_end()));
+    clients.list("").iter().find_map(fault).map_or(Ok(()), |_| Err(Failure::code(2)))
+}
+
+/// What is wrong with a client of `agent/xds`.
+pub(super) fn fault(client: &Value) -> Option<String> {
+    let rejected = |(kind, why): (&str, &Value)| format!("rejected its {kind}: {}", why.text(""));
+    let mut faults = Vec::from_iter(client.pairs("Rejections").into_iter().map(rejected));
+    faults.extend(
+        client
+            .has("WaitsFor")
+            .then(|| format!("waits for its configuration: {}", client.text("WaitsFor"))),
+    );
+    (!faults.is_empty()).then(|| faults.join("; "))
+}

@@ -1,0 +1,186 @@
+//! Finds the command of a command line in the table, and runs it.
+//!
+//! Invariant: the exit code and both streams are those of Consul's program for every command that
+//! it has too. Source: transcripts/cli.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use tribune_cli_base::{Command, Console, Failure, Run, flags, help};
+use tribune_cli_kv::{lock, sync};
+use tribune_client::api::suggestions::nearest;
+
+use crate::command_table::COMMANDS;
+use crate::package::container;
+use crate::{package, unsupported, version};
+
+/// The command line names no command. Source: transcripts/cli/general.txt.
+const EXIT_NO_COMMAND: u8 = 127;
+
+/// Consul has the command, and this program does not have it yet.
+const EXIT_LATER: u8 = 1;
+
+/// Runs the command line of the process.
+pub fn main() -> ExitCode {
+    if let Some(code) = package::init::supervise() {
+        return code;
+    }
+    tribune_os::resolver::use_built_in_resolver();
+    version::BUILD.install();
+    let mut arguments = std::env::args_os();
+    let called = arguments.next().unwrap_or_default();
+    let name = Path::new(&called).file_name().and_then(|name| name.to_str());
+    let is_container = name == Some(container::ENTRY_POINT);
+    let mut console = Console::of_process(name.filter(|_| !is_container).unwrap_or("tribune"));
+    let arguments: Vec<OsString> = arguments.collect();
+    let words: Vec<String> =
+        arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    if let Some(word) = arguments.iter().find(|word| word.to_str().is_none())
+        // Keys and values are bytes.
+        && words.first().is_none_or(|first| first != "kv")
+    {
+        console.error(&format!("argument {word:?} is not valid UTF-8"));
+        return ExitCode::FAILURE;
+    }
+    console.arguments = arguments;
+    let words = if is_container { container::words(&console, &words) } else { Ok(words) };
+    let code = words.map(|words| run(&mut console, &words));
+    let lost =
+        |error| Err(format!("Error writing the output: {}", tribune_client::io_text(&error)));
+    match console.write_error.take().map_or(code, lost) {
+        Ok(code) => ExitCode::from(code),
+        Err(why) => {
+            console.error(&why);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Runs a command line and answers its exit code.
+pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
+    if let Some(word) = words.first() {
+        match word.as_str() {
+            "-v" | "-version" | "--version" => {
+                version::print(console);
+                return 0;
+            }
+            // Nomad starts the image of a sidecar with Envoy's arguments.
+            "-c" => {
+                return run(console, &[&["connect", "proxy"].map(str::to_owned), words].concat());
+            }
+            "-h" | "-help" | "--help" => {
+                console.print(&help::program(console.program(), COMMANDS));
+                return 0;
+            }
+            _ => {}
+        }
+    }
+    if let Some(name) = unsupported::find(words) {
+        console.error(&unsupported::refusal(console.program(), name));
+        return EXIT_LATER;
+    }
+    if let Some(help) = help_words(words) {
+        return run(console, &help);
+    }
+    let Some((command, rest)) = find(words) else {
+        console.eprint(&help::program(console.program(), COMMANDS));
+        if let Some(word) = words.first() {
+            console.error(&unsupported::unknown(word, ""));
+        }
+        return EXIT_NO_COMMAND;
+    };
+    match run_command(console, command, rest) {
+        Ok(()) => 0,
+        Err(failure) => {
+            let code = report(console, command, failure);
+            // Last, so that it is visible below the list of subcommands.
+            if let (Run::Parent, Some(word)) = (&command.run, rest.first()) {
+                console.error(&unsupported::unknown(word, command.name));
+            }
+            code
+        }
+    }
+}
+
+/// `help kv get` and `kv help get` mean `kv get -help`.
+fn help_words(words: &[String]) -> Option<Vec<String>> {
+    let before = match find(words) {
+        Some((Command { run: Run::Parent, .. }, rest)) => words.len() - rest.len(),
+        Some(_) => return None,
+        None => 0,
+    };
+    let (parent, rest) = words.split_at_checked(before)?;
+    let (_, words) = rest.split_first().filter(|(word, _)| *word == "help")?;
+    Some([parent, words, &["-help".to_owned()]].concat())
+}
+
+/// The command with the longest name that `words` begin with, and the words after it.
+fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
+    let longest = COMMANDS.iter().map(|command| command.words().count()).max().unwrap_or(0);
+    (1..=longest.min(words.len())).rev().find_map(|count| {
+        let (name, rest) = words.split_at(count);
+        let command = COMMANDS.iter().find(|command| command.words().eq(name.iter()))?;
+        Some((command, rest))
+    })
+}
+
+fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Result<(), Failure> {
+    let wants_help = |word: &String| matches!(word.as_str(), "-h" | "-help" | "--help");
+    // The words after the flags of these commands belong to another program.
+    let runs_program = [lock::COMMAND.name, sync::run::COMMAND.name].contains(&command.name);
+    let of_program = runs_program.then(|| flags::parse(&command.all_flags(), rest).ok());
+    let own_words = rest.len() - of_program.flatten().map_or(0, |parsed| parsed.words.len());
+    if rest.iter().take(own_words).take_while(|word| *word != "--").any(wants_help) {
+        console.print(&help::command(console.program(), command, COMMANDS));
+        return Ok(());
+    }
+    match command.run {
+        Run::Parent => Err(Failure::usage()),
+        Run::Agent(run) => run(console, rest),
+        Run::Flags(run) => {
+            let known = command.all_flags();
+            let parsed = flags::parse(&known, rest)
+                .map_err(|error| Failure::with_usage(error.to_string()))?;
+            let misplaced = parsed.misplaced(&known).filter(|_| own_words == rest.len());
+            run(console, &parsed).map_err(|failure| match (&failure.text, misplaced) {
+                (Some(text), Some(flag)) => {
+                    let text = format!("{text}\n{flag:?} is not read as a flag: flags come first");
+                    Failure { text: Some(text), ..failure }
+                }
+                _ => failure,
+            })
+        }
+    }
+}
+
+/// An error comes first for programs, and again below a long usage for people.
+fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
+    if let Some(text) = &failure.text {
+        console.error(text);
+    }
+    // Scripts that call it `consul` get Consul's output.
+    if let Some(reason) = console.last_client.as_ref().and_then(|client| client.last_denial())
+        && !console.is_consul()
+    {
+        console.error(&format!("The token {reason}"));
+    }
+    if failure.shows_usage {
+        console.eprint(&help::command(console.program(), command, COMMANDS));
+        if let Some(text) = &failure.text {
+            console.error(&format!("\n{text}{}", nearest_flag(command, text)));
+        }
+    }
+    failure.code
+}
+
+/// The end of an error about an unknown flag.
+fn nearest_flag(command: &Command, text: &str) -> String {
+    let Some(name) = text.strip_prefix(tribune_api::flags::UNKNOWN) else { return String::new() };
+    let command_flags = command.own_flags();
+    let known = command_flags.iter().chain(command.api_flags()).map(|flag| flag.name);
+    match nearest(name, known).first() {
+        Some(flag) => format!("; did you mean -{flag}?"),
+        None => String::new(),
+    }
+}

@@ -1,0 +1,79 @@
+//! `completion`: a script that lets a shell complete commands and flags.
+
+use std::collections::BTreeMap;
+
+use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+
+use crate::command_table::COMMANDS;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "completion",
+    synopsis: "Prints the completions for a shell",
+    arguments: "bash | zsh | fish",
+    help: "
+Prints a script that lets a shell complete commands and flags. The packages
+install these scripts.
+
+    $ source <({program} completion bash)
+",
+    run: Run::Flags(run),
+    ..Command::LOCAL
+};
+
+const BASH: &str = r#"_tribune() {
+    local next
+    case "${COMP_WORDS[*]:1:COMP_CWORD-1} " in
+{cases}    esac
+    [[ $2 != -* && $next == -* ]] || mapfile -t COMPREPLY < <(compgen -W "$next" -- "$2")
+}
+complete -o default -F _tribune {program}
+"#;
+
+const ZSH: &str = r#"#compdef {program}
+_tribune() {
+    local next
+    case "${words[2,CURRENT-1]} " in
+{cases}    esac
+    if [[ $PREFIX != -* && $next == -* ]]; then _files; else compadd -- ${=next} || _files; fi
+}
+if [[ $funcstack[1] == _{program} ]]; then _tribune; else compdef _tribune {program}; fi
+"#;
+
+const FISH: &str = r#"function __tribune
+    set -l words (commandline -opc)
+    set -e words[1]
+    switch "$words "
+{cases}    end
+end
+complete -c {program} -a '(__tribune)'
+"#;
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let script = match flags.words.join(" ").as_str() {
+        "bash" => BASH,
+        "zsh" => ZSH,
+        "fish" => FISH,
+        _ => return Err(Failure::with_usage("Name one shell: bash, zsh or fish")),
+    };
+    // Backwards, so that a command comes before its parent.
+    let cases = next_words().into_iter().rev().map(|(name, next)| match script {
+        FISH => format!("        case '{name} *'\n            printf '%s\\n' {next}\n"),
+        _ => format!("        '{name} '*) next='{next}' ;;\n"),
+    });
+    let script = script.replace("{cases}", &cases.collect::<String>());
+    console.print(&script.replace("{program}", console.program()));
+    Ok(())
+}
+
+/// What may follow each command: its subcommands or its flags.
+fn next_words() -> BTreeMap<&'static str, String> {
+    let mut next = BTreeMap::<_, Vec<String>>::new();
+    for command in COMMANDS {
+        let (parent, word) = command.name.rsplit_once(' ').unwrap_or(("", command.name));
+        next.entry(parent).or_default().push(word.to_owned());
+        let flags = command.own_flags();
+        let flags = flags.iter().chain(command.api_flags()).map(|flag| format!("-{}", flag.name));
+        next.entry(command.name).or_default().extend(flags);
+    }
+    next.into_iter().map(|(name, words)| (name, words.join(" "))).collect()
+}
