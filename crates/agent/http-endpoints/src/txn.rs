@@ -46,7 +46,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         call.notes.name(&format!("{verb:.32} {kind}"), name);
     }
     options::own_datacenter(&call.params, &api.config)?;
-    let plan = Plan::of(ops, &api.config.node.datacenter);
+    let plan = TxnOperations::of(ops, &api.config.node.datacenter);
     if !plan.refused.is_empty() {
         let outcome = TxnOutcome { errors: plan.refused, ..TxnOutcome::default() };
         // A refused read did not happen: its headers have the defaults.
@@ -173,16 +173,16 @@ fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), HttpEr
 }
 
 /// The operations of a request, in the form of the state.
-struct Plan {
+struct TxnOperations {
     ops: Vec<TxnOp>,
     /// The numbers of invalid operations, with the reasons.
     refused: Vec<(usize, String)>,
     writes: bool,
 }
 
-impl Plan {
-    fn of(ops: Vec<wire::TxnOp>, datacenter: &str) -> Plan {
-        let mut plan = Plan { ops: Vec::new(), refused: Vec::new(), writes: false };
+impl TxnOperations {
+    fn of(ops: Vec<wire::TxnOp>, datacenter: &str) -> TxnOperations {
+        let mut plan = TxnOperations { ops: Vec::new(), refused: Vec::new(), writes: false };
         // An empty operation does nothing and has no number.
         let present = ops.into_iter().filter_map(|op| to_op(op, datacenter));
         for (number, (writes, op)) in present.enumerate() {
@@ -365,8 +365,8 @@ fn error((number, why): &(usize, String)) -> wire::TxnError {
 mod tests {
     use super::*;
 
-    fn plan(body: &str) -> Plan {
-        Plan::of(decode(body.as_bytes(), Unknown::Refuse).unwrap(), "dc1")
+    fn plan(body: &str) -> TxnOperations {
+        TxnOperations::of(decode(body.as_bytes(), Unknown::Refuse).unwrap(), "dc1")
     }
 
     #[test]

@@ -26,13 +26,13 @@ pub struct Collector {
     /// The key that names it, for the log.
     key: &'static str,
     dialect: Dialect,
-    target: Target,
+    target: Destination,
     socket: Socket,
     is_failing: bool,
 }
 
 #[derive(Debug)]
-enum Target {
+enum Destination {
     /// `host:port`.
     Network(Name),
     Path(PathBuf),
@@ -70,10 +70,10 @@ impl Collector {
         // The configuration warns of an address that cannot be used.
         let used = all.into_iter().filter_map(|(key, address, dialect, socket)| {
             let target = match CollectorAddress::parse(address)? {
-                CollectorAddress::Path(path) => Target::Path(path),
+                CollectorAddress::Path(path) => Destination::Path(path),
                 CollectorAddress::Network { host, port } => {
                     let port = port.unwrap_or(COLLECTOR_PORT);
-                    Target::Network(Name { host, port, known: None, lookup: None })
+                    Destination::Network(Name { host, port, known: None, lookup: None })
                 }
             };
             Some(Collector { key, dialect, target, socket, is_failing: false })
@@ -103,17 +103,17 @@ impl Collector {
 
     async fn send(&mut self, packets: &[String]) -> io::Result<()> {
         match (&mut self.target, &mut self.socket) {
-            (Target::Path(path), _) => {
+            (Destination::Path(path), _) => {
                 let socket = UnixDatagram::unbound()?;
                 socket.connect(path)?;
                 for packet in packets {
                     socket.send(packet.as_bytes()).await?;
                 }
             }
-            (Target::Network(name), Socket::Datagrams) => {
+            (Destination::Network(name), Socket::Datagrams) => {
                 send_datagrams(name.address().await?, packets).await?;
             }
-            (Target::Network(name), Socket::Stream(connection)) => {
+            (Destination::Network(name), Socket::Stream(connection)) => {
                 // After an error or a timeout the next interval has a new connection.
                 let mut stream = match connection.take().filter(is_open) {
                     Some(stream) => stream,

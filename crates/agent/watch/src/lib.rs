@@ -1,5 +1,5 @@
 //! Watches as configuration files and the `watch` command describe them: what to read, and which
-//! program or URL to call when it changes. [`Runner`] carries a [`Plan`] out, [`Exec`] runs a
+//! program or URL to call when it changes. [`Runner`] carries a [`WatchPlan`] out, [`Exec`] runs a
 //! program for a change.
 //! Invariant: every key of a description is used or refused.
 //!
@@ -29,7 +29,7 @@ pub use self::run::{Change, Runner, pause};
 
 /// What to watch.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct WatchPlan {
     kind: Kind,
     /// The path and query of the request, without those that wait for a change.
     pub target: String,
@@ -60,12 +60,12 @@ enum Kind {
     Query,
 }
 
-impl Plan {
+impl WatchPlan {
     /// The watch that these keys describe; keys are lower case, as in configuration files.
     ///
     /// # Errors
     /// The first mistake.
-    pub fn parse(keys: Map<String, Value>) -> Result<Plan, PlanError> {
+    pub fn parse(keys: Map<String, Value>) -> Result<WatchPlan, PlanError> {
         let mut keys = Keys(keys);
         let plan = keys.plan()?;
         keys.end()?;
@@ -107,7 +107,7 @@ pub const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A plan and its handler.
 #[derive(Clone, Debug)]
 pub struct Watching {
-    pub plan: Plan,
+    pub plan: WatchPlan,
     pub handler: Handler,
     pub token: Token,
 }
@@ -139,7 +139,7 @@ impl Keys {
         Keys(keys.into_iter().map(|(key, value)| (key.to_lowercase(), value)).collect())
     }
 
-    fn plan(&mut self) -> Result<Plan, PlanError> {
+    fn plan(&mut self) -> Result<WatchPlan, PlanError> {
         let (kind, call) = self.request()?;
         if !is_clean(&call.path) {
             return Err(PlanError(format!("Cannot watch {:?}: {SHORTENED}", call.path)));
@@ -150,7 +150,7 @@ impl Keys {
         }
         // Whoever fetches sends it.
         self.text("token")?;
-        Ok(Plan { kind, target: call.path_and_query() })
+        Ok(WatchPlan { kind, target: call.path_and_query() })
     }
 
     fn request(&mut self) -> Result<(Kind, Call), PlanError> {

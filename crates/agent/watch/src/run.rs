@@ -13,7 +13,7 @@ use tribune_client::raw::{Call, Fetched, fetch, next_index};
 use tribune_client::{Client, Error, WAIT_DEFAULT};
 
 use super::value::value;
-use super::{Kind, Plan};
+use super::{Kind, WatchPlan};
 
 /// One change.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +35,7 @@ impl Change {
 /// A plan that is being carried out.
 #[derive(Debug)]
 pub struct Runner {
-    plan: Plan,
+    plan: WatchPlan,
     /// The index of the last answer; zero reads the present value.
     index: u64,
     /// The same for services of the agent, which have a hash instead.
@@ -51,7 +51,7 @@ pub struct Runner {
 
 impl Runner {
     /// Begins with the present value.
-    pub fn new(plan: Plan) -> Runner {
+    pub fn new(plan: WatchPlan) -> Runner {
         let (hash, seen, seen_body, not_before) = Default::default();
         Runner {
             plan,
@@ -76,7 +76,7 @@ impl Runner {
         *self = Runner::new(self.plan.clone()).with_pause_max(self.pause_max);
     }
 
-    pub fn plan(&self) -> &Plan {
+    pub fn plan(&self) -> &WatchPlan {
         &self.plan
     }
 

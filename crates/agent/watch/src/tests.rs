@@ -35,8 +35,8 @@ fn respond(status: u16, index: u64, body: impl Into<String>) -> Fetched {
     Fetched { status, index, is_filtered: false, body: body.into().into() }
 }
 
-fn plan(keys: Value) -> Result<Plan, PlanError> {
-    Plan::parse(keys.as_object().cloned().unwrap_or_default())
+fn plan(keys: Value) -> Result<WatchPlan, PlanError> {
+    WatchPlan::parse(keys.as_object().cloned().unwrap_or_default())
 }
 
 fn change(value: Value) -> Change {
@@ -289,6 +289,6 @@ proptest! {
             block.insert(name, text.into());
         }
         let _ = Watching::parse(&Value::Object(block.clone()));
-        let _ = Plan::parse(block);
+        let _ = WatchPlan::parse(block);
     }
 }

@@ -12,13 +12,13 @@ use tribune_api::agent::AgentService;
 use tribune_api::decode::{Unknown, from_value};
 use tribune_client::{Cause, Error};
 
-use super::{Kind, Plan};
+use super::{Kind, WatchPlan};
 
 /// The value of an answer. `seen` is the index of the last event that was shown.
 ///
 /// # Errors
 /// The answer is a refusal, or does not have the form that the route gives.
-pub(super) fn value(plan: &Plan, status: u16, body: &[u8], seen: u64) -> Result<Value, Error> {
+pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Result<Value, Error> {
     if status == 404 && matches!(plan.kind, Kind::Key | Kind::KeyPrefix) {
         return Ok(Value::Null);
     }
@@ -191,8 +191,8 @@ mod tests {
 
     use super::*;
 
-    fn plan(kind: Kind) -> Plan {
-        Plan { kind, target: "/v1/test".into() }
+    fn plan(kind: Kind) -> WatchPlan {
+        WatchPlan { kind, target: "/v1/test".into() }
     }
 
     #[test]

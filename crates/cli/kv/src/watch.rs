@@ -10,7 +10,7 @@ use tribune_cli_base::output::json;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::Client;
 use tribune_client::feed::Feed;
-use tribune_watch::{Exec, Plan, Runner};
+use tribune_watch::{Exec, Runner, WatchPlan};
 
 pub const COMMAND: Command = Command {
     name: "watch",
@@ -115,7 +115,7 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     Ok(())
 }
 
-fn plan(flags: &Parsed) -> Result<Plan, Failure> {
+fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
     let mut parameters = Map::new();
     for flag in ["type", "key", "prefix", "service", "state", "name", "filter"] {
         if let Some(text) = flags.given(flag) {
@@ -140,7 +140,7 @@ fn plan(flags: &Parsed) -> Result<Plan, Failure> {
     if !parameters.contains_key("type") {
         return Err(Failure::with_usage("Watch type must be specified"));
     }
-    Plan::parse(parameters).map_err(|error| Failure::text(error.to_string()))
+    WatchPlan::parse(parameters).map_err(|error| Failure::text(error.to_string()))
 }
 
 /// The program for each change; None: show the value once.
@@ -160,7 +160,7 @@ fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
 
 async fn follow(
     console: &mut Console,
-    plan: Plan,
+    plan: WatchPlan,
     client: &Client,
     program: Option<Exec>,
 ) -> Result<(), Failure> {
@@ -216,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    fn parse(line: &str) -> Result<Plan, Failure> {
+    fn parse(line: &str) -> Result<WatchPlan, Failure> {
         let words: Vec<String> = line.split_whitespace().map(str::to_string).collect();
         plan(&flags::parse(&COMMAND.all_flags(), &words).unwrap())
     }

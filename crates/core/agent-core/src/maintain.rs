@@ -10,7 +10,7 @@ use tribune_state::Caller;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::check::PersistedCheck;
-use crate::check::plan::Plan;
+use crate::check::plan::CheckPlan;
 use crate::error::RequestError;
 use crate::register::{self, Origin, ReadyCheck};
 use crate::size;
@@ -72,11 +72,11 @@ pub fn maintenance_check(service: Option<&ServiceId>, reason: String) -> CheckDe
     }
 }
 
-pub(crate) fn plan(definition: &CheckDefinition) -> Plan {
-    Plan {
+pub(crate) fn plan(definition: &CheckDefinition) -> CheckPlan {
+    CheckPlan {
         name: definition.name.clone(),
         notes: definition.notes.clone(),
         kind: "maintenance",
-        ..Plan::default()
+        ..CheckPlan::default()
     }
 }

@@ -20,7 +20,7 @@ use crate::anti_entropy::Item;
 use crate::changes::changed_fields;
 use crate::check::flap::Flap;
 use crate::check::history::{History, RunState};
-use crate::check::plan::{self, CheckLimits, CheckScope, Plan, ProbePlan, Run};
+use crate::check::plan::{self, CheckLimits, CheckPlan, CheckScope, ProbePlan, Run};
 use crate::check::probe::{ProbeSpec, TcpProbe};
 use crate::check::{Check, PersistedCheck, Stage, run};
 use crate::effect::{Effect, Effects, Note};
@@ -47,7 +47,7 @@ pub(crate) enum Origin {
 pub(crate) struct ReadyCheck {
     pub id: CheckId,
     pub persisted: PersistedCheck,
-    pub plan: Plan,
+    pub plan: CheckPlan,
 }
 
 /// A valid service with its checks, ready to register.
@@ -163,7 +163,7 @@ pub(crate) fn plan_in(
     check: &CheckDefinition,
     scope: CheckScope<'_>,
     origin: Origin,
-) -> Result<Plan, RequestError> {
+) -> Result<CheckPlan, RequestError> {
     let settings = &state.settings;
     let is_file = origin == Origin::File;
     // For the API the text names the one key that allows scripts. For files there are two.

@@ -15,7 +15,7 @@ use tribune_state::{Caller, Command, Index, Key, Rights, kv};
 
 use crate::differences::{may_name, some_names};
 use crate::parts::Parts;
-use crate::plan::Plan;
+use crate::plan::CopyPlan;
 use crate::standing::{allows, allows_in};
 use crate::{EarlierRows, Site, Standing, earlier};
 
@@ -266,7 +266,7 @@ impl Follower {
             return Ok(FollowStep::Pause(RETRY_PAUSE));
         }
         self.awaited = Some(position);
-        let plan = Plan::new(site, &self.scope, &self.status.source, answer)?;
+        let plan = CopyPlan::new(site, &self.scope, &self.status.source, answer)?;
         Ok(FollowStep::Store(commands(site, &self.scope, plan, answer)))
     }
 
@@ -388,7 +388,12 @@ fn cannot_read_secrets(site: Site<'_>) -> bool {
 }
 
 /// The history is turned off before the rows arrive, and purged after them.
-fn commands(site: Site<'_>, scope: &CopyScope, plan: Plan, answer: &SourceChanges) -> Vec<Command> {
+fn commands(
+    site: Site<'_>,
+    scope: &CopyScope,
+    plan: CopyPlan,
+    answer: &SourceChanges,
+) -> Vec<Command> {
     let (seen, is_followed) = (site.view.copies().seen(scope), plan.learned.is_some());
     let purges = answer.purges.iter().filter(|(target, write)| {
         is_followed && !seen.knows(&RowId::Key(target.key.clone()), *write)

@@ -16,7 +16,7 @@ use crate::verdict::{AtSource, Comparison, Kinship, RowPair, Verdict, conflict};
 use crate::{CopyError, Site, earlier};
 
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct CopyPlan {
     pub rows: Vec<RowChange>,
     /// The conflicts that begin, change or end.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     pub learned: Option<Lineage>,
 }
 
-impl Plan {
+impl CopyPlan {
     /// # Errors
     /// If the answer lacks the secrets of tokens.
     pub fn new(
@@ -34,7 +34,7 @@ impl Plan {
         scope: &CopyScope,
         source: &str,
         answer: &SourceChanges,
-    ) -> Result<Plan, CopyError> {
+    ) -> Result<CopyPlan, CopyError> {
         let kinship = kinship(site, scope, source, answer);
         let seen_by_copy = site.view.copies().seen(scope);
         let comparison = Comparison {
@@ -46,7 +46,7 @@ impl Plan {
             is_continued: !answer.is_complete,
         };
         let was_owner = site.view.copies().written(scope).is_related_to(&answer.head.lineage);
-        let mut planner = Planner { site, comparison, was_owner, plan: Plan::default() };
+        let mut planner = Planner { site, comparison, was_owner, plan: CopyPlan::default() };
         for (id, at_source) in pairs(site, scope, answer) {
             planner.compare(&id, at_source)?;
         }
@@ -218,7 +218,7 @@ struct Planner<'a> {
     comparison: Comparison<'a>,
     /// True if the source has copied from this datacenter.
     was_owner: bool,
-    plan: Plan,
+    plan: CopyPlan,
 }
 
 impl Planner<'_> {

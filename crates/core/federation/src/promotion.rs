@@ -13,7 +13,7 @@ use tribune_state::{Command, Rights};
 
 use crate::differences::{self, Sides};
 use crate::parts::Parts;
-use crate::plan::Plan;
+use crate::plan::CopyPlan;
 use crate::standing::{answered, new_claim, supersedes};
 use crate::{CopyError, Peer, Silence, Site, earlier};
 
@@ -143,7 +143,7 @@ pub fn compare(
     answer: &SourceChanges,
 ) -> Result<(), CopyError> {
     let before = report.missing.count;
-    let changes = Plan::new(site, scope, peer, answer)?.rows;
+    let changes = CopyPlan::new(site, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
             // The peer's own rows never belonged to the primary.
@@ -180,7 +180,7 @@ pub fn catch_up(
     if !answer.has_news || stream.is_none_or(|stream| stream.cursor.is_some_and(has_it)) {
         return Ok(Vec::new());
     }
-    let mut plan = Plan::new(site, &query.scope, peer, answer)?;
+    let mut plan = CopyPlan::new(site, &query.scope, peer, answer)?;
     if plan.learned.is_none() {
         return Ok(Vec::new());
     }

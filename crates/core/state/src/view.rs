@@ -248,7 +248,7 @@ impl View {
 
     /// True if the history holds an old value of a key with this prefix.
     pub fn has_old_values(&self, prefix: &str) -> bool {
-        self.history().has_old_values(&history::Target::prefix(prefix))
+        self.history().has_old_values(&history::KeyOrPrefix::prefix(prefix))
     }
 
     pub(crate) fn journal(&self) -> &FeedJournal {

@@ -17,14 +17,14 @@ use tribune_state::{Caller, Index, Source, query};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A node, the indexes of its last read, and the token of the checks.
-type Target = (NodeName, SeenIndexes, Caller);
+type NodeRead = (NodeName, SeenIndexes, Caller);
 
 /// The reads under way.
 #[derive(Debug, Default)]
 pub(super) struct NodeWatches {
-    tasks: JoinSet<(Target, Result<FollowedNode, String>)>,
+    tasks: JoinSet<(NodeRead, Result<FollowedNode, String>)>,
     /// The checks that wait for each read, with the numbers of their registrations.
-    waiting: BTreeMap<Target, Vec<(CheckId, u64)>>,
+    waiting: BTreeMap<NodeRead, Vec<(CheckId, u64)>>,
 }
 
 impl NodeWatches {
@@ -70,7 +70,7 @@ impl NodeWatches {
 
 async fn read_node(
     cluster: &dyn Cluster,
-    (name, after, caller): &Target,
+    (name, after, caller): &NodeRead,
 ) -> Result<FollowedNode, ClusterError> {
     let read = |after| Read { caller: caller.clone(), ..read(after) };
     let node = query::node(name.clone());

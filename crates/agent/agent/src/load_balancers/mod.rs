@@ -27,7 +27,7 @@ use tribune_os::Failure;
 pub use tribune_os::listeners::ENDING_TIME_MAX;
 use tribune_os::listeners::{ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_state::acl::AgentTokens;
-use tribune_watch::{Fetched, Plan, Runner};
+use tribune_watch::{Fetched, Runner, WatchPlan};
 
 use crate::watches;
 
@@ -324,7 +324,7 @@ async fn follow_all<F>(
     let mut followers = JoinSet::new();
     while let Some(instances) = services.recv().await {
         while followers.try_join_next().is_some() {}
-        match Plan::parse(settings.watch(instances.service())) {
+        match WatchPlan::parse(settings.watch(instances.service())) {
             Ok(plan) => {
                 let runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
                 let (tokens, fetch) = (tokens.clone(), fetch.clone());

@@ -17,7 +17,7 @@ use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_state::history::{
-    self, Before, HistoryCommand, Limits, Target, Trial, VERSIONS_MAX, Version,
+    self, Before, HistoryCommand, KeyOrPrefix, Limits, Trial, VERSIONS_MAX, Version,
 };
 use tribune_state::{Command, Index, Key, query};
 
@@ -161,7 +161,7 @@ pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 }
 
 /// A write of all keys must say `recurse`: an empty variable in a script must not mean that.
-fn named_target(api: &Api, call: &Call) -> Result<Target, HttpError> {
+fn named_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = own::allowed_target(api, call)?;
     match target.key.is_empty() && !call.params.is_on("recurse") {
         true => Err(HttpError::bad(tribune_api::messages::MISSING_KEY)),

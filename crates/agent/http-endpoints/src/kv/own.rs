@@ -17,7 +17,7 @@ use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_state::codec::encoded_bytes;
-use tribune_state::history::{KeyDiff, Target, Trial};
+use tribune_state::history::{KeyDiff, KeyOrPrefix, Trial};
 use tribune_state::kv::KvRow;
 use tribune_state::{Command, Outcome, Refusal, query};
 
@@ -27,7 +27,7 @@ const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The target of a write, unless `block_endpoints` has it below `/v1/kv/`.
-pub(super) fn allowed_target(api: &Api, call: &Call) -> Result<Target, HttpError> {
+pub(super) fn allowed_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = target(call);
     refuse_blocked(api, &target.key.to_string()).map(|()| target)
 }
@@ -37,11 +37,11 @@ pub(super) fn refuse_blocked(api: &Api, key: &str) -> Result<(), HttpError> {
 }
 
 /// With `recurse` or a final slash, the path is a prefix.
-pub(super) fn target(call: &Call) -> Target {
+pub(super) fn target(call: &Call) -> KeyOrPrefix {
     let key = clean(&call.rest);
     let has_slash = key.last().is_none_or(|last| *last == b'/');
     let is_prefix = !call.params.is_off("recurse") && (has_slash || call.params.has("recurse"));
-    Target { key: key.as_ref().into(), is_prefix }
+    KeyOrPrefix { key: key.as_ref().into(), is_prefix }
 }
 
 pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {

@@ -20,7 +20,7 @@ use tribune_state::filter::{Filter, NODE};
 use tribune_state::history::Trial;
 use tribune_state::kv::{KvRow, Lock};
 use tribune_state::push::{
-    self, Edit, End, Follower, Plan, PushCommand, Rollout, STOPPED_BY_HAND, check_edits,
+    self, Edit, End, Follower, PushCommand, Rollout, RolloutPlan, STOPPED_BY_HAND, check_edits,
 };
 use tribune_state::query::TypedQuery;
 use tribune_state::{Command, Index, Key, NodeName, Query, Tenancy, query};
@@ -45,7 +45,7 @@ const ALL_CRITICAL: &str = "already have a critical check, so a step would prove
 struct Push {
     prefix: Key,
     edits: Vec<Edit>,
-    plan: Option<Arc<Plan>>,
+    plan: Option<Arc<RolloutPlan>>,
     cas: Option<Index>,
     write: Write,
 }
@@ -182,7 +182,7 @@ impl Steps {
         read: Read,
         prefix: &Key,
         edits: &[Edit],
-    ) -> Result<Plan, HttpError> {
+    ) -> Result<RolloutPlan, HttpError> {
         let rows = api.cluster.read(query::kv_list(prefix.clone()), read.clone()).await?;
         let changed = changing(prefix, edits.to_vec(), &rows)?;
         let changed: BTreeSet<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
@@ -218,7 +218,7 @@ impl Steps {
             );
             taken = count;
         }
-        Ok(Plan { steps, hold_ms: self.hold_ms, timeout_ms: self.timeout_ms })
+        Ok(RolloutPlan { steps, hold_ms: self.hold_ms, timeout_ms: self.timeout_ms })
     }
 }
 

@@ -26,7 +26,7 @@ use tribune_state::ids::ServiceId;
 use crate::check::expose::Listener;
 use crate::check::flap::Flap;
 use crate::check::history::History;
-use crate::check::plan::{Plan, Run};
+use crate::check::plan::{CheckPlan, Run};
 use crate::check::thresholds::Streak;
 use crate::service::Service;
 
@@ -34,7 +34,7 @@ use crate::service::Service;
 #[derive(Clone, Debug)]
 pub(crate) struct Check {
     pub persisted: PersistedCheck,
-    pub plan: Plan,
+    pub plan: CheckPlan,
     /// The number of its registration. A result for an earlier registration is dropped.
     pub generation: u64,
     /// The status by its results. The status in the row differs only while the check is held.

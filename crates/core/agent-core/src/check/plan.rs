@@ -19,7 +19,7 @@ use crate::error::RequestError;
 
 /// What a check is and how it runs. Checks with equal plans are the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct CheckPlan {
     pub name: String,
     pub notes: String,
     /// The kind as Consul names it.
@@ -132,7 +132,7 @@ pub(crate) fn plan(
     check: &CheckDefinition,
     scope: CheckScope<'_>,
     allowed: CheckLimits,
-) -> Result<Plan, RequestError> {
+) -> Result<CheckPlan, RequestError> {
     let kind = CheckKind::of(check);
     let target = scope.target.filter(|_| kind.is_none() && check.interval > GoDuration::ZERO);
     refuse_contradictions(check, kind.is_some() || target.is_some())?;
@@ -148,7 +148,7 @@ pub(crate) fn plan(
         GoDuration::ZERO if scope.within_service => String::new(),
         other => other.to_string(),
     };
-    Ok(Plan {
+    Ok(CheckPlan {
         name: check.name.clone(),
         notes: check.notes.clone(),
         kind,

@@ -61,7 +61,7 @@ struct World {
     counts: (u64, u64),
     cluster: Cluster,
     faults: Faults,
-    target: Target,
+    target: ProbedHost,
     probes: Vec<(Duration, ProbeRequest)>,
     file: Vec<u8>,
     answers: BTreeMap<u64, Result<(), RequestError>>,
@@ -72,7 +72,7 @@ struct World {
 }
 
 /// The target of all probes.
-struct Target {
+struct ProbedHost {
     /// When it listens.
     listens: Vec<Range<Duration>>,
     /// The duration of a failed probe.
@@ -128,7 +128,7 @@ impl World {
             counts: (0, 0),
             cluster: Cluster::Accepts,
             faults: Faults::default(),
-            target: Target { listens: Vec::new(), fails_in: Duration::from_millis(1) },
+            target: ProbedHost { listens: Vec::new(), fails_in: Duration::from_millis(1) },
             probes: Vec::new(),
             file,
             answers: BTreeMap::new(),

@@ -3,11 +3,11 @@
 use tribune_state::Refusal;
 use tribune_state::copies::ConflictKind::{Differs, OnlyHere};
 use tribune_state::copies::RowId;
-use tribune_state::history::{HistoryCommand, Limits, Target};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
 
 use super::*;
 use crate::parts;
-use crate::plan::Plan;
+use crate::plan::CopyPlan;
 
 fn copier() -> Datacenter {
     let mut west = Datacenter::new("west", 2);
@@ -53,7 +53,7 @@ fn a_purge_and_a_history_that_is_turned_off_reach_the_copy() {
         west.copy(&east);
     }
     assert!(west.view.has_old_values("app/"));
-    east.write(Command::History(HistoryCommand::Purge(Target::key("app/secret"))));
+    east.write(Command::History(HistoryCommand::Purge(KeyOrPrefix::key("app/secret"))));
     west.copy(&east);
     assert!(!west.view.has_old_values("app/"));
 
@@ -72,7 +72,7 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
     }
     west.obey("east");
     let answer = east.answer(promotion::query(west.site(), &scope, "east"));
-    let plan = Plan::new(west.site(), &scope, "east", &answer).unwrap();
+    let plan = CopyPlan::new(west.site(), &scope, "east", &answer).unwrap();
     let (changes, progress) = plan.finish(&answer.head);
     let mut parts = parts::Parts::new(west.site(), &scope);
     parts.add(changes, tribune_state::copies::PartEnd::Finish(progress));
@@ -99,7 +99,7 @@ fn only_a_purge_moves_the_write_that_an_erasure_waits_for() {
     west.copy(&east);
     east.set("app/secret", "new");
     assert!(has_erased(&east, &west));
-    east.write(Command::History(HistoryCommand::Purge(Target::key("app/secret"))));
+    east.write(Command::History(HistoryCommand::Purge(KeyOrPrefix::key("app/secret"))));
     assert!(!has_erased(&east, &west));
     west.copy(&east);
     assert!(has_erased(&east, &west));

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use super::Resource::{Key, Node, Service};
 use super::{Access, Need, Resource, Rights};
 use crate::catalog::{CheckRow, ServiceRow};
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 use crate::txn::{TxnOutcome, TxnResult};
 
 /// Decides for the rows of one answer.
@@ -45,7 +45,7 @@ impl<'a> RowFilter<'a> {
     }
 
     /// True if no key of a target is hidden.
-    pub fn shows_all_of(&self, target: &Target) -> bool {
+    pub fn shows_all_of(&self, target: &KeyOrPrefix) -> bool {
         self.allows(target.need(Access::Read))
     }
 

@@ -4,7 +4,7 @@
 use super::{CopiedRow, CopyCommand, CopyScope, CopyTables, RowFamily, RowId};
 use crate::acl::AclCommand;
 use crate::backup::{BackupCommand, RestoreScope};
-use crate::history::{HistoryCommand, Target};
+use crate::history::{HistoryCommand, KeyOrPrefix};
 use crate::kv::{KvCommand, KvTables};
 use crate::push::PushCommand;
 use crate::store::Tables;
@@ -79,7 +79,7 @@ pub fn refuse_copied_keys(
         // A lock from before the copying began must be able to end.
         KvCommand::Unlock(..) => true,
         KvCommand::Delete(key) | KvCommand::DeleteCas(key, _) => may_delete(&key.0),
-        KvCommand::DeleteTree(tree) if Target::prefix(tree.clone()).overlaps(prefix) => {
+        KvCommand::DeleteTree(tree) if KeyOrPrefix::prefix(tree.clone()).overlaps(prefix) => {
             let mut rows = kv.under(tree.max(prefix)).peekable();
             (rows.peek().is_some() || !is_copied(&tree.0)) && rows.all(|row| may_delete(row.key()))
         }
@@ -108,7 +108,7 @@ pub fn refuse_copied_keys(
         }),
         Command::History(HistoryCommand::Undo { target, .. }) => !target.overlaps(prefix),
         Command::Backup(BackupCommand::Finish { scope: RestoreScope::Keys(restored), .. }) => {
-            !Target::prefix(restored.clone()).overlaps(prefix)
+            !KeyOrPrefix::prefix(restored.clone()).overlaps(prefix)
         }
         _ => true,
     };

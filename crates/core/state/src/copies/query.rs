@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{CopyScope, EpochIndex, IntentionId, Lineage, RowId, VersionedRow};
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 use crate::{Key, Topic};
 
 /// Without lineage, the keys below this prefix hold the id of the cluster that each copy is from.
@@ -66,7 +66,7 @@ pub struct SourceChanges {
     pub deleted: Vec<(RowId, EpochIndex)>,
     /// Only with all rows.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
-    pub purges: Vec<(Target, EpochIndex)>,
+    pub purges: Vec<(KeyOrPrefix, EpochIndex)>,
     /// The prefixes without a history.
     pub history_off: Vec<Key>,
 }

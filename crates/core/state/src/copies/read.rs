@@ -10,7 +10,7 @@ use super::{
 use crate::acl::{AclKind, AclRow, Denial, Details, Resource};
 use crate::config_entry::{self, EntryQuery};
 use crate::feed::{FeedTopic, Position, Row};
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 use crate::secret::HIDDEN;
 use crate::{Body, Index, Rights, View};
 
@@ -150,7 +150,7 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let CopyScope::Keys(prefix) = scope else { return };
     for (target, index) in view.copies().purges.iter().filter(|(it, _)| it.overlaps(prefix)) {
         let key = prefix.max(&target.key).clone();
-        changes.purges.push((Target { key, ..*target }, line.epochs.write_at(*index)));
+        changes.purges.push((KeyOrPrefix { key, ..*target }, line.epochs.write_at(*index)));
     }
     let inner = view.history().prefixes_off().filter(|off| off.0.starts_with(&prefix.0));
     let whole = view.history().is_off(&prefix.0).then_some(prefix);

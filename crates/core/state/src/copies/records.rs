@@ -10,7 +10,7 @@ use super::{
     Conflict, CopyScope, CopyTables, IntentionId, Ownership, RowChange, RowFamily, RowId, Stream,
 };
 use crate::Index;
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) enum CopyRecord {
     Conflict(RowId, Conflict),
     Stream(CopyScope, Stream),
     Staged(CopyScope, RowChange),
-    Purge(Target, Index),
+    Purge(KeyOrPrefix, Index),
     Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
     DeletedIntention(IntentionId, Deletion),
     Revoked(RowId, Index),

@@ -13,7 +13,7 @@ use super::{
     RowVersion, VersionedRow,
 };
 use crate::Index;
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 use crate::table::{Queue, Table};
 
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ pub struct CopyTables {
     /// Changes that arrive together, and are too large for one entry.
     pub(super) staged: BTreeMap<CopyScope, Queue<RowChange>>,
     /// The last purges of the history, which the copies repeat.
-    pub(super) purges: Table<Target, Index>,
+    pub(super) purges: Table<KeyOrPrefix, Index>,
     pub(super) revoked: RecentRows,
     pub(super) deleted_intentions: Table<IntentionId, Deletion>,
     /// The last purge or limit of the history.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{CopyCommand, CopyTables, RowFamily, RowId, find_row};
 use crate::acl::{AclCommand, AclKind};
-use crate::history::{HistoryCommand, Target};
+use crate::history::{HistoryCommand, KeyOrPrefix};
 use crate::level::LEVEL_COPIES;
 use crate::store::Writer;
 use crate::{Command, Event, Index, Outcome};
@@ -106,7 +106,7 @@ fn note(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     is_first
 }
 
-fn add_purge(tables: &mut CopyTables, target: &Target, index: Index) {
+fn add_purge(tables: &mut CopyTables, target: &KeyOrPrefix, index: Index) {
     tables.purges.insert(target.clone(), index);
     if tables.purges.len() > PURGES_MAX
         && let Some((oldest, _)) = tables.purges.iter().min_by_key(|(_, index)| **index)

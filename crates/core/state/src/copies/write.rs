@@ -269,7 +269,7 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
 fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(), Refusal> {
     for id in ids.iter().cloned().chain(rows.iter().map(CopiedRow::id)) {
         if let RowId::Key(key) = id {
-            require_no_rollout(writer.tables, &history::Target::key(key))?;
+            require_no_rollout(writer.tables, &history::KeyOrPrefix::key(key))?;
         }
     }
     ids.iter().for_each(|id| delete(writer, id));

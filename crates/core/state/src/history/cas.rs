@@ -1,6 +1,6 @@
 //! When the keys of a target last changed, for writes that must not overwrite a newer change.
 
-use super::rows::Target;
+use super::rows::KeyOrPrefix;
 use crate::ids::Index;
 use crate::outcome::Refusal;
 use crate::store::Tables;
@@ -8,7 +8,7 @@ use crate::store::Tables;
 /// The last changes of a target's keys; a key may appear twice. The history knows of deletions
 /// whose tombstones are gone.
 pub(crate) fn last_changes<'a>(
-    target: &'a Target,
+    target: &'a KeyOrPrefix,
     tables: &'a Tables,
 ) -> impl Iterator<Item = (&'a [u8], Index)> {
     let Tables { kv, history, .. } = tables;
@@ -21,7 +21,7 @@ pub(crate) fn last_changes<'a>(
 
 /// The index of the newest change of the keys that count.
 pub(crate) fn newest_change(
-    target: &Target,
+    target: &KeyOrPrefix,
     tables: &Tables,
     counts: impl Fn(&[u8]) -> bool,
 ) -> Index {
@@ -31,7 +31,7 @@ pub(crate) fn newest_change(
 
 /// Refuses a write if one of the keys that count has changed after `cas`.
 pub(crate) fn require_unchanged(
-    target: &Target,
+    target: &KeyOrPrefix,
     tables: &Tables,
     cas: Index,
     counts: impl Fn(&[u8]) -> bool,

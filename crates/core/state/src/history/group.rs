@@ -153,7 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::history::{HistoryTables, Limits, Target};
+    use crate::history::{HistoryTables, KeyOrPrefix, Limits};
     use crate::ids::{Key, Tenancy};
     use crate::kv::{KeyChanges, KvTables, Lock, Tombstone};
 
@@ -182,7 +182,7 @@ mod tests {
     fn content(history: &HistoryTables, kv: &KvTables) -> String {
         assert_eq!(history.rows().count(), history.row_count());
         let groups = Vec::from_iter(history.groups.iter().map(|it| (&it.rule, it.bytes)));
-        format!("{groups:?} {:?}", Vec::from_iter(history.of(kv, &Target::prefix(""))))
+        format!("{groups:?} {:?}", Vec::from_iter(history.of(kv, &KeyOrPrefix::prefix(""))))
     }
 
     proptest! {

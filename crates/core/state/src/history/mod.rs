@@ -20,7 +20,7 @@ mod write;
 pub(crate) use self::cas::{last_changes, newest_change, require_unchanged};
 pub use self::query::{HistoryBody, HistoryQuery, Version};
 pub(crate) use self::read::answer;
-pub use self::rows::{Before, Change, HistoryRow, KeyDiff, Limits, Rule, Target};
+pub use self::rows::{Before, Change, HistoryRow, KeyDiff, KeyOrPrefix, Limits, Rule};
 pub(crate) use self::tables::{HistoryTables, is_same};
 pub use self::trial::Trial;
 pub use self::versions::VERSIONS_MAX;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rows::{Before, Change, KeyDiff, Target};
+use super::rows::{Before, Change, KeyDiff, KeyOrPrefix};
 use super::tables::{HistoryTables, is_same};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;
@@ -16,7 +16,7 @@ pub(super) type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
 /// The rows of a target at an index. Of keys without history, it has those that are unchanged.
 pub(super) fn rows_at(
     tables: &Tables,
-    target: &Target,
+    target: &KeyOrPrefix,
     index: Index,
     is_visible: Visible<'_>,
 ) -> Result<Vec<Arc<KvRow>>, String> {
@@ -36,7 +36,7 @@ pub(super) fn rows_at(
 /// The keys that differ between two indexes. Without `to`, that is now.
 pub(super) fn diff(
     tables: &Tables,
-    target: &Target,
+    target: &KeyOrPrefix,
     (from, to): (Index, Option<Index>),
     is_visible: Visible<'_>,
 ) -> Result<Vec<KeyDiff>, String> {
@@ -58,7 +58,7 @@ pub(super) fn diff(
 /// The last change of a target.
 pub(super) fn last_change(
     tables: &Tables,
-    target: &Target,
+    target: &KeyOrPrefix,
     is_visible: Visible<'_>,
 ) -> Result<Change, String> {
     let all = tables.history.of(&tables.kv, target).filter(|history| is_visible(history.key));
@@ -70,7 +70,7 @@ pub(super) fn last_change(
 /// The keys that have changed after an index, each with its row at that index.
 fn changed_after<'a>(
     Tables { history, kv, .. }: &'a Tables,
-    target: &'a Target,
+    target: &'a KeyOrPrefix,
     index: Index,
     is_visible: Visible<'_>,
 ) -> Result<BTreeMap<&'a [u8], Option<Arc<KvRow>>>, String> {
@@ -114,7 +114,7 @@ fn changed_after<'a>(
 }
 
 /// The index after which the history knows of every changed key of a target.
-fn floor_of(history: &HistoryTables, target: &Target) -> Index {
+fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::rows::{Before, KeyDiff, Rule, Target};
+use super::rows::{Before, KeyDiff, KeyOrPrefix, Rule};
 use super::trial::Trial;
 use crate::authorship::Authorship;
 use crate::ids::{Index, Key};
@@ -15,12 +15,12 @@ use crate::outcome::Refusal;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum HistoryQuery {
     /// At most `limit` versions with an index below `before`, the newest first.
-    Versions { target: Target, before: Index, limit: usize, has_values: bool },
+    Versions { target: KeyOrPrefix, before: Index, limit: usize, has_values: bool },
     /// The rows at an index.
-    At(Target, Index),
+    At(KeyOrPrefix, Index),
     /// What differs between two indexes. Without the first: before the last change. Without the
     /// second: now.
-    Diff { target: Target, from: Option<Index>, to: Option<Index> },
+    Diff { target: KeyOrPrefix, from: Option<Index>, to: Option<Index> },
     /// The limits.
     Rules,
     /// What a write would change.
@@ -28,7 +28,7 @@ pub enum HistoryQuery {
     /// The same for an undo or a push.
     Trial(Trial),
     /// As `Versions`, with an index above `after`.
-    VersionsAfter { target: Target, after: Index, limit: usize, has_values: bool },
+    VersionsAfter { target: KeyOrPrefix, after: Index, limit: usize, has_values: bool },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

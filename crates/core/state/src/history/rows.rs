@@ -11,18 +11,18 @@ use crate::kv::{KvRow, KvTables};
 
 /// One key, or all keys that begin with it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Target {
+pub struct KeyOrPrefix {
     pub key: Key,
     pub is_prefix: bool,
 }
 
-impl Target {
-    pub fn prefix(key: impl Into<Key>) -> Target {
-        Target { key: key.into(), is_prefix: true }
+impl KeyOrPrefix {
+    pub fn prefix(key: impl Into<Key>) -> KeyOrPrefix {
+        KeyOrPrefix { key: key.into(), is_prefix: true }
     }
 
-    pub fn key(key: impl Into<Key>) -> Target {
-        Target { key: key.into(), is_prefix: false }
+    pub fn key(key: impl Into<Key>) -> KeyOrPrefix {
+        KeyOrPrefix { key: key.into(), is_prefix: false }
     }
 
     pub fn has(&self, key: &[u8]) -> bool {

@@ -7,7 +7,7 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use super::group::{ChangeList, Changes, Group, KeyHistory, creation_of, first_change};
-use super::rows::{Before, Change, HistoryRow, Limits, Rule, Target};
+use super::rows::{Before, Change, HistoryRow, KeyOrPrefix, Limits, Rule};
 use crate::authorship::{Authorship, Creation};
 use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow, KvTables};
@@ -208,7 +208,7 @@ impl HistoryTables {
     pub(super) fn of<'a>(
         &'a self,
         kv: &'a KvTables,
-        target: &'a Target,
+        target: &'a KeyOrPrefix,
     ) -> impl Iterator<Item = KeyHistory<'a>> {
         let mut lists = self.lists(target).peekable();
         let noted = target.rows(kv).filter(|row| row.creation.0.get().is_some());
@@ -224,7 +224,10 @@ impl HistoryTables {
     }
 
     /// The same without the keys that were written only once.
-    pub(super) fn lists<'a>(&'a self, target: &'a Target) -> impl Iterator<Item = &'a ChangeList> {
+    pub(super) fn lists<'a>(
+        &'a self,
+        target: &'a KeyOrPrefix,
+    ) -> impl Iterator<Item = &'a ChangeList> {
         let from = self.keys.range::<_, [u8]>((Included(target.key.as_bytes()), Unbounded));
         from.map(|found| &*found.0).take_while(|list| target.has(&list.key))
     }
@@ -271,14 +274,14 @@ impl HistoryTables {
         self.groups.len() < RULES_MAX || self.rule_of(&prefix.0).prefix == *prefix
     }
 
-    pub fn has_old_values(&self, target: &Target) -> bool {
+    pub fn has_old_values(&self, target: &KeyOrPrefix) -> bool {
         self.lists(target).flat_map(|history| &history.changes).any(Change::has_value)
     }
 
     /// Forgets the old values of the chosen keys. Returns their number.
     pub(super) fn purge(
         &mut self,
-        target: &Target,
+        target: &KeyOrPrefix,
         is_chosen: impl Fn(&ChangeList) -> bool,
     ) -> usize {
         let found = self
@@ -298,7 +301,7 @@ impl HistoryTables {
     pub(super) fn set_rule(&mut self, index: Index, prefix: &Key, limits: Option<Limits>) {
         let earlier = self.rule_of(&prefix.0).clone();
         let floor = if earlier.limits.changes == 0 { index } else { earlier.floor };
-        let target = Target::prefix(prefix.clone());
+        let target = KeyOrPrefix::prefix(prefix.clone());
         let is_moved = |history: &&ChangeList| self.rule_of(&history.key).prefix == earlier.prefix;
         let moved: Vec<ChangeList> = self.lists(&target).filter(is_moved).cloned().collect();
         for history in &moved {

@@ -15,12 +15,12 @@ fn limit(cluster: &mut Cluster, prefix: &str, limits: Limits) -> Outcome {
 
 /// The keys of a prefix at an index, or the refusal.
 fn at(cluster: &Cluster, prefix: &str, index: Index) -> String {
-    let found = cluster.read(query::kv_at(Target::prefix(prefix), index));
+    let found = cluster.read(query::kv_at(KeyOrPrefix::prefix(prefix), index));
     found.map_or_else(|why| why, |rows| text(&rows))
 }
 
 fn versions(cluster: &Cluster, prefix: &str) -> Vec<Version> {
-    cluster.read(query::kv_versions(Target::prefix(prefix), Index(u64::MAX), 100, true))
+    cluster.read(query::kv_versions(KeyOrPrefix::prefix(prefix), Index(u64::MAX), 100, true))
 }
 
 /// The values that the history knows, the newest first.
@@ -33,7 +33,7 @@ fn values(cluster: &Cluster, prefix: &str) -> String {
 }
 
 fn undo(prefix: &str, index: Option<Index>, cas: Option<Index>) -> Command {
-    Command::History(HistoryCommand::Undo { target: Target::prefix(prefix), index, cas })
+    Command::History(HistoryCommand::Undo { target: KeyOrPrefix::prefix(prefix), index, cas })
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_prefix_without_history_keeps_nothing_and_has_a_gap_afterwards() {
 fn a_purge_forgets_old_values_and_keeps_their_authors() {
     let mut cluster = Cluster::new();
     let [index, _] = ["secret", "2"].map(|value| cluster.set("a", value));
-    cluster.run(Command::History(HistoryCommand::Purge(Target::key("a"))));
+    cluster.run(Command::History(HistoryCommand::Purge(KeyOrPrefix::key("a"))));
     assert_eq!(at(&cluster, "a", index), "the old values of \"a\" were purged");
     assert!(matches!(cluster.run(undo("a", None, None)), Outcome::Refused(_)));
     assert_eq!(versions(&cluster, "a").iter().filter(|it| it.made.is_some()).count(), 2);
@@ -163,7 +163,7 @@ fn a_page_of_versions_goes_on_past_newer_keys() {
     limit(&mut cluster, "a/new", Limits { changes: 1, ..Limits::default() });
     let [old, new, _] =
         [("a/old", "1"), ("a/new", "1"), ("a/new", "2")].map(|it| cluster.set(it.0, it.1));
-    let page = cluster.read(query::kv_versions(Target::prefix("a/"), new, 1, true));
+    let page = cluster.read(query::kv_versions(KeyOrPrefix::prefix("a/"), new, 1, true));
     assert_eq!(Vec::from_iter(page.iter().map(|version| version.index)), [old]);
 }
 
@@ -190,17 +190,18 @@ fn the_past_of_a_key_needs_the_rights_of_the_key() {
     let mut cluster = Cluster::new();
     let index = cluster.set("a/secret", "hidden");
     let [_, last] = ["a/secret", "a/1"].map(|key| cluster.set(key, "1"));
-    cluster.run(Command::History(HistoryCommand::Purge(Target::prefix("a/"))));
+    cluster.run(Command::History(HistoryCommand::Purge(KeyOrPrefix::prefix("a/"))));
     cluster.rights = rights(&[("a/", Access::Write), ("a/secret", Access::Deny)]);
     assert_eq!((at(&cluster, "a/", last), values(&cluster, "a/")), ("a/1=1".into(), "1".into()));
     assert_eq!(at(&cluster, "a/", index), "", "a gap would reveal the hidden key");
-    let diff = cluster.read(query::kv_diff(Target::prefix("a/"), Some(Index(1)), None)).unwrap();
+    let diff =
+        cluster.read(query::kv_diff(KeyOrPrefix::prefix("a/"), Some(Index(1)), None)).unwrap();
     assert_eq!(Vec::from_iter(diff.iter().map(|it| it.key.to_string())), ["a/1"]);
     let may_ask = |query: Query| acl::may_ask(&Default::default(), &cluster.rights, &query).is_ok();
     for (key, is_allowed) in [("a/1", true), ("a/secret", false)] {
-        assert_eq!(may_ask(query::kv_at(Target::key(key), last).query), is_allowed);
+        assert_eq!(may_ask(query::kv_at(KeyOrPrefix::key(key), last).query), is_allowed);
         assert_eq!(may_ask(query::kv_dry_run(set(key, "2")).query), is_allowed);
-        let purge = Command::History(HistoryCommand::Purge(Target::key(key)));
+        let purge = Command::History(HistoryCommand::Purge(KeyOrPrefix::key(key)));
         assert_eq!(cluster.may_write(purge), is_allowed);
     }
     assert!(!may_ask(query::history_rules().query));

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeyDiff, Target};
+use super::{KeyDiff, KeyOrPrefix};
 use crate::kv::{self, KvCommand};
 use crate::level::LEVEL_SAFETY;
 use crate::store::{Tables, Writer};
@@ -12,7 +12,7 @@ use crate::{Index, Key, Outcome, Refusal, push};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Trial {
     Undo {
-        target: Target,
+        target: KeyOrPrefix,
         index: Option<Index>,
         cas: Option<Index>,
     },
@@ -25,10 +25,10 @@ pub enum Trial {
 
 impl Trial {
     /// The keys that the caller must be allowed to write.
-    pub(crate) fn target(&self) -> Target {
+    pub(crate) fn target(&self) -> KeyOrPrefix {
         match self {
             Trial::Undo { target, .. } => target.clone(),
-            Trial::Push { prefix, .. } => Target::prefix(prefix.clone()),
+            Trial::Push { prefix, .. } => KeyOrPrefix::prefix(prefix.clone()),
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::group::KeyHistory;
 use super::past::Visible;
 use super::query::Version;
-use super::rows::{Before, Change, Target};
+use super::rows::{Before, Change, KeyOrPrefix};
 use crate::feed::{FeedJournal, FeedTopic, Position, Row};
 use crate::ids::{Index, Key};
 use crate::store::Tables;
@@ -20,7 +20,7 @@ const VALUES_BYTES_MAX: usize = 16 << 20;
 /// At most `limit` versions with an index between `after` and `before`.
 pub(super) struct Search<'a> {
     pub tables: &'a Tables,
-    pub target: &'a Target,
+    pub target: &'a KeyOrPrefix,
     pub after: Index,
     pub before: Index,
     pub limit: usize,

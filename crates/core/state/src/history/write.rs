@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cas::require_unchanged;
 use super::past;
-use super::rows::{Change, KeyDiff, Limits, Target};
+use super::rows::{Change, KeyDiff, KeyOrPrefix, Limits};
 use super::tables::{CHANGES_MAX, RULES_MAX};
 use crate::ids::{Index, Key};
 use crate::kv;
@@ -17,9 +17,9 @@ use crate::store::{Tables, Writer};
 pub enum HistoryCommand {
     /// Writes keys as they were at `index`; without one, before their last change. With `cas`, none
     /// of them may have changed after that index. A prefix leaves out the keys of sessions.
-    Undo { target: Target, index: Option<Index>, cas: Option<Index> },
+    Undo { target: KeyOrPrefix, index: Option<Index>, cas: Option<Index> },
     /// Forgets the old values of keys. Their times and authors stay.
-    Purge(Target),
+    Purge(KeyOrPrefix),
     /// Sets the limits of a prefix, or removes them.
     Limit(Key, Option<Limits>),
     /// Forgets the old values of the keys that were deleted after an index, to free a full disk.
@@ -50,10 +50,12 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
             errors::purge(writer.tables, Some(target));
             Ok(writer.tables.history.purge(target, |_| true))
         }
-        HistoryCommand::PurgeDeleted { after } => Ok(history.purge(&Target::prefix(""), |found| {
-            found.changes.last().is_some_and(|last| last.index > *after)
-                && kv.get(&Key::from(&*found.key)).is_none()
-        })),
+        HistoryCommand::PurgeDeleted { after } => {
+            Ok(history.purge(&KeyOrPrefix::prefix(""), |found| {
+                found.changes.last().is_some_and(|last| last.index > *after)
+                    && kv.get(&Key::from(&*found.key)).is_none()
+            }))
+        }
         HistoryCommand::Limit(_, Some(limits)) if limits.changes > CHANGES_MAX => {
             Err(Refusal::Invalid(format!("a key has at most {CHANGES_MAX} versions")))
         }
@@ -70,7 +72,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
 
 pub(super) fn undo(
     writer: &mut Writer<'_>,
-    target: &Target,
+    target: &KeyOrPrefix,
     index: Option<Index>,
     cas: Option<Index>,
 ) -> Result<usize, Refusal> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::rows::{CONFLICT, Rollout};
 use crate::Key;
 use crate::acl::{Resource, RowFilter};
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 use crate::store::Tables;
 
 /// The starts of the errors that come from no node.
@@ -35,7 +35,7 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
 }
 
 /// Removes the errors that may contain a value of these keys, or of keys without history.
-pub(crate) fn purge(tables: &mut Tables, target: Option<&Target>) {
+pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     if !tables.has_safety_rules() {
         return;
     }
@@ -63,6 +63,6 @@ fn failed_node(rollout: &Rollout) -> Option<&str> {
     error.split([':', ' ']).next().filter(|node| !is_own && !node.is_empty())
 }
 
-fn scope(rollout: &Rollout) -> Target {
-    Target::prefix(rollout.scope.clone().unwrap_or_default())
+fn scope(rollout: &Rollout) -> KeyOrPrefix {
+    KeyOrPrefix::prefix(rollout.scope.clone().unwrap_or_default())
 }

@@ -23,7 +23,7 @@ pub use self::progress::{Follower, Goal, HeldReport, NodeReport, progress};
 pub(crate) use self::read::answer;
 pub use self::read::{NodeSteps, OriginProof, PushBody, PushQuery};
 pub(crate) use self::rows::PushRecord;
-pub use self::rows::{Edit, End, Plan, PushTables, Rollout};
+pub use self::rows::{Edit, End, PushTables, Rollout, RolloutPlan};
 pub use self::witnesses::{lost_node, lost_service};
 pub use self::write::{PushCommand, check_edits};
 pub(crate) use self::write::{apply, drop_abandoned, stop_all};

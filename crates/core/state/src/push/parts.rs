@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Edit, Plan, PushCommand};
+use super::{Edit, PushCommand, RolloutPlan};
 use crate::Key;
 use crate::codec::encoded_bytes;
 
@@ -14,7 +14,7 @@ pub fn commands(
     id: u64,
     prefix: Key,
     edits: Vec<Edit>,
-    plan: Option<Arc<Plan>>,
+    plan: Option<Arc<RolloutPlan>>,
 ) -> Vec<PushCommand> {
     let (mut commands, mut offset) = (Vec::new(), 0);
     let (mut part, mut bytes) = (Vec::new(), encoded_bytes(&plan));

@@ -10,7 +10,7 @@ use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStat
 use super::rows::PushTables;
 use crate::acl::{Resource, RowFilter};
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
-use crate::history::Target;
+use crate::history::KeyOrPrefix;
 use crate::ids::{Index, Key, NodeName};
 
 /// All that one agent has applied, and the clients that follow keys there.
@@ -37,7 +37,7 @@ impl HeldReport {
         let syncs = syncs.iter().filter(|SyncStatus { prefix: own, .. }| {
             let overlaps =
                 own.as_bytes().starts_with(&prefix.0) || prefix.0.starts_with(own.as_ref());
-            overlaps && filter.shows_all_of(&Target::prefix(own.as_str()))
+            overlaps && filter.shows_all_of(&KeyOrPrefix::prefix(own.as_str()))
         });
         let listeners = listeners
             .iter()

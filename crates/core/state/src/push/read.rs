@@ -10,7 +10,7 @@ use super::errors;
 use super::progress::Follower;
 use super::rows::{Edit, Rollout, critical_checks};
 use crate::acl::{Resource, RowFilter};
-use crate::history::{Target, last_changes, newest_change};
+use crate::history::{KeyOrPrefix, last_changes, newest_change};
 use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvRow;
 use crate::store::Tables;
@@ -123,7 +123,7 @@ pub(crate) fn answer(
         PushQuery::Rollouts(prefix) => {
             let all = pushes.rollouts.values().rev();
             let found = all.filter(|rollout| longer(&rollout.prefix, prefix).is_some());
-            let shows = |prefix: &Key| filter.shows_all_of(&Target::prefix(prefix.clone()));
+            let shows = |prefix: &Key| filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()));
             // This marks the answer as filtered by the permissions alone.
             shows(prefix);
             let found = found.filter(|rollout| shows(&rollout.prefix));
@@ -155,7 +155,8 @@ pub(crate) fn answer(
             let mut found = followers(tables, prefix);
             let count = found.len();
             found.retain(|Follower { node, prefixes, .. }| {
-                let shows = |prefix: &Key| filter.shows_all_of(&Target::prefix(prefix.clone()));
+                let shows =
+                    |prefix: &Key| filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()));
                 filter.shows(Resource::Node, node) && prefixes.keys().all(shows)
             });
             found.extend((found.len() < count).then(Follower::default));
@@ -166,7 +167,7 @@ pub(crate) fn answer(
 }
 
 fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
-    let target = Target::prefix(prefix.clone());
+    let target = KeyOrPrefix::prefix(prefix.clone());
     let keys = last_changes(&target, tables).filter(|(_, index)| *index == written);
     let mut keys = BTreeSet::from_iter(keys.map(|(key, _)| key));
     for rollout in tables.pushes.running().filter(|rollout| rollout.id > written) {
@@ -184,7 +185,7 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
         let prefixes = all.iter().filter_map(|own| {
             let shared = longer(own, prefix)?;
             let find = || {
-                newest_change(&Target::prefix(shared.clone()), tables, |_| true)
+                newest_change(&KeyOrPrefix::prefix(shared.clone()), tables, |_| true)
                     .max(tables.index_min())
             };
             Some((own.clone(), *newest.entry(shared).or_insert_with(find)))

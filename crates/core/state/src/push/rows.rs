@@ -8,7 +8,7 @@ use tribune_api::service::panic_threshold::is_maintenance;
 
 use super::progress::Follower;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
-use crate::history::{Authorship, Target};
+use crate::history::{Authorship, KeyOrPrefix};
 use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
 use crate::table::Table;
@@ -36,7 +36,7 @@ impl Edit {
 
 /// How a push goes in steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct RolloutPlan {
     /// The nodes that each step adds, in lower case. One more step writes the keys.
     pub steps: Vec<BTreeSet<NodeName>>,
     /// The time from the last report of a step to the look at the health checks.
@@ -51,7 +51,7 @@ pub struct Rollout {
     /// The index at which it began.
     pub id: Index,
     pub prefix: Key,
-    pub plan: Arc<Plan>,
+    pub plan: Arc<RolloutPlan>,
     pub wall_ms: u64,
     pub by: Authorship,
     pub keys: u64,
@@ -108,7 +108,7 @@ impl Rollout {
     }
 
     /// True if it changes a key of a target.
-    pub(super) fn changes(&self, target: &Target) -> bool {
+    pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
         self.edits_under(&target.key.0).next().is_some_and(|edit| target.has(edit.row.key()))
     }
 

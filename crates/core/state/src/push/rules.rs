@@ -2,7 +2,7 @@
 //! applied: admission does not see the entries that are still in the log.
 
 use super::rows::Rollout;
-use crate::history::{Change, KeyDiff, Target, require_unchanged};
+use crate::history::{Change, KeyDiff, KeyOrPrefix, require_unchanged};
 use crate::store::Tables;
 use crate::{Index, Key, Refusal};
 
@@ -11,19 +11,19 @@ pub(super) const UNDO_REASON: &str = "undo of push ";
 
 /// With `cas`, no key of the prefix may have changed after that index, except for held locks.
 pub(crate) fn allow_push(tables: &Tables, prefix: &Key, cas: Option<Index>) -> Result<(), Refusal> {
-    let target = Target::prefix(prefix.clone());
+    let target = KeyOrPrefix::prefix(prefix.clone());
     require_no_rollout(tables, &target)?;
     let is_free = |key: &[u8]| tables.kv.lock(&key.into()).session.is_none();
     cas.map_or(Ok(()), |cas| require_unchanged(&target, tables, cas, is_free))
 }
 
 /// A rollout would write its keys on top of the caller's.
-pub(crate) fn require_no_rollout(tables: &Tables, target: &Target) -> Result<(), Refusal> {
+pub(crate) fn require_no_rollout(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| target.overlaps(&rollout.prefix))
 }
 
 /// A rollout that has written its keys holds their old values, and may write them back.
-pub(crate) fn allow_purge(tables: &Tables, target: &Target) -> Result<(), Refusal> {
+pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| rollout.written().is_some() && rollout.changes(target))
 }
 
@@ -44,7 +44,7 @@ fn refuse_running(
 /// nor bring the bad one back.
 pub(crate) fn allow_undo_of_last(
     tables: &Tables,
-    target: &Target,
+    target: &KeyOrPrefix,
     last: &Change,
     differences: &[KeyDiff],
 ) -> Result<(), Refusal> {

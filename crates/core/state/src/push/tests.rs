@@ -35,7 +35,8 @@ fn part(offset: u64, key: &str) -> Command {
 /// Each of `nodes` is one step.
 fn finish(prefix: &str, staged: u64, edits: &[Edit], nodes: &[&str]) -> Command {
     let steps = nodes.iter().map(|node| [(*node).into()].into()).collect();
-    let plan = (!nodes.is_empty()).then(|| Arc::new(Plan { steps, ..Plan::default() }));
+    let plan =
+        (!nodes.is_empty()).then(|| Arc::new(RolloutPlan { steps, ..RolloutPlan::default() }));
     let (prefix, edits) = (prefix.into(), edits.to_vec());
     Command::Push(PushCommand::Finish { id: 1, prefix, staged, edits, plan })
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
-use super::rows::{Edit, End, Plan, Rollout, Staged, conflict, critical_checks};
+use super::rows::{Edit, End, Rollout, RolloutPlan, Staged, conflict, critical_checks};
 use super::rules::UNDO_REASON;
 use super::{errors, rules, witnesses};
 use crate::codec::encoded_bytes;
@@ -33,7 +33,7 @@ pub enum PushCommand {
     /// The edits from `offset` on of the push with this random id. It may be repeated.
     Part { id: u64, prefix: Key, offset: u64, edits: Vec<Edit> },
     /// Writes the `staged` edits of the parts and these, or with a plan begins a rollout of them.
-    Finish { id: u64, prefix: Key, staged: u64, edits: Vec<Edit>, plan: Option<Arc<Plan>> },
+    Finish { id: u64, prefix: Key, staged: u64, edits: Vec<Edit>, plan: Option<Arc<RolloutPlan>> },
     /// This step of a rollout, counted from 1, has passed.
     Pass { id: Index, step: u64 },
     /// Undoes the rollout of a prefix; with an id, only that one.
@@ -46,7 +46,7 @@ pub enum PushCommand {
         prefix: Key,
         staged: u64,
         edits: Vec<Edit>,
-        plan: Option<Arc<Plan>>,
+        plan: Option<Arc<RolloutPlan>>,
         cas: Index,
     },
 }
@@ -244,7 +244,7 @@ fn begin(
     writer: &mut Writer<'_>,
     prefix: &Key,
     edits: Vec<Edit>,
-    plan: &Arc<Plan>,
+    plan: &Arc<RolloutPlan>,
     by: &Authorship,
 ) -> Result<usize, Refusal> {
     let Tables { pushes, catalog, system, .. } = &*writer.tables;

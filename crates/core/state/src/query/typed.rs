@@ -20,7 +20,7 @@ use crate::config_entry::{EntryQuery, EntryRow};
 use crate::connect::{PublicCaRoot, Trust};
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
 use crate::copies::{CopyQuery, SourceChanges};
-use crate::history::{HistoryBody, HistoryQuery, KeyDiff, Rule, Target, Trial, Version};
+use crate::history::{HistoryBody, HistoryQuery, KeyDiff, KeyOrPrefix, Rule, Trial, Version};
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use crate::listing::{ListQuery, ListSource, Listed};
@@ -94,17 +94,17 @@ queries! { Query: Body::Kv(body) => body;
 }
 
 queries! { Query: Body::History(body) => body;
-    kv_versions(target: Target, before: Index, limit: usize, has_values: bool)
+    kv_versions(target: KeyOrPrefix, before: Index, limit: usize, has_values: bool)
         = HistoryQuery::Versions { target, before, limit, has_values }.into()
         => HistoryBody::Versions: Vec<Version>;
-    kv_at(target: Target, index: Index) = HistoryQuery::At(target, index).into()
+    kv_at(target: KeyOrPrefix, index: Index) = HistoryQuery::At(target, index).into()
         => HistoryBody::Rows: Result<Vec<Arc<KvRow>>, String>;
-    kv_diff(target: Target, from: Option<Index>, to: Option<Index>)
+    kv_diff(target: KeyOrPrefix, from: Option<Index>, to: Option<Index>)
         = HistoryQuery::Diff { target, from, to }.into()
         => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
     kv_dry_run(command: KvCommand) = HistoryQuery::DryRun(command).into()
         => HistoryBody::Diff: Result<Vec<KeyDiff>, String>;
-    kv_versions_after(target: Target, after: Index, limit: usize, has_values: bool)
+    kv_versions_after(target: KeyOrPrefix, after: Index, limit: usize, has_values: bool)
         = HistoryQuery::VersionsAfter { target, after, limit, has_values }.into()
         => HistoryBody::Versions: Vec<Version>;
     kv_trial(trial: Trial) = HistoryQuery::Trial(trial).into()

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::history::{HistoryCommand, Target};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix};
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
-use tribune_state::push::{Edit, KeysVersion, Plan, PushCommand};
+use tribune_state::push::{Edit, KeysVersion, PushCommand, RolloutPlan};
 use tribune_state::txn::{KvOp, TxnOp};
 use tribune_state::{Command, Index, Key, NodeName, Outcome};
 
@@ -46,7 +46,7 @@ pub struct Model {
 #[derive(Clone, Debug)]
 pub struct Rollout {
     pub prefix: Key,
-    pub plan: Arc<Plan>,
+    pub plan: Arc<RolloutPlan>,
     pub edits: Edits,
     /// The index of each step so far.
     pub begun: Vec<Index>,
@@ -93,7 +93,7 @@ impl Model {
         &self.states[place(index)]
     }
 
-    pub fn values(&self, target: &Target, index: Index) -> Values {
+    pub fn values(&self, target: &KeyOrPrefix, index: Index) -> Values {
         let keys = self.state(index).iter().filter(|(key, _)| target.has(&key.0));
         keys.map(|(key, (value, _))| (key.clone(), *value)).collect()
     }
@@ -103,7 +103,7 @@ impl Model {
     }
 
     /// The files that a version stands for.
-    pub fn files(&self, target: &Target, version: &KeysVersion) -> Values {
+    pub fn files(&self, target: &KeyOrPrefix, version: &KeysVersion) -> Values {
         let mut files = self.values(target, Index(version.index));
         let edits = version.pushes.iter().flat_map(|id| &self.rollout(Index(*id)).edits);
         for (key, value) in edits.filter(|(key, _)| target.has(&key.0)) {
@@ -169,7 +169,7 @@ impl Model {
     /// Keys without history stay as they are.
     fn undo(
         &mut self,
-        target: &Target,
+        target: &KeyOrPrefix,
         (index, cas): (Option<Index>, Option<Index>),
         is_done: bool,
     ) -> Allowed {
@@ -226,7 +226,7 @@ impl Model {
         &mut self,
         prefix: &Key,
         all: &[Edit],
-        plan: Option<&Arc<Plan>>,
+        plan: Option<&Arc<RolloutPlan>>,
         is_done: bool,
     ) -> bool {
         let (mut edits, mut is_free) = (Edits::new(), true);

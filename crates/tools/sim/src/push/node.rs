@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tribune_agent_core::sync::{Step, Updater};
 use tribune_replica::REPORT_INTERVAL;
-use tribune_state::history::Target;
+use tribune_state::history::KeyOrPrefix;
 use tribune_state::push::{KeysVersion, NodeReport, SyncStatus};
 use tribune_state::{Index, NodeName, query};
 
@@ -18,7 +18,7 @@ use crate::violation::{RuleResult, Violation, hold};
 
 pub struct Node {
     pub name: NodeName,
-    pub target: Target,
+    pub target: KeyOrPrefix,
     /// None after a crash.
     process: Option<Process>,
     files: Values,
@@ -60,7 +60,7 @@ impl Node {
     pub fn new(name: &str, prefix: &str) -> Node {
         Node {
             name: name.into(),
-            target: Target::prefix(prefix),
+            target: KeyOrPrefix::prefix(prefix),
             process: None,
             files: Values::new(),
             loaded: Values::new(),

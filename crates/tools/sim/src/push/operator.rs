@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::history::{HistoryCommand, Limits, Target};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
 use tribune_state::kv::{KvCommand, KvRow, Lock};
-use tribune_state::push::{Edit, Plan, PushCommand};
+use tribune_state::push::{Edit, PushCommand, RolloutPlan};
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{Command, Index, Key, Tenancy};
@@ -97,10 +97,10 @@ impl Operator {
     }
 }
 
-pub fn any_target(rng: &mut Rng) -> Target {
+pub fn any_target(rng: &mut Rng) -> KeyOrPrefix {
     match rng.chance(400) {
-        true => Target::prefix(any_prefix(rng)),
-        false => Target::key(KEYS[rng.place(KEYS.len())]),
+        true => KeyOrPrefix::prefix(any_prefix(rng)),
+        false => KeyOrPrefix::key(KEYS[rng.place(KEYS.len())]),
     }
 }
 
@@ -114,11 +114,11 @@ fn any_prefix(rng: &mut Rng) -> Key {
     PREFIXES[rng.place(PREFIXES.len())].into()
 }
 
-fn keys_of(target: &Target) -> Vec<Key> {
+fn keys_of(target: &KeyOrPrefix) -> Vec<Key> {
     KEYS.into_iter().filter(|key| target.has(key.as_bytes())).map(Key::from).collect()
 }
 
-fn any_write(target: &Target, keys: &[Key], rng: &mut Rng) -> KvCommand {
+fn any_write(target: &KeyOrPrefix, keys: &[Key], rng: &mut Rng) -> KvCommand {
     let key = keys[rng.place(keys.len())].clone();
     match rng.below(10) {
         0 if target.is_prefix => KvCommand::DeleteTree(target.key.clone()),
@@ -144,7 +144,7 @@ fn any_limits(rng: &mut Rng) -> Option<Limits> {
 fn any_push(
     model: &Model,
     nodes: &[Node],
-    target: &Target,
+    target: &KeyOrPrefix,
     rng: &mut Rng,
 ) -> VecDeque<PushCommand> {
     let (id, prefix, mut edits) = (rng.any(), &target.key, Vec::new());
@@ -179,7 +179,7 @@ fn any_push(
 }
 
 /// It seldom selects a node that applies none of the keys, and so will never report them.
-fn any_plan(nodes: &[Node], prefix: &Key, edits: &[Edit], rng: &mut Rng) -> Arc<Plan> {
+fn any_plan(nodes: &[Node], prefix: &Key, edits: &[Edit], rng: &mut Rng) -> Arc<RolloutPlan> {
     let mut steps = vec![BTreeSet::new(); 1 + rng.place(2)];
     for node in nodes.iter().filter(|node| overlap(&node.target.key, prefix)) {
         let is_concerned = edits.iter().any(|edit| node.target.has(edit.row.key()));
@@ -188,5 +188,9 @@ fn any_plan(nodes: &[Node], prefix: &Key, edits: &[Edit], rng: &mut Rng) -> Arc<
             steps[step].insert(node.name.folded());
         }
     }
-    Arc::new(Plan { steps, hold_ms: rng.below(HOLD_MS_MAX), timeout_ms: rng.below(TIMEOUT_MS_MAX) })
+    Arc::new(RolloutPlan {
+        steps,
+        hold_ms: rng.below(HOLD_MS_MAX),
+        timeout_ms: rng.below(TIMEOUT_MS_MAX),
+    })
 }

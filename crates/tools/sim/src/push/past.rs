@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use tribune_state::history::{HistoryCommand, KeyDiff, Limits, Target};
+use tribune_state::history::{HistoryCommand, KeyDiff, KeyOrPrefix, Limits};
 use tribune_state::kv::KvRow;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Key, query};
@@ -50,7 +50,7 @@ impl Past {
     }
 
     /// The keys of a target that have ever existed.
-    pub fn keys<'a>(&'a self, target: &'a Target) -> impl Iterator<Item = &'a Key> {
+    pub fn keys<'a>(&'a self, target: &'a KeyOrPrefix) -> impl Iterator<Item = &'a Key> {
         self.changes.keys().filter(|key| target.has(&key.0))
     }
 
@@ -58,7 +58,7 @@ impl Past {
         self.changes[key].last().copied().unwrap_or_default()
     }
 
-    pub fn before_last(&self, target: &Target) -> Option<Index> {
+    pub fn before_last(&self, target: &KeyOrPrefix) -> Option<Index> {
         let keys = self.keys(target).filter(|key| self.has_history(key));
         keys.map(|key| Index(self.last_change(key).0 - 1)).max()
     }
@@ -73,7 +73,7 @@ impl Past {
     }
 
     /// True if no limit can have dropped a change after this index.
-    pub fn must_answer(&self, target: &Target, index: Index) -> bool {
+    pub fn must_answer(&self, target: &KeyOrPrefix, index: Index) -> bool {
         let later_ms = &self.times_ms[place(index)..];
         let age_ms = later_ms.first().zip(later_ms.last()).map_or(0, |(first, last)| last - first);
         let is_wide = |it: &Limits| it.age_ms >= age_ms && it.bytes >= Limits::default().bytes;
@@ -89,7 +89,7 @@ impl Past {
 }
 
 /// Checks the keys at an index. False if the answer is refused.
-pub fn check_at(log: &Log, target: &Target, index: Index) -> Result<bool, Violation> {
+pub fn check_at(log: &Log, target: &KeyOrPrefix, index: Index) -> Result<bool, Violation> {
     let answer = log.read(query::kv_at(target.clone(), index))?;
     let (past, mut truth) = (&log.model.past, log.model.values(target, index));
     // Of the keys without history, the answer has those that are unchanged.
@@ -102,7 +102,7 @@ pub fn check_at(log: &Log, target: &Target, index: Index) -> Result<bool, Violat
 /// Checks the difference between two indexes. False if the answer is refused.
 pub fn check_diff(
     log: &Log,
-    target: &Target,
+    target: &KeyOrPrefix,
     (from, to): (Option<Index>, Option<Index>),
 ) -> Result<bool, Violation> {
     let (answer, model) = (log.read(query::kv_diff(target.clone(), from, to))?, &log.model);

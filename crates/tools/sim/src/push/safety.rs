@@ -3,7 +3,7 @@
 
 use tribune_api::push::Written;
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::history::{HistoryCommand, Target, Trial};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix, Trial};
 use tribune_state::push::{Goal, HeldReport, NodeState, PushCommand, progress};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
@@ -19,9 +19,9 @@ pub fn check_write(model: &Model, command: &Command, is_done: bool) -> Result<bo
     let (target, cas) = match command {
         Command::Push(
             push @ (PushCommand::Finish { prefix, .. } | PushCommand::FinishIf { prefix, .. }),
-        ) => (Target::prefix(prefix.clone()), push.cas()),
+        ) => (KeyOrPrefix::prefix(prefix.clone()), push.cas()),
         Command::Backup(BackupCommand::Finish { scope: RestoreScope::Keys(prefix), .. }) => {
-            (Target::prefix(prefix.clone()), None)
+            (KeyOrPrefix::prefix(prefix.clone()), None)
         }
         Command::History(HistoryCommand::Undo { target, .. }) => (target.clone(), None),
         Command::History(HistoryCommand::Purge(target)) => {
@@ -45,11 +45,11 @@ pub fn check_write(model: &Model, command: &Command, is_done: bool) -> Result<bo
     Ok(is_staged || !newer.is_empty() || is_of_last && check_undo(model, &target, is_done)?)
 }
 
-fn changes(rollout: &Rollout, target: &Target) -> bool {
+fn changes(rollout: &Rollout, target: &KeyOrPrefix) -> bool {
     rollout.edits.keys().any(|key| target.has(&key.0))
 }
 
-fn check_undo(model: &Model, target: &Target, is_done: bool) -> Result<bool, Violation> {
+fn check_undo(model: &Model, target: &KeyOrPrefix, is_done: bool) -> Result<bool, Violation> {
     let Some(index) = model.past.before_last(target) else { return Ok(true) };
     let (then, now, last) =
         (model.state(index), model.values(target, model.newest()), Index(index.0 + 1));
@@ -95,7 +95,7 @@ pub fn check_wait(log: &Log, written: Written, reports: &[HeldReport]) -> RuleRe
         let found =
             progress(&follower, reports.iter().find(|it| it.report.node == follower.node), goal);
         for sync in found.syncs.iter().filter(|_| found.state == NodeState::Current) {
-            let target = Target::prefix(sync.prefix.as_str());
+            let target = KeyOrPrefix::prefix(sync.prefix.as_str());
             let files = model.files(&target, &sync.applied.clone().unwrap_or_default());
             let [before, after] = [Index(index.0 - 1), index].map(|at| model.values(&target, at));
             let mut changed =

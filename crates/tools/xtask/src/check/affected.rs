@@ -14,11 +14,11 @@ pub struct Package {
     pub name: String,
     pub manifest_path: PathBuf,
     dependencies: Vec<Dependency>,
-    targets: Vec<Target>,
+    targets: Vec<BuildTarget>,
 }
 
 #[derive(Deserialize)]
-struct Target {
+struct BuildTarget {
     src_path: PathBuf,
 }
 

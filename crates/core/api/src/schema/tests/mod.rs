@@ -72,20 +72,20 @@ fn anything() -> impl Strategy<Value = Value> {
 
 /// Some parts with right values, then perhaps one with any value.
 #[derive(Clone, Debug)]
-struct Plan {
+struct BodyParts {
     right: Vec<(prop::sample::Index, usize)>,
     other: Option<(prop::sample::Index, Value)>,
 }
 
-fn plan() -> impl Strategy<Value = Plan> {
+fn plan() -> impl Strategy<Value = BodyParts> {
     let right = prop::collection::vec((any::<prop::sample::Index>(), 0..24_usize), 0..12);
     let other = prop::option::of((any::<prop::sample::Index>(), anything()));
-    (right, other).prop_map(|(right, other)| Plan { right, other })
+    (right, other).prop_map(|(right, other)| BodyParts { right, other })
 }
 
 /// Decodes the document of a plan. An accepted one is the same after it is written and read again.
 /// A refused one has a short error, with the name of the field if its type is wrong.
-fn check<T>(plan: &Plan, kept: impl Fn(&mut T)) -> Result<(), TestCaseError>
+fn check<T>(plan: &BodyParts, kept: impl Fn(&mut T)) -> Result<(), TestCaseError>
 where
     T: DeserializeOwned + Serialize + Default + PartialEq + std::fmt::Debug,
 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribune_replica::requests::{ClusterError, Write, WriteNote};
 use tribune_replica::{Input, Proposal, Signal, SignalOutcome};
 use tribune_state::acl::{AclCommand, AclSettings};
-use tribune_state::history::Target;
+use tribune_state::history::KeyOrPrefix;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{LEVEL_FIRST, LEVEL_HISTORY, LEVEL_MAX, LEVEL_RELAY, Level};
 use tribune_state::{Command, Index, Outcome, Refusal, Rights, View, query};
@@ -71,7 +71,7 @@ fn write(cluster: &mut Cluster, server: u64) {
 #[track_caller]
 fn assert_recorded(cluster: &mut Cluster) {
     let view = view(cluster);
-    let versions = query::kv_versions(Target::prefix("key"), Index(u64::MAX), 1, false);
+    let versions = query::kv_versions(KeyOrPrefix::prefix("key"), Index(u64::MAX), 1, false);
     let answer = view.answer(&versions.query, &Rights::All);
     let versions = (versions.rows)(&answer.body).expect("versions");
     let (_, by) = versions.first().and_then(|version| version.made.clone()).expect("a change");
