@@ -3,9 +3,10 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod cluster_role;
 mod coordinate;
 mod copies;
-mod data;
+mod data_dir;
 mod file_watch;
 mod gauges;
 mod grpc;
@@ -13,7 +14,6 @@ mod listeners;
 pub mod load_balancers;
 mod local_services;
 mod mesh;
-mod participant;
 mod readiness;
 mod reload;
 pub mod rlimit;

@@ -35,12 +35,12 @@ use tribune_server::mesh::roots;
 use tribune_server::{DataDir, Identity, Server};
 use tribune_telemetry::{Collector, Telemetry};
 
-use crate::data::Data;
+use crate::cluster_role::Participant;
+use crate::data_dir::Data;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
 use crate::load_balancers::LoadBalancers;
 use crate::local_services::ReloadableProber;
-use crate::participant::Participant;
 use crate::readiness::Starting;
 use crate::reload::{Reloader, cluster_limits};
 use crate::signals::{PidFile, Signals};
@@ -48,7 +48,7 @@ use crate::sync::Syncs;
 use crate::threads::Threads;
 use crate::watches::Watches;
 use crate::{
-    coordinate, data, gauges, local_services, mesh, rlimit, sampling, sd_notify, sync, watches,
+    coordinate, data_dir, gauges, local_services, mesh, rlimit, sampling, sd_notify, sync, watches,
 };
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
@@ -140,7 +140,7 @@ async fn serve(
         let dns = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         if let Some(dir) = dir {
             let ending = agent.shutdown.clone();
-            agent.tasks.spawn(boxed(data::watch(dir.monitor(), config.role.server, ending)));
+            agent.tasks.spawn(boxed(data_dir::watch(dir.monitor(), config.role.server, ending)));
         }
         let read = (args, loaded, files);
         let reloader = agent.open(read, parts, &data.identity, &mut participant, dns).await?;
@@ -390,7 +390,7 @@ fn run_on_server(
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     spawn_until(shutdown, tasks, sampling::run(server.clone(), registry.clone(), data_dir.clone()));
     if let Some(path) = data_dir {
-        tasks.spawn(boxed(data::mark_log(server.clone(), path, shutdown.clone())));
+        tasks.spawn(boxed(data_dir::mark_log(server.clone(), path, shutdown.clone())));
     }
 
     gauges::register_state(registry, api.config.clone(), move || server.view());

@@ -3,8 +3,8 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod before_restore;
 mod destination;
-pub mod previous;
 pub mod restore;
 pub mod resync;
 pub mod schedule;

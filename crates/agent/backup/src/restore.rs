@@ -19,7 +19,8 @@ use tribune_state::backup::{BackupCommand, RestoreScope, Row};
 use tribune_state::level::{LEVEL_COPIES, LEVEL_HISTORY, LEVEL_MESH, LEVEL_QUERIES, Level};
 use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
 
-use super::{previous, tokens};
+use super::tokens;
+use crate::before_restore;
 
 /// The bytes of one entry. Other writes pass between two of them.
 const PART_BYTES: usize = 256 << 10;
@@ -152,7 +153,7 @@ impl CheckedArchive {
             await_level(cluster, caller, level).await?;
         }
         if saves {
-            self.report.previous = previous::request(cluster, caller, id).await?;
+            self.report.previous = before_restore::request(cluster, caller, id).await?;
         }
         let send = async {
             let offset = send_parts(cluster, options, (id, 0), self.rows).await?;

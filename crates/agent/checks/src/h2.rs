@@ -10,8 +10,9 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use tribune_agent_core::{GrpcProbe, ProbeOutcome, TcpProbe};
 
-use super::health::{self, SERVING};
 use super::{SocketProber, drive, http, passing};
+use crate::grpc_health;
+use crate::grpc_health::SERVING;
 
 /// An answer to a health check has a few bytes.
 const ANSWER_BYTES_MAX: usize = 4096;
@@ -45,7 +46,7 @@ pub(super) async fn grpc(probe: &GrpcProbe, prober: &SocketProber) -> Result<Pro
 async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, String> {
     let unavailable = |why: String| {
         let why = format!("transport: Error while dialing: {why}");
-        health::error(14, &format!("connection error: desc = {why:?}"))
+        grpc_health::error(14, &format!("connection error: desc = {why:?}"))
     };
     let stream = prober.connect(&probe.address, probe.tls.as_ref(), true).await;
     let connected = client::handshake(stream.map_err(unavailable)?).await;
@@ -56,7 +57,7 @@ async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, S
 async fn exchange(sender: SendRequest<Bytes>, probe: &GrpcProbe) -> Result<&'static str, String> {
     let mut sender = sender.ready().await.map_err(broken)?;
     let (response, mut body) = sender.send_request(request(probe)?, false).map_err(broken)?;
-    let question = Bytes::from(health::question(&probe.service));
+    let question = Bytes::from(grpc_health::question(&probe.service));
     body.send_data(question, true).map_err(broken)?;
     let response = response.await.map_err(broken)?;
     judge(response).await
@@ -65,7 +66,7 @@ async fn exchange(sender: SendRequest<Bytes>, probe: &GrpcProbe) -> Result<&'sta
 fn request(probe: &GrpcProbe) -> Result<Request<()>, String> {
     let scheme = if probe.tls.is_some() { "https" } else { "http" };
     let uri = format!("{scheme}://{}{GRPC_PATH}", probe.address);
-    let invalid = |error: hyper::http::Error| health::error(13, &error.to_string());
+    let invalid = |error: hyper::http::Error| grpc_health::error(13, &error.to_string());
     Request::builder()
         .method(Method::POST)
         .version(Version::HTTP_2)
@@ -81,7 +82,7 @@ async fn judge(response: Response<RecvStream>) -> Result<&'static str, String> {
     if response.status() != StatusCode::OK {
         let text =
             format!("unexpected HTTP status code received from server: {}", response.status());
-        return Err(health::error(14, &text));
+        return Err(grpc_health::error(14, &text));
     }
     // Without a message, the status may be in the head.
     refused(response.headers())?;
@@ -93,12 +94,12 @@ async fn judge(response: Response<RecvStream>) -> Result<&'static str, String> {
         let _ = stream.flow_control().release_capacity(data.len());
         answer.extend_from_slice(&data);
         if answer.len() > ANSWER_BYTES_MAX {
-            return Err(health::error(8, "received message larger than max"));
+            return Err(grpc_health::error(8, "received message larger than max"));
         }
     }
     let trailers = stream.trailers().await.map_err(broken)?;
     refused(&trailers.unwrap_or_default())?;
-    health::answer(&answer)
+    grpc_health::answer(&answer)
 }
 
 /// The error of a status other than zero.
@@ -109,11 +110,11 @@ fn refused(headers: &HeaderMap) -> Result<(), String> {
         Some(code) => {
             let message = text("grpc-message").unwrap_or_default();
             let message = percent_encoding::percent_decode_str(message).decode_utf8_lossy();
-            Err(health::error(code.unwrap_or(2), &message))
+            Err(grpc_health::error(code.unwrap_or(2), &message))
         }
     }
 }
 
 fn broken(error: h2::Error) -> String {
-    health::error(14, &format!("connection error: {error}"))
+    grpc_health::error(14, &format!("connection error: {error}"))
 }

@@ -7,8 +7,8 @@
 
 mod dial;
 mod docker;
+mod grpc_health;
 mod h2;
-mod health;
 mod http;
 mod output;
 mod resolve;
@@ -93,7 +93,7 @@ impl SocketProber {
                 (address, udp::success(address), Box::pin(probing))
             }
             ProbeSpec::Grpc(probe) => {
-                let overdue = critical(health::error(4, "context deadline exceeded"));
+                let overdue = critical(grpc_health::error(4, "context deadline exceeded"));
                 (&probe.address, overdue, Box::pin(h2::grpc(probe, self)))
             }
             ProbeSpec::H2ping(probe) => {

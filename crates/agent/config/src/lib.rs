@@ -12,6 +12,7 @@
 
 mod build;
 mod definitions;
+pub mod display;
 pub mod environment;
 pub mod error;
 pub mod flags;
@@ -24,7 +25,6 @@ pub mod rules;
 pub mod runtime;
 mod schema;
 pub mod settings;
-pub mod shown;
 mod sources;
 pub mod table;
 mod templates;

@@ -8,7 +8,6 @@
 
 mod addresses;
 mod all_datacenters;
-mod fetched;
 mod finder;
 mod forward;
 mod lookup;
@@ -19,6 +18,7 @@ mod record_sets;
 mod request;
 mod responder;
 mod serve;
+mod server_answers;
 mod source;
 mod udp;
 mod wire;
@@ -29,13 +29,13 @@ use std::net::IpAddr;
 
 use tribune_config::RuntimeConfig;
 
-use self::fetched::Need;
 pub use self::forward::{Forward, Forwarder};
 use self::lookup::Found;
 use self::record_sets::RecordSets;
 pub use self::serve::open;
 use self::source::{Shuffler, Source, limit};
 use self::wire::{CLASS_IN, Code, Limits, Reply, TYPE_SRV, UDP_BYTES};
+use crate::server_answers::Need;
 
 /// The longest answer by UDP, whatever payload the requester offers: its address may be forged, and
 /// the owner of that address would receive a hundred bytes for each byte that was sent here.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::fetched::Need;
 use super::finder::{Finder, Findings};
 use super::question::{Lookup, local_name};
 use super::record_sets::Basis;
@@ -11,6 +10,7 @@ use super::wire::{
     CLASS_ANY, CLASS_IN, Code, Name, Reply, TYPE_AXFR, TYPE_IXFR, TYPE_NS, TYPE_SOA,
 };
 use super::{Shuffler, Source, all_datacenters};
+use crate::server_answers::Need;
 
 /// Who answers a request.
 pub enum Found {

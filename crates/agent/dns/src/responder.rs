@@ -22,13 +22,13 @@ use tribune_os::unix_time;
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, Query};
 
-use super::fetched::{Fetched, Need, Scope};
 use super::record_sets::RecordSets;
 use super::wire::TYPE_PTR;
 use super::zones::CallerZones;
 use super::{
     Forward, Forwarder, Missing, Response, Shuffler, Source, Transport, all_datacenters, respond,
 };
+use crate::server_answers::{Fetched, Need, Scope};
 
 /// Connections at once. A further one closes the oldest of the client that has most.
 const CONNECTIONS_MAX: usize = 512;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tribune_cluster::Memory;
 use tribune_config::RuntimeConfig;
 
-use super::fetched::Fetched;
 use super::zones::CallerZones;
+use crate::server_answers::Fetched;
 
 /// The data of an answer.
 #[derive(Clone)]

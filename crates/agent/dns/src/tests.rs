@@ -20,10 +20,10 @@ use tribune_state::catalog::{
 };
 use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Rights, Stamp, Store, View};
 
-use super::fetched::Scope;
 use super::responder::Responder;
 use super::serve::bind;
 use super::*;
+use crate::server_answers::Scope;
 
 const BASIC: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/basic.txt");
 const SERVICE: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/service.txt");

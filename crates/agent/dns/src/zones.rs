@@ -11,8 +11,8 @@ use tribune_state::catalog::{Consumer, InstanceStatus, Locality};
 use tribune_state::query;
 
 use super::Source;
-use super::fetched::{Need, Scope};
 use super::request::{Edns, Request};
+use crate::server_answers::{Need, Scope};
 
 /// A caller's node is looked up again after this time. Each lookup searches the whole catalog.
 const AGE_S_MAX: u32 = 60;

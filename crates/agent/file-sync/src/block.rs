@@ -16,7 +16,7 @@ use crate::folder::{Changes, Files, Folder, Ledger, Permissions, has_staging};
 use crate::inputs::{Fetch, Inputs};
 use crate::owner::Owner;
 use crate::settings::SyncSettings;
-use crate::{apart, commands, template};
+use crate::{commands, render_process, template};
 
 /// Without a change, the files are compared again after this time: somebody may have edited them,
 /// or the template.
@@ -136,7 +136,7 @@ impl Block {
                     UpdateError { output, .."the template failed".to_owned().into() },
                 )
             };
-            let (output, used) = apart::render(&job).await.map_err(failed)?;
+            let (output, used) = render_process::render(&job).await.map_err(failed)?;
             let followed = self.inputs.followed_services();
             if !used.is_subset(&followed) {
                 // With more data, the template may ask for the others again.

@@ -6,19 +6,19 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod apart;
 mod block;
 mod commands;
 mod error;
 pub mod folder;
 pub mod inputs;
 mod owner;
+mod render_process;
 mod settings;
 mod template;
 
 pub use tribune_agent_core::sync::{HeldKeys, LostKey, shortened};
 
-pub use self::apart::{RENDER_ARGUMENT, render_main};
 pub use self::block::{Block, hash};
 pub use self::commands::signal_named;
 pub use self::settings::{SyncSettings, folder_prefix};
+pub use crate::render_process::{RENDER_ARGUMENT, render_main};

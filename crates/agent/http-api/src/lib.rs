@@ -25,6 +25,6 @@ pub use self::api::Api;
 pub use self::call::{Call, json_body};
 pub use self::dispatch::answer;
 pub use self::dispatch::audit::audit_xds;
-pub use self::dispatch::handle::ApiHandle;
 pub use self::error::HttpError;
 pub use self::meta::{FILTERED, INDEX};
+pub use crate::dispatch::api_handle::ApiHandle;

@@ -8,16 +8,16 @@
 
 pub mod acl;
 pub mod agent;
+pub mod any_node;
 pub mod catalog;
 pub mod coordinate;
 pub mod event;
 pub mod feed;
 pub mod health;
-pub mod internal;
+pub mod internal_ui;
 pub mod kv;
 pub mod list;
 pub mod mesh;
-pub mod node;
 pub mod operator;
 pub mod prepared_query;
 mod routes;

@@ -25,9 +25,9 @@ use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::txn::{KvOp, MissingKv, TxnCommand, TxnOp, TxnOutcome, TxnResult, Verb};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
-use super::kv::changed::ChangedKeys;
-use crate::catalog::rules;
+use crate::catalog::validation;
 use crate::kv::RowJson;
+use crate::kv::audited_keys::ChangedKeys;
 
 /// Source: transcripts/txn/more.txt.
 const OPS_MAX: usize = 128;
@@ -237,7 +237,7 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
         "check-not-exists" => (false, KvOp::CheckNotExists(key.clone())),
         other => return (false, Err(format!("unknown KV operation: {other}"))),
     };
-    if let Err(text) = rules::check_tenancy(&op.namespace, &op.partition, "") {
+    if let Err(text) = validation::check_tenancy(&op.namespace, &op.partition, "") {
         return (writes, Err(text));
     }
     if key.is_empty() && !matches!(planned, KvOp::Write(KvCommand::DeleteTree(_))) {
@@ -260,9 +260,9 @@ fn verb(text: &str, noun: &str) -> Result<Verb, String> {
 fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, String> {
     let verb = verb(text, "node")?;
     if verb != Verb::Get {
-        rules::check_node(&node.node, &node.id)?;
+        validation::check_node(&node.node, &node.id)?;
     }
-    rules::check_tenancy("", &node.partition, &node.peer_name)?;
+    validation::check_tenancy("", &node.partition, &node.peer_name)?;
     let row = NodeRow { datacenter: datacenter.to_owned(), ..node.into() };
     Ok(TxnOp::Node(verb, Box::new(row)))
 }
@@ -270,13 +270,13 @@ fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, String> {
 fn service_op(text: &str, node: &str, service: NodeService) -> Result<TxnOp, String> {
     let verb = verb(text, "service")?;
     if verb != Verb::Get {
-        rules::check_service(&service)?;
+        validation::check_service(&service)?;
     }
     if matches!(verb, Verb::Set | Verb::Cas) {
-        rules::check_service_meta(node, &service)?;
+        validation::check_service_meta(node, &service)?;
     }
     definition_complaint(service.tags.as_deref(), 0).map_or(Ok(()), Err)?;
-    rules::check_tenancy("", "", &service.peer_name)?;
+    validation::check_tenancy("", "", &service.peer_name)?;
     Ok(TxnOp::Service(verb, node.into(), Box::new(service.into())))
 }
 
@@ -289,7 +289,7 @@ fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, String> {
     } else if check.kind.is_empty() && !check.definition.udp.is_empty() {
         check.kind = "udp".to_owned();
     }
-    rules::check_tenancy("", "", &check.peer_name)?;
+    validation::check_tenancy("", "", &check.peer_name)?;
     Ok(TxnOp::Check(verb, Box::new(check.into())))
 }
 

@@ -23,6 +23,8 @@ pub(crate) fn module_name(target: &str) -> String {
 
 /// Crates and modules that log under one name each. The first match counts.
 const FIXED_NAMES: &[(&str, &str)] = &[
+    ("agent::cluster_role", "participant"),
+    ("agent::data_dir", "data"),
     ("auth::login", "login"),
     ("auth", "access"),
     ("backup", "backup"),
@@ -53,6 +55,8 @@ mod tests {
             ("tribune_agent", "agent"),
             ("tribune_agent::run", "agent"),
             ("tribune_agent::reload", "agent.reload"),
+            ("tribune_agent::cluster_role", "agent.participant"),
+            ("tribune_agent::data_dir", "agent.data"),
             ("tribune_auth::login::oidc", "agent.login"),
             ("tribune_auth::token_tasks", "agent.access"),
             ("tribune_certificates::expiry", "agent.tls"),

@@ -5,12 +5,12 @@
 #![forbid(unsafe_code)]
 
 pub mod apply;
+pub mod auth_method;
 pub mod binding_rule;
 mod browser;
 mod grants;
 pub mod insight;
 pub mod login;
-pub mod method;
 pub mod policy;
 mod requests;
 pub mod role;

@@ -23,7 +23,7 @@ use crate::input::{CatalogSnapshot, WriteResult};
 use crate::journal::Line;
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
-use crate::{access, size};
+use crate::{catalog_tokens, size_limits};
 
 /// A row of the catalog to write or to remove.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,7 +173,7 @@ pub(crate) fn flush(state: &mut State) {
         return;
     }
     // One write has one token.
-    let mut callers = state.sync.queue.values().map(|item| access::caller_of(state, item));
+    let mut callers = state.sync.queue.values().map(|item| catalog_tokens::caller_of(state, item));
     let caller = callers.next().unwrap_or_default();
     let items =
         1 + callers.take(state.sync.items_max - 1).take_while(|next| *next == caller).count();
@@ -183,9 +183,11 @@ pub(crate) fn flush(state: &mut State) {
         let Some((position, item)) = sync.queue.pop_first() else { break };
         bytes += match &item {
             Item::Service(id) => {
-                state.services.get(id).map_or(0, |service| size::in_entry(&service.row))
+                state.services.get(id).map_or(0, |service| size_limits::in_entry(&service.row))
             }
-            Item::Check(id) => state.checks.get(id).map_or(0, |check| size::in_entry(&check.row)),
+            Item::Check(id) => {
+                state.checks.get(id).map_or(0, |check| size_limits::in_entry(&check.row))
+            }
             Item::Node => 0,
         };
         sync.positions.remove(&item);
@@ -271,7 +273,7 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
 }
 
 /// True if a write may also update the node. A token for a service lacks the right.
-fn writes_node(tokens: &access::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
+fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
     (tokens.of_write == tokens.of_node() && tokens.retries == 0)
         || items.iter().any(|(_, item)| *item == Item::Node)
 }
@@ -336,7 +338,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
 /// The token of a service may not create its node.
 fn queue_node_first(state: &mut State) {
     let Some((first, item)) = state.sync.queue.first_key_value() else { return };
-    let has_own_token = access::caller_of(state, item) != state.tokens.of_node();
+    let has_own_token = catalog_tokens::caller_of(state, item) != state.tokens.of_node();
     let Some(position) = first.checked_sub(1).filter(|_| has_own_token) else { return };
     if let Some(later) = state.sync.positions.insert(Item::Node, position) {
         state.sync.queue.remove(&later);

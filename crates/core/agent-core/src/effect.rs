@@ -10,8 +10,8 @@ use tribune_state::{Command, ServiceName};
 
 use crate::check::probe::ProbeRequest;
 use crate::error::RequestError;
-use crate::file::Save;
 use crate::input::{RequestId, SeenIndexes};
+use crate::registration_file::Save;
 
 /// One action for the driver.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -10,9 +10,9 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod access;
 mod anti_entropy;
 mod authorize;
+mod catalog_tokens;
 mod changes;
 mod check;
 pub mod client_agent;
@@ -21,16 +21,16 @@ mod declare;
 mod diagnostics;
 mod effect;
 mod error;
-mod file;
 mod input;
 mod journal;
-mod maintain;
+mod maintenance;
 mod register;
+mod registration_file;
 mod restore;
 mod schedule;
 mod service;
 pub mod settings;
-mod size;
+mod size_limits;
 mod state;
 pub mod sync;
 #[cfg(test)]
@@ -44,27 +44,28 @@ pub use tribune_api::why::WhyRuns;
 use tribune_state::acl::{AgentTokens, Caller, Denial, Rights};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 
-pub use self::access::Registration;
 pub use self::changes::{ChangedField, changed_fields};
 pub use self::check::flap::FlapSettings;
 pub use self::check::probe::{
     DockerProbe, GrpcProbe, HttpProbe, ProbeOutcome, ProbeRequest, ProbeSpec, TcpProbe, TlsProbe,
 };
-use self::check::{alias, follow, listeners, run, ttl};
+use self::check::{alias, listeners, run, ttl};
 pub use self::declare::refusals;
 pub use self::effect::{Change, Effect, Follow, Note};
 pub use self::error::RequestError;
-pub use self::file::{REGISTRATIONS_FILE, Save, read_registrations};
 pub use self::input::{
     CatalogSnapshot, Declarations, DeclaredService, FollowResult, FollowedNode, Input, ProbeResult,
     ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
 pub use self::journal::RestoreError;
-pub use self::maintain::maintenance_check;
 pub use self::schedule::probe_limiter::ProbesMax;
 use self::schedule::timer_queue::Timer;
 pub use self::settings::{ProxyPorts, Scripts, Settings};
 use self::state::State;
+pub use crate::catalog_tokens::Registration;
+use crate::check::remote_alias;
+pub use crate::maintenance::maintenance_check;
+pub use crate::registration_file::{REGISTRATIONS_FILE, Save, read_registrations};
 
 /// The core of one agent.
 #[derive(Debug)]
@@ -124,12 +125,12 @@ impl AgentCore {
 
     /// The token for an [`Effect::Follow`].
     pub fn caller_of_check(&self, id: &CheckId) -> Caller {
-        access::caller_of(&self.state, &anti_entropy::Item::Check(id.clone()))
+        catalog_tokens::caller_of(&self.state, &anti_entropy::Item::Check(id.clone()))
     }
 
     /// The tokens of services and checks.
     pub fn registrations(&self) -> Vec<Registration> {
-        access::registrations(&self.state)
+        catalog_tokens::registrations(&self.state)
     }
 
     /// The listeners that the proxy of a service opens for its checks.
@@ -187,7 +188,7 @@ impl AgentCore {
                 self.state.tokens.of_request = Rights::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
-            Input::Followed(followed) => follow::on_followed(&mut self.state, *followed),
+            Input::Followed(followed) => remote_alias::on_followed(&mut self.state, *followed),
             Input::Proposed(result) => self.on_proposed(result),
             Input::Catalog(snapshot) => {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
@@ -232,7 +233,7 @@ impl AgentCore {
             Request::DeregisterCheck(id) => register::remove_check(state, &id),
             Request::UpdateTtl(update) => ttl::on_update(state, update),
             Request::Maintain { service, enable, reason, token } => {
-                maintain::maintain(state, service, enable, reason, token)
+                maintenance::maintain(state, service, enable, reason, token)
             }
             Request::ProbeNow(service) => {
                 check::run::hurry(state, &service);
@@ -272,7 +273,7 @@ impl AgentCore {
             Timer::Remove(check) => run::on_removal_due(state, &check),
             Timer::Output(check) => state.check_changed(&check),
             Timer::Reuse(check) => run::on_reuse(state, &check),
-            Timer::Follow(check) => follow::on_due(state, &check),
+            Timer::Follow(check) => remote_alias::on_due(state, &check),
             Timer::SuspendCheck => {}
             Timer::FullSync => anti_entropy::on_full_sync(state),
             Timer::Persist => journal::save(state),

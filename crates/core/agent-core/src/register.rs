@@ -30,7 +30,7 @@ use crate::schedule::timer_queue::Timer;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;
 use crate::state::State;
-use crate::{access, size};
+use crate::{catalog_tokens, size_limits};
 
 /// Where a definition comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub(crate) fn ready_service(
     for (persisted, checks) in sidecar::expand(state, definition, ports_taken)? {
         let mut service = Service::new(persisted, &state.settings);
         service.persisted.is_declared = origin == Origin::File;
-        size::refuse_service(&service.row, checks.len())?;
+        size_limits::refuse_service(&service.row, checks.len())?;
         let checks = ready_checks(state, &service, checks, origin)?;
         ready.push(ReadyService { service, checks });
     }
@@ -145,7 +145,7 @@ fn ready_checks(
         let bad_status = |_| RequestError::Invalid(messages::BAD_STATUS_IN_SERVICE.to_owned());
         refuse_status(&check, origin).map_err(bad_status)?;
         let plan = plan.map_err(named)?;
-        size::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
+        size_limits::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
         let (check_id, service) = (check.check_id.as_str().into(), id.into());
         let persisted = PersistedCheck {
             definition: check,
@@ -367,7 +367,7 @@ fn resume_ttl(state: &mut State, id: &CheckId, restored: Option<PersistedState>)
 }
 
 pub(crate) fn drop_check(state: &mut State, id: &CheckId) {
-    access::keep_token(state, Item::Check(id.clone()));
+    catalog_tokens::keep_token(state, Item::Check(id.clone()));
     if state.remove_check(id) {
         state.journal.put(&Line::CheckGone(id.clone()));
         state.check_changed(id);
@@ -411,7 +411,7 @@ pub(crate) fn ready_check(
         }
         plan => plan?,
     };
-    size::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
+    size_limits::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
     let id = definition.check_id.as_str().into();
     let persisted = PersistedCheck { definition, service, token, ..PersistedCheck::default() };
     Ok(ReadyCheck { id, persisted, plan })
@@ -420,9 +420,9 @@ pub(crate) fn ready_check(
 /// Deregisters a service, its checks and its sidecar.
 pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), RequestError> {
     if state.services.contains_key(id) {
-        access::keep_token(state, Item::Service(id.clone()));
+        catalog_tokens::keep_token(state, Item::Service(id.clone()));
         for check in state.checks.of_service(id) {
-            access::keep_token(state, Item::Check(check));
+            catalog_tokens::keep_token(state, Item::Check(check));
         }
     }
     if state.services.remove(id).is_none() {

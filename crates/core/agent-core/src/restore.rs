@@ -17,7 +17,7 @@ use crate::journal::{Line, RestoreError, SavedRegistrations};
 use crate::register::{self, Origin, ReadyCheck};
 use crate::service::{PersistedService, Service};
 use crate::state::State;
-use crate::{declare, maintain};
+use crate::{declare, maintenance};
 
 /// Registers `persisted` and `declared`. If both have the same id, the configuration file wins.
 ///
@@ -67,7 +67,7 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     let target = service.and_then(|service| service.target(&state.settings));
     let scope = CheckScope { target: target.as_deref(), within_service: persisted.within_service };
     let plan = match persisted.maintenance {
-        true => Ok(maintain::plan(&persisted.definition)),
+        true => Ok(maintenance::plan(&persisted.definition)),
         false => register::plan_in(state, &persisted.definition, scope, Origin::Disk),
     };
     match plan {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tribune_state::ids::{CheckId, ServiceId};
 
-use crate::access::SyncTokens;
 use crate::anti_entropy::{AntiEntropy, ITEMS_PER_ENTRY_MAX, Item};
+use crate::catalog_tokens::SyncTokens;
 use crate::check::table::CheckTable;
 use crate::effect::{Change, Effects};
 use crate::journal::Journal;

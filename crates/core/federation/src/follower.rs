@@ -17,7 +17,7 @@ use crate::differences::{may_name, some_names};
 use crate::parts::Parts;
 use crate::plan::CopyPlan;
 use crate::standing::{allows, allows_in};
-use crate::{EarlierRows, Site, Standing, earlier};
+use crate::{EarlierRows, Site, Standing, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// If the leader stores nothing for this long, another server does, or reports it.
@@ -290,7 +290,7 @@ impl Follower {
 
     fn use_earlier(&mut self, site: Site<'_>, rows: EarlierRows) -> Result<FollowStep, CopyError> {
         self.earlier = Some(EarlierRound::Due);
-        let commands = earlier::plan(site, &self.scope, &self.status.source, &rows)?;
+        let commands = rolling_upgrade::plan(site, &self.scope, &self.status.source, &rows)?;
         if commands.is_empty() {
             self.succeed(site, rows.index);
             self.earlier = Some(EarlierRound::Equal);

@@ -10,11 +10,11 @@
 
 mod arranger;
 pub mod differences;
-mod earlier;
 mod follower;
 mod parts;
 mod plan;
 pub mod promotion;
+mod rolling_upgrade;
 pub mod route;
 pub mod settle;
 mod site;
@@ -25,7 +25,7 @@ pub mod token_lookup;
 mod verdict;
 
 pub use self::arranger::{ArrangeStep, Arranger};
-pub use self::earlier::EarlierRows;
 pub use self::follower::{CopyError, CopyStatus, FollowInput, FollowStep, Follower};
 pub use self::site::{Settings, Site};
 pub use self::standing::{Peer, Silence, Standing};
+pub use crate::rolling_upgrade::EarlierRows;

@@ -13,7 +13,7 @@ use tribune_state::copies::{
 use tribune_state::secret::HIDDEN;
 
 use crate::verdict::{AtSource, Comparison, Kinship, RowPair, Verdict, conflict};
-use crate::{CopyError, Site, earlier};
+use crate::{CopyError, Site, rolling_upgrade};
 
 #[derive(Debug, Default)]
 pub(crate) struct CopyPlan {
@@ -168,12 +168,12 @@ fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChang
     let (copies, head) = (site.view.copies(), &answer.head);
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
     let is_first = !copies.has_learned(scope) && !was_primary;
-    let was_copied = !earlier::origins(site.view, scope, source).is_empty();
+    let was_copied = !rolling_upgrade::origins(site.view, scope, source).is_empty();
     if head.lineage.is_related_to(&copies.seen(scope)) || is_first && !was_copied {
         Kinship::Related
     } else if head.is_restored() {
         Kinship::RestoredFromElsewhere(head.position.epoch)
-    } else if is_first && earlier::is_origin(site.view, scope, source, &head.origins) {
+    } else if is_first && rolling_upgrade::is_origin(site.view, scope, source, &head.origins) {
         Kinship::Unrecorded
     } else if answer.is_complete && has_all_rows(site, scope, answer) {
         Kinship::Related

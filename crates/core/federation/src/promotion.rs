@@ -15,7 +15,7 @@ use crate::differences::{self, Sides};
 use crate::parts::Parts;
 use crate::plan::CopyPlan;
 use crate::standing::{answered, new_claim, supersedes};
-use crate::{CopyError, Peer, Silence, Site, earlier};
+use crate::{CopyError, Peer, Silence, Site, rolling_upgrade};
 
 /// What the peers' standings say about promoting a site. [`compare`] adds what their rows say.
 /// `copy_error` is why the site does not copy from the primary, if it does not.
@@ -55,7 +55,7 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         }
     }
     if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
-        let has_copied = |scope| !earlier::origins(site.view, &scope, previous).is_empty();
+        let has_copied = |scope| !rolling_upgrade::origins(site.view, &scope, previous).is_empty();
         let is_of_upgrade =
             site.owned_scopes().filter(|it| !copies.has_learned(it)).all(has_copied)
                 && !is_planned(site, peers);

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use rand_chacha::rand_core::RngCore as _;
 
 use crate::broadcasts::Topic;
+use crate::dissemination;
 use crate::effect::Effect;
-use crate::gossip;
 use crate::state::State;
 use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest, QueryMessage, QueryResponse, relayed};
@@ -25,7 +25,7 @@ pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor:
     if state.envelope.keyring.is_strict() {
         let bytes = request.encode(&asker, &state.local.name);
         state.members.queries.is_new(time, &bytes);
-        gossip::spread_user(state, Topic::PassedOn, &bytes);
+        dissemination::spread_user(state, Topic::PassedOn, &bytes);
     }
     state.effects.push(Effect::KeyRequest(asker, request));
 }
@@ -44,13 +44,13 @@ pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
     }
     let Some(to) = asker.address.filter(|to| state.allows(to.ip())) else { return };
     let bytes = answer.encode(&asker, &from);
-    gossip::send(state, to, &[Message::User(&bytes)]);
+    dissemination::send(state, to, &[Message::User(&bytes)]);
     let living = state.nodes.iter().filter(|(_, node)| !node.is_gone());
     let mut relays: Vec<SocketAddr> = living.map(|(_, node)| node.description.address).collect();
     relays.retain(|relay| *relay != to);
     relays.sort_by_cached_key(|_| state.rng.next_u32());
     for relay in relays.into_iter().take(asker.relay_factor.min(RELAY_FACTOR_MAX).into()) {
-        gossip::send(state, relay, &[Message::User(&relayed(to, &bytes))]);
+        dissemination::send(state, relay, &[Message::User(&relayed(to, &bytes))]);
     }
 }
 

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use crate::broadcasts::{BroadcastId, Topic};
+use crate::dissemination::{spread, spread_user};
 use crate::effect::Effect;
-use crate::gossip::{spread, spread_user};
 use crate::member::MemberStatus;
 use crate::state::{Stage, State};
 use crate::timers::Timer;

@@ -13,9 +13,9 @@
 mod broadcasts;
 mod config;
 mod coordinates;
+mod dissemination;
 mod effect;
 mod exchanges;
-mod gossip;
 mod key_queries;
 mod keyring;
 mod leave;

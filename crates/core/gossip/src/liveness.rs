@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::broadcasts::Topic;
 use crate::config::{is_name, is_reachable};
+use crate::dissemination::{spread, spread_as};
 use crate::effect::Notice;
-use crate::gossip::{spread, spread_as};
 use crate::nodes::Node;
 use crate::state::{Conflict, State};
 use crate::suspicion::Suspicion;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::broadcasts::Topic;
 use crate::config::is_name;
+use crate::dissemination::spread_user;
 use crate::effect::Effect;
-use crate::gossip::spread_user;
 use crate::member::{Member, MemberEvent, MemberStatus, NodeDescription, NodeName};
 use crate::nodes::{Node, below};
 use crate::state::{Local, State};

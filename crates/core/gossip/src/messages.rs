@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::wire::WireError;
 use crate::wire::message::Message;
 use crate::wire::serf::{EventMessage, QUERY_RESPONSE, SerfMessage};
-use crate::{gossip, key_queries, members};
+use crate::{dissemination, key_queries, members};
 
 /// # Errors
 /// If the bytes are no message of serf.
@@ -59,7 +59,7 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
         }
     };
     if let Some(topic) = topic {
-        gossip::spread_user(state, topic, bytes);
+        dissemination::spread_user(state, topic, bytes);
     }
     Ok(())
 }
@@ -69,7 +69,7 @@ pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
     let time = state.members.events.clock.now();
     let bytes = EventMessage { time, name, payload }.encode();
     state.members.events.is_new(time, &bytes);
-    gossip::spread_user(state, Topic::PassedOn, &bytes);
+    dissemination::spread_user(state, Topic::PassedOn, &bytes);
     state.effects.push(Effect::EventSent(time));
 }
 
@@ -78,7 +78,7 @@ fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
     if message.first() == Some(&QUERY_RESPONSE)
         && state.nodes.iter().any(|(_, node)| node.description.address == to && !node.is_gone())
     {
-        gossip::send(state, to, &[Message::User(message)]);
+        dissemination::send(state, to, &[Message::User(message)]);
     }
 }
 

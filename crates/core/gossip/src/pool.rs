@@ -19,7 +19,7 @@ use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
 use crate::wire::serf::LeaveIntent;
 use crate::wire::{WireError, message, packet};
-use crate::{exchanges, gossip, key_queries, leave, liveness, members, messages, probes};
+use crate::{dissemination, exchanges, key_queries, leave, liveness, members, messages, probes};
 
 /// This node's part in a pool.
 #[derive(Debug)]
@@ -160,7 +160,7 @@ impl Pool {
             on_timer(state, timer);
         }
         leave::advance(state);
-        gossip::schedule(state);
+        dissemination::schedule(state);
         std::mem::take(&mut state.effects)
     }
 
@@ -193,7 +193,7 @@ fn on_timer(state: &mut State, timer: Timer) {
         Timer::ProbeEnd => probes::on_end(state),
         Timer::ForwardedProbe(sequence) => probes::on_forwarded_timeout(state, sequence),
         Timer::Suspicion(name) => liveness::on_suspicion_over(state, &name),
-        Timer::Gossip => gossip::on_due(state),
+        Timer::Gossip => dissemination::on_due(state),
         Timer::PushPull => exchanges::on_push_pull_due(state),
         Timer::Reconnect => {
             if let Some(address) = members::on_reconnect_due(state) {
@@ -249,7 +249,7 @@ fn force_leave(state: &mut State, name: &str, prune: bool) {
     let time = state.members.clock.advance(true);
     let intent = LeaveIntent { time, node: name, prune };
     if members::on_leave_intent(state, &intent) {
-        gossip::spread_user(state, Topic::Intent, &intent.encode());
+        dissemination::spread_user(state, Topic::Intent, &intent.encode());
     }
 }
 

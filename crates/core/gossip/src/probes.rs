@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use crate::gossip::send;
+use crate::dissemination::send;
 use crate::member::NodeName;
 use crate::state::{ForwardedProbe, Probe, State};
 use crate::timers::Timer;

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::clusters::{CLUSTER, ClusterTag};
 use crate::disk_health::{DISK, DiskHealth};
-use crate::leader::pool::{PoolMember, PoolMembers, PoolStatus};
+use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 
 /// The tag with the role, and the role of a server.
 pub const ROLE: &str = "role";

@@ -11,7 +11,7 @@ use tribune_state::coordinate::Coordinate;
 use tribune_state::ids::is_same_datacenter;
 
 use crate::agents::{PORT_VERSION, PORT_VERSION_DATACENTERS, server_address, status};
-use crate::leader::pool::PoolStatus;
+use crate::leader::node_reconciliation::PoolStatus;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Datacenter {

@@ -12,9 +12,9 @@ use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
 use crate::disk_health::DiskHealth;
 use crate::fatal::Fatal;
+use crate::foreign_servers::Refusal;
 use crate::message::{QueryRequest, ServerMessage};
 use crate::no_leader::NoLeaderCause;
-use crate::refusal::Refusal;
 use crate::request_types::{ClusterError, HandOver, RequestId, SignalOutcome};
 
 /// An instruction to the driver.

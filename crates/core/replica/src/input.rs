@@ -7,7 +7,7 @@ use tribune_state::{Command, Store};
 use tribune_storage::LogEvent;
 
 use crate::consensus::members::Members;
-use crate::leader::pool::PoolMembers;
+use crate::leader::node_reconciliation::PoolMembers;
 use crate::message::ServerMessage;
 use crate::request_types::{RequestId, Signal, Write};
 

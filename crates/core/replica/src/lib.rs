@@ -11,6 +11,7 @@
 
 pub mod agents;
 mod apply;
+mod bootstrap;
 mod clock;
 pub mod clusters;
 mod config;
@@ -19,7 +20,7 @@ pub mod datacenters;
 pub mod disk_health;
 mod effect;
 mod fatal;
-mod formation;
+mod foreign_servers;
 mod forwarding;
 mod input;
 mod leader;
@@ -28,7 +29,6 @@ mod message;
 pub mod name_conflicts;
 mod no_leader;
 mod processes;
-mod refusal;
 mod replica;
 mod request_types;
 pub mod requests;
@@ -46,7 +46,6 @@ pub use self::effect::{
 };
 pub use self::fatal::Fatal;
 pub use self::input::{INPUTS_PER_STEP_MAX, Input, Proposal, RestoredState};
-pub use self::leader::pool::{PoolMember, PoolMembers, PoolStatus};
 pub use self::leader::proposals::{ENTRY_BYTES_MAX, UNSYNCED_BYTES_MAX};
 pub use self::leader::pushes::{Pushes, REPORT_INTERVAL};
 pub use self::message::{
@@ -54,9 +53,10 @@ pub use self::message::{
     MessageError, QueryRequest, QueryResponse, ServerMessage, SnapshotOffer,
 };
 pub use self::no_leader::NoLeaderCause;
-pub use self::refusal::Refusal;
 pub use self::replica::{Replica, recovery};
 pub use self::request_types::{
     Election, ElectionCause, HandOver, LeaderWork, MemberStatus, RequestId, Signal, SignalOutcome,
     relay,
 };
+pub use crate::foreign_servers::Refusal;
+pub use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};

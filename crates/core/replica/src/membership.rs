@@ -2,7 +2,7 @@
 //!
 //! A server without a cluster introduces itself until a leader adds it. Of several without a
 //! cluster, the one with the smallest Raft id starts the cluster alone, once all of them know the
-//! same servers, and [`crate::formation`] has no objection. Then it adds the others.
+//! same servers, and [`crate::bootstrap`] has no objection. Then it adds the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use tribune_state::level::Level;
 use tribune_state::{NodeName, View};
 use uuid::Uuid;
 
+use crate::bootstrap::WantedCluster;
 use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
 use crate::effect::MemberNames;
-use crate::formation::WantedCluster;
+use crate::foreign_servers::Refusal;
 use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::no_leader::NoLeaderCause;
 use crate::processes::Processes;
-use crate::refusal::Refusal;
 
 /// A server that was not heard for this time counts as gone.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);

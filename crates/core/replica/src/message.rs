@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::apply::lock_delays::LockDelay;
 use crate::consensus::message::RaftMessage;
-use crate::refusal::Refusal;
+use crate::foreign_servers::Refusal;
 use crate::request_types::{ClusterError, LeaderWork, SignalOutcome};
 
 /// A message from one server to another.

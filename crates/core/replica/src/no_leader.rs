@@ -4,8 +4,8 @@ use std::fmt;
 
 use tribune_state::NodeName;
 
-use crate::formation::Obstacle;
-use crate::refusal::Refusal;
+use crate::bootstrap::Obstacle;
+use crate::foreign_servers::Refusal;
 
 /// Why there is no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

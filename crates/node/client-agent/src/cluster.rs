@@ -25,7 +25,7 @@ use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
 
 use super::ClientAgent;
 use super::link::{ServerLink, lock};
-use super::memory::AgentMemory;
+use crate::dns_memory::AgentMemory;
 
 /// How long the error of a request waits for its cause.
 const WHY_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -7,10 +7,10 @@
 
 mod cache_file;
 mod cluster;
+mod dns_memory;
 pub mod federation;
 mod keepers;
 mod link;
-mod memory;
 pub mod promotion;
 mod reads;
 mod servers;

@@ -23,8 +23,8 @@ use tribune_state::catalog::{CheckStatus, NodeInfo};
 use tribune_state::{Command, Outcome, Source, query};
 use tribune_storage::DiskError;
 
-use super::follow::NodeWatches;
 use super::{CatalogAccess, LocalRows, Message, Prober, RemovedService, log};
+use crate::alias_checks::NodeWatches;
 
 /// The agent's core, and what its effects need.
 pub(super) struct Driver {

@@ -5,8 +5,8 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod alias_checks;
 mod driver;
-mod follow;
 mod log;
 #[cfg(test)]
 mod tests;
@@ -36,7 +36,7 @@ use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::ids::{CheckId, ServiceId};
 
 use self::driver::Driver;
-use self::follow::NodeWatches;
+use crate::alias_checks::NodeWatches;
 
 /// Runs probes. The crate `agent` implements it.
 pub trait Prober: Send + Sync + 'static {

@@ -15,8 +15,8 @@ use tribune_state::catalog::{CheckStatus, NodeRow};
 use tribune_state::ids::{Index, LogIndex};
 use tribune_state::{Caller, Command, Entry, Outcome, Query, Rights, Stamp, Store, View};
 
-use super::follow::NodeWatches;
 use super::*;
+use crate::alias_checks::NodeWatches;
 
 #[derive(Default)]
 struct OneServer(Mutex<Store>);

@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_service_is_no_agent_even_if_its_root_is_trusted() {
-        use crate::port;
+        use crate::server_port;
         let (root, mut roots) = (
             new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(),
             rustls::RootCertStore::empty(),
@@ -216,7 +216,7 @@ mod tests {
                 ..LeafSpec::default()
             };
             let leaf = der(&signer.sign(&spec, &KeyPair::generate().unwrap()).unwrap());
-            port::verify(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
+            server_port::verify(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
         };
         assert_eq!(
             ["agent/client/dc/dc1/id/a", "ns/default/dc/dc1/svc/a"].map(is_admitted),

@@ -5,16 +5,16 @@
 mod authority;
 pub mod built_in;
 mod certificate;
-mod fault;
+mod handshake_errors;
 pub mod keys;
-mod port;
+mod self_check;
+mod server_port;
 pub mod signatures;
-mod trial;
 mod verifiers;
 
 pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
 pub use self::certificate::{CertificateInfo, OwnCertificate, key_id, server_name};
-pub use self::fault::TlsFault;
-pub use self::port::{PeerRole, PortTls, PortTlsSettings, Purpose};
-pub use self::trial::trial;
 pub use self::verifiers::{CheckVerifier, ClientVerifier, LaterVerifier};
+pub use crate::handshake_errors::TlsFault;
+pub use crate::self_check::trial;
+pub use crate::server_port::{PeerRole, PortTls, PortTlsSettings, Purpose};

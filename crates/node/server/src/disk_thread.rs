@@ -11,7 +11,7 @@ use tribune_storage::{
     AppendError, Disk, DiskError, LogEvent, LogJob, LogOutput, LogWriter, Obstacle, SegmentPlan,
 };
 
-use super::jobs::{JobSender, ReplicaJob};
+use crate::job_queue::{JobSender, ReplicaJob};
 
 /// A job for the disk's thread.
 pub(crate) enum DiskJob {

@@ -28,9 +28,9 @@ use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Caller, Command, Outcome, Query, Source, View};
 
 use super::access;
-use super::jobs::{JobSender, ReplicaJob, Responder};
-use super::shared::Shared;
+use crate::job_queue::{JobSender, ReplicaJob, Responder};
 use crate::metrics::RequestMetrics;
+use crate::shared_state::Shared;
 
 /// A server that stops waits no longer than this for another one to lead.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);

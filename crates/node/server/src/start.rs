@@ -25,16 +25,16 @@ use tribune_storage::{Disk, LogWriter, OpenError, RecoveredLog, Wal, WalOptions}
 
 use super::client_agents::accepted::ClientConnections;
 use super::disk_thread::DiskThread;
-use super::driver::{Driver, Requests};
-use super::failure::ServerFailure;
 use super::handle::{Profile, Server};
 use super::identity::{Identity, IdentityError};
-use super::jobs::{JobSender, ReplicaJob, queue};
-use super::meter::Meter;
-use super::shared::Shared;
-use super::turns::REPLICA_THREAD;
 use crate::connections::{AGENTS_WAITING_MAX, Connections, RpcConfig};
+use crate::fatal_errors::ServerFailure;
+use crate::job_queue::{JobSender, ReplicaJob, queue};
 use crate::metrics::ServerMetrics;
+use crate::replica_driver::{Driver, Requests};
+use crate::replica_metrics::Meter;
+use crate::replica_turns::REPLICA_THREAD;
+use crate::shared_state::Shared;
 
 /// The configuration of a server.
 pub struct ServerConfig {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use crate::display::setting;
 use crate::error::Findings;
 use crate::runtime::RuntimeConfig;
 use crate::settings::Settings;
-use crate::shown::setting;
 
 const TIME_MIN: Duration = Duration::from_secs(1);
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::fetched::Need;
 use crate::record_sets::Basis;
+use crate::server_answers::Need;
 use crate::wire::Name;
 
 /// What a lookup has learned besides its reply.

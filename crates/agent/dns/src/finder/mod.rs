@@ -25,10 +25,10 @@ use tribune_state::{Index, NodeName, Query, ServiceName};
 
 pub use self::findings::Findings;
 use crate::addresses::{address_data, address_of, has_address, host_of};
-use crate::fetched::{Need, Scope};
 use crate::question::{LocalName, Lookup, address_label, in_datacenter, local_name};
 use crate::record_sets::Basis;
 use crate::request::Request;
+use crate::server_answers::{Need, Scope};
 use crate::source::seconds;
 use crate::wire::{
     Code, Data, Name, Record, Reply, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_CNAME, TYPE_NS, TYPE_SOA,

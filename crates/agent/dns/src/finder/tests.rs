@@ -8,9 +8,9 @@ use tribune_state::catalog::{CatalogBody, ServiceRead, ServiceRow};
 use tribune_state::prepared_query::execute::Execution;
 use tribune_state::{Body, Rights, Store, View, query};
 
-use crate::fetched::{Fetched, Need, Scope};
 use crate::question::in_datacenter;
 use crate::record_sets::RecordSets;
+use crate::server_answers::{Fetched, Need, Scope};
 use crate::tests::{node, put, request, show, source};
 use crate::wire::Name;
 use crate::{Response, Shuffler, respond};

@@ -1,11 +1,11 @@
 //! What handlers share: the configuration, the cluster, caches and memory budgets.
 
 pub mod balancers;
-mod budgets;
 pub mod cached_reads;
 pub mod events;
 pub mod fragments;
 pub mod lifecycle;
+mod memory_budgets;
 mod metrics;
 pub mod parts;
 pub mod relays;
@@ -32,7 +32,6 @@ use tribune_state::filter::FilterError;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Query};
 
-use self::budgets::Budgets;
 use self::events::EventRing;
 use self::lifecycle::{Lifecycle, LongWork};
 use self::metrics::HttpMetrics;
@@ -40,6 +39,7 @@ use self::parts::{AgentParts, Membership, Monitoring, Security};
 use crate::HttpError;
 use crate::api::cached_reads::CachedReads;
 use crate::api::fragments::Fragments;
+use crate::api::memory_budgets::Budgets;
 use crate::meta::Meta;
 use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};

@@ -11,7 +11,7 @@ use tribune_http_server::mux::clean;
 use tribune_http_server::params::decode_percent;
 use tribune_http_server::reply::TYPE_JSON_UTF8;
 
-use crate::dispatch::strict;
+use crate::dispatch::unknown_params;
 use crate::route::{Action, Route};
 use crate::{Api, Call, HttpError};
 
@@ -49,7 +49,7 @@ pub fn action(
         let reply = Reply::text(StatusCode::METHOD_NOT_ALLOWED, text);
         Box::new(reply.with_text(ALLOW, &route.allow()))
     })?;
-    strict::check(route.pattern, call).map_err(|error| Box::new(error.into()))?;
+    unknown_params::check(route.pattern, call).map_err(|error| Box::new(error.into()))?;
     Ok(action)
 }
 

@@ -1,13 +1,13 @@
 //! Finds the route of a request, and applies the rules that all routes share.
 
 mod all_datacenters;
+pub mod api_handle;
 pub mod audit;
 pub mod guards;
-pub mod handle;
+mod other_datacenter;
 mod redirect;
-mod remote;
 mod serve;
-mod strict;
+mod unknown_params;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -125,7 +125,7 @@ async fn answer_route(
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
     let service = measure.names_service(number).then(|| call.rest_text());
     let mut reply = match guards::action(api, route, path, &mut call) {
-        Ok(action) => match remote::datacenter(api, route, &call) {
+        Ok(action) => match other_datacenter::datacenter(api, route, &call) {
             Some(name) if name == ALL_DATACENTERS => {
                 explained(api, Box::pin(all_datacenters::read(api, route, action, call)).await)
                     .await
@@ -181,7 +181,7 @@ async fn run_remote(
         Ok(None) => return explained(home, run(home, route, action, call).await).await,
         Err(error) => return explained(home, Err(error)).await,
     };
-    let answer = match remote::prepare(&api, route).await {
+    let answer = match other_datacenter::prepare(&api, route).await {
         Ok(()) => run(&api, route, action, call).await,
         Err(error) => Err(error),
     };

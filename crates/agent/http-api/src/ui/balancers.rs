@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_state::summary::First;
 
-use super::plain::{and_more, shown, table};
+use super::no_script_page::{and_more, shown, table};
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;\
 padding:0 1rem;color:#222}h1{font-size:1.4rem}h2{font-size:1.1rem;margin-top:2rem}\

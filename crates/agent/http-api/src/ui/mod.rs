@@ -3,7 +3,7 @@
 
 mod balancers;
 mod files;
-mod plain;
+mod no_script_page;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_HTML;
 
 pub use self::balancers::page as balancers_page;
-pub use self::plain::escape;
+pub use crate::ui::no_script_page::escape;
 use crate::{Api, Call, HttpError};
 
 /// The header in which a reverse proxy names the path under which it serves the agent.
@@ -108,7 +108,8 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     };
     let (prefix, base) = (proxy_prefix(config, call), &public_path(config, call));
     let plain = if call.rest.is_empty() {
-        match tokio::time::timeout(PLAIN_TIME_MAX, plain::content(api, &call.caller)).await {
+        match tokio::time::timeout(PLAIN_TIME_MAX, no_script_page::content(api, &call.caller)).await
+        {
             Ok(Ok(html)) => html,
             // A browser sends no token, and needs the page to log in.
             Ok(Err(error)) if call.caller != api.security.access.default_token() => {

@@ -8,8 +8,8 @@ use tribune_api::duration::GoDuration;
 use tribune_api::json::{Layout, to_json};
 use tribune_api::version::CONSUL_VERSION;
 use tribune_config::RuntimeConfig;
+use tribune_config::display::{setting, without_secrets};
 use tribune_config::runtime::ListenAddress;
-use tribune_config::shown::{setting, without_secrets};
 use tribune_http_api::Api;
 use tribune_membership::self_registration::{Build, first_port, tagged_addresses};
 

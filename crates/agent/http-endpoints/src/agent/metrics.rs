@@ -12,7 +12,7 @@ use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_JSON_UTF8;
 
-use super::local::REASON;
+use super::services_and_checks::REASON;
 
 /// The content type of the Prometheus text format.
 ///

@@ -4,11 +4,11 @@
 mod content_hash;
 pub mod control;
 mod debug_config;
-pub mod local;
 pub mod metrics;
 pub mod monitor;
 pub mod pprof;
-pub mod why;
+pub mod services_and_checks;
+pub mod why_service;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

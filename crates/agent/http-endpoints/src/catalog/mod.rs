@@ -3,7 +3,7 @@
 //! Invariant: an answer has the headers for its consistency and for the cache.
 
 mod register;
-pub mod rules;
+pub mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

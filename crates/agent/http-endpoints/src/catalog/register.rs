@@ -19,7 +19,7 @@ use tribune_state::catalog::{CatalogCommand, Deregister, Register, refuse_strang
 use tribune_state::ids::ServiceId;
 use tribune_state::{Caller, Command, Outcome, Source};
 
-use super::rules;
+use super::validation;
 
 /// The limit of a request body: one node, one service and its checks.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -33,7 +33,7 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let api = in_datacenter(api, &body.datacenter).await?;
     let sent_service = body.service.as_ref();
     let meta = sent_service
-        .map_or(Ok(()), |sent_service| rules::check_service_meta(&body.node, sent_service));
+        .map_or(Ok(()), |sent_service| validation::check_service_meta(&body.node, sent_service));
     let command = to_register(body, &api.config.node.datacenter)?;
     if let Err(meta) = meta {
         // Consul refuses unsuitable checks first, by the rows that are registered now.
@@ -48,7 +48,7 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {
-    rules::check_node(&body.node, &body.id).map_err(HttpError::internal)?;
+    validation::check_node(&body.node, &body.id).map_err(HttpError::internal)?;
     if body.address.is_empty() && !body.skip_node_update {
         return Err(HttpError::internal(messages::MUST_PROVIDE_ADDRESS));
     }
@@ -57,7 +57,7 @@ fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, 
     let mut peers: Vec<&str> = checks.iter().map(|check| check.peer_name.as_str()).collect();
     peers.push(&body.peer_name);
     if let Some(service) = &body.service {
-        rules::check_service(service).map_err(HttpError::internal)?;
+        validation::check_service(service).map_err(HttpError::internal)?;
         peers.insert(0, &service.peer_name);
     }
     let tags = body.service.as_ref().and_then(|service| service.tags.as_deref());
@@ -65,7 +65,7 @@ fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, 
         return Err(HttpError::bad(complaint));
     }
     for peer in peers {
-        rules::check_tenancy("", &body.partition, peer).map_err(HttpError::bad)?;
+        validation::check_tenancy("", &body.partition, peer).map_err(HttpError::bad)?;
     }
     let to_row = |mut check: HealthCheck| {
         if check.kind.is_empty() {
@@ -105,7 +105,8 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
     }
-    rules::check_tenancy("", &request.partition, &request.peer_name).map_err(HttpError::bad)?;
+    validation::check_tenancy("", &request.partition, &request.peer_name)
+        .map_err(HttpError::bad)?;
     let named = |text: String| (!text.is_empty()).then_some(text);
     let command = Deregister {
         node: request.node.into(),

@@ -11,7 +11,7 @@ use tribune_state::acl::RowFilter;
 use tribune_state::push::{Follower, Goal, HeldReport, progress};
 use tribune_state::{Caller, Index, Key, NodeName, Rights, query};
 
-use super::own::{number, target};
+use super::common::{number, target};
 
 /// A node is current if it has the newest keys, those up to the index of `applied`, or the values
 /// of the staged rollout with the id `push`. `written` is the number of keys that changed at that

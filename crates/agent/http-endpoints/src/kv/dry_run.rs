@@ -12,11 +12,11 @@ use tribune_state::kv::KvSet;
 use tribune_state::{Key, query};
 
 use super::history::key_diff;
-use super::{Put, applied, own};
+use super::{Put, applied, common};
 
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, layout) = (own::target(&call).key, api.layout(&call.params));
-    own::refuse_blocked(&api, &prefix.to_string())?;
+    let (prefix, layout) = (common::target(&call).key, api.layout(&call.params));
+    common::refuse_blocked(&api, &prefix.to_string())?;
     let transfer = call.transfer.clone();
     let (command, write) = if call.method == Method::DELETE {
         super::parse_delete(&api, &call)?
@@ -26,7 +26,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let value = body.read(bytes_max, messages::kv_value_too_large).await?;
         (condition.command(KvSet { key, value, flags }), write)
     };
-    let read = own::read_before(&write);
+    let read = common::read_before(&write);
     let found = api.cluster.read(query::kv_dry_run(command), read.clone()).await?;
     let changes = match &*found {
         Ok(changes) => changes,

@@ -21,8 +21,9 @@ use tribune_state::history::{
 };
 use tribune_state::{Command, Index, Key, query};
 
-use super::changed::ChangedKeys;
-use super::own::{self, answer, duration, number, pair, target};
+use super::audited_keys::ChangedKeys;
+use super::common;
+use super::common::{answer, duration, number, pair, target};
 
 const VERSIONS_DEFAULT: u64 = 100;
 /// The most bytes that a limit may allow.
@@ -113,7 +114,7 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         false => None,
     };
     let command = Command::History(HistoryCommand::Undo { target, index, cas });
-    let written = own::propose(&api, command, &write).await?;
+    let written = common::propose(&api, command, &write).await?;
     if let Some(keys) = keys {
         keys.name(&api).await;
     }
@@ -124,7 +125,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (index, cas) = (number(&call, "index")?.map(Index), number(&call, "cas")?.map(Index));
     let trial = Trial::Undo { target: named_target(&api, &call)?, index, cas };
-    let changes = own::try_out(&api, trial, &options::write_of_keys(&call, &api.config)?).await?;
+    let changes =
+        common::try_out(&api, trial, &options::write_of_keys(&call, &api.config)?).await?;
     answer(&api, &call, Vec::from_iter(changes.iter().map(key_diff)), &changes).await
 }
 
@@ -133,9 +135,9 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (target, write) = (named_target(&api, &call)?, options::write(&call, &api.config)?);
     let versions = query::kv_versions(target.clone(), Index(u64::MAX), VERSIONS_MAX, false);
     let written =
-        own::propose(&api, Command::History(HistoryCommand::Purge(target)), &write).await?;
+        common::propose(&api, Command::History(HistoryCommand::Purge(target)), &write).await?;
     if api.security.audit.is_on()
-        && let Ok(found) = api.cluster.read(versions, own::read_before(&write)).await
+        && let Ok(found) = api.cluster.read(versions, common::read_before(&write)).await
     {
         if found.len() >= VERSIONS_MAX {
             call.notes.name("purge", "more keys than these");
@@ -162,7 +164,7 @@ pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 
 /// A write of all keys must say `recurse`: an empty variable in a script must not mean that.
 fn named_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
-    let target = own::allowed_target(api, call)?;
+    let target = common::allowed_target(api, call)?;
     match target.key.is_empty() && !call.params.is_on("recurse") {
         true => Err(HttpError::bad(tribune_api::messages::MISSING_KEY)),
         false => Ok(target),
@@ -186,7 +188,7 @@ pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// `PUT` sets the limits of a prefix; those that it does not name stay. `DELETE` removes them.
 pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, mut limits) = (own::allowed_target(&api, &call)?.key, None);
+    let (prefix, mut limits) = (common::allowed_target(&api, &call)?.key, None);
     if call.method == Method::PUT {
         let rules = api.read(query::history_rules(), &Options::parse(&call, &api.config)?).await?;
         let rule = rules.iter().rfind(|(rule, _)| prefix.0.starts_with(&rule.prefix.0));
@@ -211,6 +213,6 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         limits = Some(Limits { changes, age_ms: age_ms.unwrap_or(old.age_ms), bytes });
     }
     let command = Command::History(HistoryCommand::Limit(prefix, limits));
-    own::propose(&api, command, &options::write(&call, &api.config)?).await?;
+    common::propose(&api, command, &options::write(&call, &api.config)?).await?;
     Ok(Reply::flag(true, api.layout(&call.params)))
 }

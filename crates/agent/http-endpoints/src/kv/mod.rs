@@ -2,11 +2,11 @@
 //! Invariant: a key is bytes; only its JSON form replaces what is not UTF-8.
 
 mod applied;
-pub mod changed;
+pub mod audited_keys;
+mod common;
 pub mod dry_run;
 pub mod history;
 pub mod node;
-mod own;
 pub mod push;
 
 use std::borrow::Cow;
@@ -31,7 +31,7 @@ use tribune_http_server::reply::TYPE_TEXT;
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
 use tribune_state::{Command, Index, Key, Outcome, Refusal, query};
 
-use self::changed::ChangedKeys;
+use crate::kv::audited_keys::ChangedKeys;
 
 /// `GET`: one key, its raw value, all keys with a prefix, or only their names.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -216,7 +216,7 @@ fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError>
 fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     match outcome {
         Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
-        Outcome::Refused(why @ Refusal::Conflict(_)) => Err(own::refused(why)),
+        Outcome::Refused(why @ Refusal::Conflict(_)) => Err(common::refused(why)),
         Outcome::Refused(why) => Err(HttpError::internal(format!("raft apply failed: {why}"))),
         _ => Ok(Reply::flag(true, layout)),
     }
@@ -346,7 +346,7 @@ mod tests {
         let lock = Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 };
         let locked = KvRow::new(Tenancy::default(), "café".as_bytes(), b"1", 7, lock, Index(3));
         for row in [row(b"a<\xff", b""), locked] {
-            let pair = own::pair(&row);
+            let pair = common::pair(&row);
             let printed = to_json(&RowJson(&row), Layout::Pretty);
             assert_eq!(printed, to_json(&pair, Layout::Pretty));
         }

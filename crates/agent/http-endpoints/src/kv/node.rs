@@ -18,7 +18,8 @@ use tribune_state::acl::{Access, Resource};
 use tribune_state::push::NodeSteps;
 use tribune_state::{Index, Key, query};
 
-use super::own::{self, answer, duration, number, pair};
+use super::common;
+use super::common::{answer, duration, number, pair};
 
 /// The pause of a wait whose read has failed, and the wait for keys that a rollout has written.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -28,8 +29,8 @@ const STATUS_BYTES_MAX: usize = 4 << 10;
 /// The keys of a prefix with the values of the rollouts that have selected this node. It waits
 /// until `index` or `steps` is old. The agent's own copy answers, so it needs no server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, asked) = (own::target(&call).key, Options::parse(&call, &api.config)?.read);
-    own::refuse_blocked(&api, &prefix.to_string())?;
+    let (prefix, asked) = (common::target(&call).key, Options::parse(&call, &api.config)?.read);
+    common::refuse_blocked(&api, &prefix.to_string())?;
     let steps_after = Index(number(&call, "steps")?.unwrap_or_default().max(1));
     let read = |wait| Read { wait, consistency: Consistency::Stale, ..asked.clone() };
     let keys = |wait| api.cluster.read(query::kv_list(prefix.clone()), read(wait));

@@ -25,8 +25,9 @@ use tribune_state::push::{
 use tribune_state::query::TypedQuery;
 use tribune_state::{Command, Index, Key, NodeName, Query, Tenancy, query};
 
-use super::changed::ChangedKeys;
-use super::own::{self, duration, number};
+use super::audited_keys::ChangedKeys;
+use super::common;
+use super::common::{duration, number};
 
 /// The values in base64, and keys of 500 bytes.
 const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
@@ -53,7 +54,7 @@ struct Push {
 impl Push {
     async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
         let (prefix, write) =
-            (own::allowed_target(api, &call)?.key, options::write_of_keys(&call, &api.config)?);
+            (common::allowed_target(api, &call)?.key, options::write_of_keys(&call, &api.config)?);
         let (steps, cas) = (Steps::parse(&call)?, number(&call, "cas")?.map(Index));
         if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
             return Err(HttpError::bad("the prefix of a staged rollout must end with a slash"));
@@ -65,7 +66,7 @@ impl Push {
         let edits = edits(api, sent)?;
         let plan = match steps {
             Some(steps) => {
-                Some(Arc::new(steps.plan(api, own::read_before(&write), &prefix, &edits).await?))
+                Some(Arc::new(steps.plan(api, common::read_before(&write), &prefix, &edits).await?))
             }
             None => None,
         };
@@ -77,10 +78,10 @@ impl Push {
 pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let Push { prefix, mut edits, cas, write, .. } = Push::parse(&api, call).await?;
-    own::try_out(&api, Trial::Push { prefix: prefix.clone(), cas }, &write).await?;
+    common::try_out(&api, Trial::Push { prefix: prefix.clone(), cas }, &write).await?;
     if !edits.is_empty() {
         let rows =
-            api.cluster.read(query::kv_list(prefix.clone()), own::read_before(&write)).await?;
+            api.cluster.read(query::kv_list(prefix.clone()), common::read_before(&write)).await?;
         edits = changing(&prefix, edits, &rows)?;
     }
     Ok(Reply::json(&Vec::from_iter(edits.iter().map(|it| it.row.key_owned().to_string())), layout))
@@ -89,7 +90,7 @@ pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The edits that change one of these rows, or add one.
 fn changing(prefix: &Key, edits: Vec<Edit>, rows: &[Arc<KvRow>]) -> Result<Vec<Edit>, HttpError> {
     let row_of = |key: &Key| rows.get(rows.binary_search_by(|row| row.key().cmp(&key.0)).ok()?);
-    check_edits(prefix, edits, row_of).map_err(own::refused)
+    check_edits(prefix, edits, row_of).map_err(common::refused)
 }
 
 pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -97,7 +98,7 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let Push { prefix, edits, plan, cas, write } = Push::parse(&api, call).await?;
     let mut written = Written::default();
     for command in push::commands(random_u64(), prefix, edits, plan) {
-        written = own::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
+        written = common::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
     }
     Ok(Reply::json(&written, layout))
 }
@@ -113,7 +114,7 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
     }
     let edit = |KeyEdit { key, value, flags, delete, index }| {
         let (name, bytes_max) = (key.as_bytes(), api.config.limits.kv_value_bytes_max);
-        own::refuse_blocked(api, &key)?;
+        common::refuse_blocked(api, &key)?;
         let is_plain = *clean(name) == *name && !key.starts_with('/') && is_printable(name);
         let complaint = super::key_complaint(name).or((!is_plain).then_some("invalid key name"));
         if let Some(why) = complaint.filter(|_| !delete) {
@@ -225,7 +226,7 @@ impl Steps {
 /// The staged rollouts that overlap a prefix, the newest first. It can wait for a change.
 pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let found = api.read(query::rollouts(own::target(&call).key), &options).await?;
+    let found = api.read(query::rollouts(common::target(&call).key), &options).await?;
     let shown: Vec<_> = found.iter().map(|rollout| shown(rollout)).collect();
     Ok(api.meta(found.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
 }
@@ -254,11 +255,11 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
 
 /// Stops and undoes the staged rollout of a prefix.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, id) = (own::allowed_target(&api, &call)?.key, number(&call, "id")?.map(Index));
+    let (prefix, id) = (common::allowed_target(&api, &call)?.key, number(&call, "id")?.map(Index));
     let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
     let stop = PushCommand::Stop { prefix, id, why: STOPPED_BY_HAND.to_owned() };
     let write = options::write_of_keys(&call, &api.config)?;
-    let written = own::propose(&api, Command::Push(stop), &write).await?;
+    let written = common::propose(&api, Command::Push(stop), &write).await?;
     keys.name(&api).await;
     Ok(Reply::json(&written, api.layout(&call.params)))
 }

@@ -15,7 +15,7 @@ use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
 use super::Entries;
-use crate::internal::summaries;
+use crate::internal_ui::summaries;
 
 /// The filter is ignored, as in Consul.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -26,7 +26,7 @@ use tribune_state::backup::RestoreScope;
 use tribune_state::history::Trial;
 use tribune_state::{Index, Key, Refusal, query};
 
-use crate::kv::changed::ChangedKeys;
+use crate::kv::audited_keys::ChangedKeys;
 
 /// The most archives that an agent unpacks at a time.
 const RESTORES_MAX: usize = 2;

@@ -1,7 +1,7 @@
 //! `/v1/session/`: creates, renews, lists and ends sessions. The state decides when one expires.
 //! Invariant: a command holds only checked values; the refusals have Consul's texts.
 
-mod registering;
+mod wait_for_node;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let request = read(&body, &api.config.node.name).map_err(undecodable)?;
     options::own_datacenter(&call.params, &api.config)?;
     let command = to_command(request, api.config.limits.session_ttl_min)?;
-    match registering::propose(&api, command, write).await? {
+    match wait_for_node::propose(&api, command, write).await? {
         Outcome::SessionCreated(id) => {
             call.notes.name("session", &id.to_string());
             Ok(Reply::json(&SessionCreated { id: id.to_string() }, layout))

@@ -4,11 +4,11 @@
 pub(crate) mod alias;
 pub(crate) mod expose;
 pub(crate) mod flap;
-pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod listeners;
 pub(crate) mod plan;
 pub(crate) mod probe;
+pub(crate) mod remote_alias;
 pub(crate) mod run;
 pub(crate) mod table;
 pub(crate) mod thresholds;

@@ -17,7 +17,7 @@ use tribune_storage::DiskError;
 use crate::check::PersistedCheck;
 use crate::effect::Effect;
 use crate::error::RequestError;
-use crate::file::{REGISTRATIONS_FILE, Save};
+use crate::registration_file::{REGISTRATIONS_FILE, Save};
 use crate::schedule::timer_queue::Timer;
 use crate::service::PersistedService;
 use crate::state::State;

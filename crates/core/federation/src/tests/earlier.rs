@@ -12,7 +12,7 @@ use tribune_state::secret::HIDDEN;
 use tribune_state::{Index, Tenancy};
 
 use super::*;
-use crate::earlier::plan;
+use crate::rolling_upgrade::plan;
 use crate::settle::{self, SettleError};
 use crate::token_lookup::{Lookup, earlier_step};
 use crate::{CopyError, EarlierRows};

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{ClusterId, ClusterTag, SERVERS_USUAL, choose};
 use crate::agents::{PORT_VERSION, is_of, server_address, status};
 use crate::disk_health::DiskHealth;
-use crate::leader::pool::PoolStatus;
+use crate::leader::node_reconciliation::PoolStatus;
 
 /// The cluster of a client agent, and the servers that it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 pub use self::client_agent::{OwnCluster, Replacement};
 use crate::agents::{server_address, status};
-use crate::leader::pool::PoolStatus;
+use crate::leader::node_reconciliation::PoolStatus;
 
 /// The tag with the cluster of an agent.
 pub const CLUSTER: &str = "cluster";

@@ -6,13 +6,13 @@ use tribune_state::system::GateSource;
 use tribune_state::{Body, NodeName, Query, Rights, View};
 
 use super::state::ReplicaState;
+use crate::bootstrap;
+use crate::bootstrap::{Formation, NewCluster, Obstacle, WantedCluster};
 use crate::clusters::{ClusterId, ClusterTag};
 use crate::consensus::members::Members;
 use crate::fatal::Fatal;
-use crate::formation;
-use crate::formation::{Formation, NewCluster, Obstacle, WantedCluster};
-use crate::leader::pool::PoolStatus;
-use crate::refusal::Refusal;
+use crate::foreign_servers::Refusal;
+use crate::leader::node_reconciliation::PoolStatus;
 
 /// A server that looks for its cluster; none if it has one, or fixed members.
 fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formation<'a>> {
@@ -65,7 +65,7 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 /// True if nobody can miss the cluster: it has just begun, and has no data of users.
 fn may_end(replica: &ReplicaState) -> bool {
     let (view, clock) = (replica.log.view(), &replica.clock);
-    let is_young = |began_s| formation::is_young(began_s, clock.wall_ms, clock.now());
+    let is_young = |began_s| bootstrap::is_young(began_s, clock.wall_ms, clock.now());
     view.connect().roots().first().is_some_and(|root| is_young(root.not_before_s))
         && !has_user_data(view, knows_larger_cluster(replica).then_some(replica.config.id))
 }

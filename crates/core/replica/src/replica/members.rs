@@ -14,12 +14,12 @@ use crate::consensus::members::{MemberChange, Members};
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
 use crate::fatal::Fatal;
+use crate::foreign_servers;
+use crate::foreign_servers::{Comparison, Refusal};
 use crate::leader::{leave, registration};
 use crate::membership::GONE_AFTER;
 use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::processes::Rival;
-use crate::refusal;
-use crate::refusal::{Comparison, Refusal};
 use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 
 /// The interval of the introductions of a server that wants to join.
@@ -43,13 +43,13 @@ pub(super) fn receive(
     if id == own_hello.server.raft_id {
         let address = own_hello.server.address.clone();
         if is_direct && hello.process != own_hello.process {
-            refusal::compare_copies(own_hello, &hello)?;
+            foreign_servers::compare_copies(own_hello, &hello)?;
             refuse(replica, &hello, Refusal::Copied { address }, effects);
         }
         return Ok(());
     }
     let servers = [cluster::own_servers(replica), cluster::servers_of(replica, hello.cluster_id)];
-    let comparison = refusal::compare(own_hello, &hello, servers);
+    let comparison = foreign_servers::compare(own_hello, &hello, servers);
     if is_direct {
         replica.membership.meet(&hello, now);
     }

@@ -43,6 +43,7 @@ use crate::consensus::message::MessageKind;
 use crate::consensus::reads::Reads;
 use crate::effect::{Effect, Role, StateUpdate};
 use crate::fatal::Fatal;
+use crate::foreign_servers::Refusal;
 use crate::forwarding::Forwarding;
 use crate::input::{Input, Proposal, RestoredState};
 use crate::leader::Leader;
@@ -51,7 +52,6 @@ use crate::leader::disk_space::DiskSpace;
 use crate::leader::writes::Writes;
 use crate::membership::Membership;
 use crate::message::{Hello, MessageBody, ServerMessage};
-use crate::refusal::Refusal;
 use crate::request_types::LeaderWork;
 
 /// The replica of one server.

@@ -7,11 +7,11 @@ use tribune_state::system::ServerRow;
 
 use super::autopilot;
 use super::state::ReplicaState;
+use crate::bootstrap::Obstacle;
 use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
 use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
-use crate::formation::Obstacle;
 use crate::no_leader::{MissingVoters, NoLeaderCause};
 
 /// Publishes the cluster of this server, and why it has no leader, if that has changed.

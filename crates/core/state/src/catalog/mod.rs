@@ -9,13 +9,13 @@ mod eligibility;
 mod node;
 mod order;
 mod query;
+mod raise_indexes;
 mod read;
 mod rows;
 mod status_changes;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod touch;
 mod virtual_address;
 mod wan_addresses;
 mod watch_indexes;

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use super::built_in::SERF_HEALTH;
+use super::raise_indexes::touch_instances_on;
 use super::rows::{CheckStatus, NodeRow};
-use super::touch::touch_instances_on;
 use super::write::{remove_check, remove_service};
 use crate::event::Event;
 use crate::ids::{CheckId, NodeName};

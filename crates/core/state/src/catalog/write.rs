@@ -7,9 +7,9 @@
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::node::{put_node, remove_node};
+use super::raise_indexes::{touch_checked, touch_instance, touch_instances_on};
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use super::status_changes::StatusChanges;
-use super::touch::{touch_checked, touch_instance, touch_instances_on};
 use super::virtual_address;
 use crate::event::Event;
 use crate::ids::{CheckId, NodeName, ServiceId, ServiceName};

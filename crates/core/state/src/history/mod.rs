@@ -5,15 +5,15 @@
 //! Invariant: an answer about the past is exact, or it is refused.
 
 mod cas;
+mod dry_run;
 mod group;
-mod past;
+mod point_in_time;
 mod query;
 mod read;
 mod rows;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod trial;
 mod versions;
 mod write;
 
@@ -22,11 +22,11 @@ pub use self::query::{HistoryBody, HistoryQuery, Version};
 pub(crate) use self::read::answer;
 pub use self::rows::{Before, Change, HistoryRow, KeyDiff, KeyOrPrefix, Limits, Rule};
 pub(crate) use self::tables::{HistoryTables, is_same};
-pub use self::trial::Trial;
 pub use self::versions::VERSIONS_MAX;
 pub use self::write::HistoryCommand;
 pub(crate) use self::write::apply;
 pub use crate::authorship::{Author, Authorship};
+pub use crate::history::dry_run::Trial;
 
 /// Vault's default path. The history would keep the secrets that Vault destroys, so it starts off.
 pub const VAULT_PREFIX: &str = "vault/";

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::dry_run::Trial;
 use super::rows::{Before, KeyDiff, KeyOrPrefix, Rule};
-use super::trial::Trial;
 use crate::authorship::Authorship;
 use crate::ids::{Index, Key};
 use crate::kv::{KvCommand, KvRow};

@@ -1,9 +1,9 @@
 //! Queries of the history, and dry runs. None of them waits for a change.
 
-use super::past;
+use super::dry_run::dry_run;
+use super::point_in_time;
 use super::query::{HistoryBody, HistoryQuery};
 use super::rows::Rule;
-use super::trial::dry_run;
 use super::versions::{Search, VERSIONS_MAX};
 use crate::acl::{Resource, RowFilter};
 use crate::feed::FeedJournal;
@@ -45,12 +45,14 @@ pub(crate) fn answer(
             versions(target, (*after, Index(u64::MAX)), *limit, *has_values)
         }
         HistoryQuery::At(target, index) => HistoryBody::Rows(
-            past(*index).and_then(|index| past::rows_at(tables, target, index, is_visible)),
+            past(*index)
+                .and_then(|index| point_in_time::rows_at(tables, target, index, is_visible)),
         ),
         HistoryQuery::Diff { target, from, to } => {
-            let before_last = || Ok(past::last_change(tables, target, is_visible)?.index_before());
+            let before_last =
+                || Ok(point_in_time::last_change(tables, target, is_visible)?.index_before());
             HistoryBody::Diff(from.map_or_else(before_last, past).and_then(|from| {
-                past::diff(tables, target, (from, to.map(past).transpose()?), is_visible)
+                point_in_time::diff(tables, target, (from, to.map(past).transpose()?), is_visible)
             }))
         }
         HistoryQuery::Trial(trial) => HistoryBody::Trial(trial.run(tables, now)),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::group::KeyHistory;
-use super::past::Visible;
+use super::point_in_time::Visible;
 use super::query::Version;
 use super::rows::{Before, Change, KeyOrPrefix};
 use crate::feed::{FeedJournal, FeedTopic, Position, Row};

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cas::require_unchanged;
-use super::past;
+use super::point_in_time;
 use super::rows::{Change, KeyDiff, KeyOrPrefix, Limits};
 use super::tables::{CHANGES_MAX, RULES_MAX};
 use crate::ids::{Index, Key};
@@ -81,14 +81,14 @@ pub(super) fn undo(
     if let Some(cas) = cas {
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
-    let last = index.is_none().then(|| past::last_change(tables, target, &|_| true));
+    let last = index.is_none().then(|| point_in_time::last_change(tables, target, &|_| true));
     let last = last.transpose().map_err(Refusal::Invalid)?;
     let index = last.as_ref().map(Change::index_before).or(index).unwrap_or_default();
     if index >= writer.index {
         return Err(Refusal::Invalid(format!("index {} is in the future", index.0)));
     }
     let mut differences =
-        past::diff(tables, target, (index, None), &|_| true).map_err(Refusal::Invalid)?;
+        point_in_time::diff(tables, target, (index, None), &|_| true).map_err(Refusal::Invalid)?;
     // A lock must not end, and the key of an ended session must not return.
     differences.retain(|KeyDiff { before, after, .. }| {
         !target.is_prefix || before.iter().chain(after).all(|row| row.session().is_none())

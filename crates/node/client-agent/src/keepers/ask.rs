@@ -17,7 +17,8 @@ use tribune_rpc::{agent_message, frame};
 use tribune_state::ServiceName;
 use tribune_state::cache::Cache;
 
-use super::pass::{self, Pass};
+use super::credentials;
+use super::credentials::Pass;
 
 /// The time for the answer of a keeper.
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
@@ -95,7 +96,7 @@ async fn ask(pass: &Pass, keeper: SocketAddr, service: &ServiceName) -> Option<S
     let exchange = async {
         let mut stream = pass.dial(keeper).await?;
         frame::write_frame(&mut stream, &agent_message::encode(service)).await?;
-        pass::read::<Option<SealedRows>>(&mut stream, VIEW_BYTES_MAX).await
+        credentials::read::<Option<SealedRows>>(&mut stream, VIEW_BYTES_MAX).await
     };
     let answer = timeout(ASK_TIME_MAX, exchange).await.map_err(io::Error::from).flatten();
     let failed = |error: &io::Error| tracing::debug!(%keeper, %error, "a keeper does not answer");

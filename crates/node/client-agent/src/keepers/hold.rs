@@ -20,7 +20,8 @@ use tribune_state::{Index, ServiceName, Source, query};
 
 use super::super::store::CopyStore;
 use super::ask::Keepers;
-use super::pass::{self, SHORT_BYTES_MAX};
+use super::credentials;
+use super::credentials::SHORT_BYTES_MAX;
 
 /// The shortest time between two reads of the names of all services.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
@@ -116,7 +117,7 @@ impl Keeper {
             .load_full()
             .ok_or_else(|| io::Error::other("it has no signed note from the servers"))?;
         let mut stream = pass.accept(socket).await?;
-        let service: ServiceName = pass::read(&mut stream, SHORT_BYTES_MAX).await?;
+        let service: ServiceName = credentials::read(&mut stream, SHORT_BYTES_MAX).await?;
         let living = self.keepers.living.load_full();
         let names = living.keys().map(String::as_str);
         let sealed = self.store.lock().copies.views.hand_out(&service, self.name(), names).cloned();

@@ -5,9 +5,9 @@
 //! Invariant: no token goes to a keeper, and no list to an agent without a note.
 
 mod ask;
+mod credentials;
 mod hold;
 mod own_rights;
-mod pass;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -25,10 +25,10 @@ use tribune_state::acl::AgentTokens;
 
 pub(super) use self::ask::Keepers;
 pub(super) use self::hold::Keeper;
-use self::pass::Pass;
 use super::link::Dialer;
 use super::store::CopyStore;
 use crate::cache_file;
+use crate::keepers::credentials::Pass;
 
 const FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;

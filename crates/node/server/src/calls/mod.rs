@@ -4,7 +4,7 @@
 //! chooses a secret, and the first request makes that the token of its node. The accessor follows
 //! from the name of the node, so that a name is given only once.
 
-mod execute;
+mod prepared_query;
 mod settings;
 mod trends;
 
@@ -65,7 +65,7 @@ pub(super) async fn call(
     match call {
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
-        | ServerCall::ExecuteForDns(..) => execute::call(&home, call, &caller).await,
+        | ServerCall::ExecuteForDns(..) => prepared_query::call(&home, call, &caller).await,
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(
             settings.wan.iter().flat_map(|(pool, _)| pool.name_conflicts()).collect(),
         )),

@@ -19,7 +19,7 @@ use tribune_state::ids::is_same_datacenter;
 use super::{AGENTS_MAX, AgentsMemory, serve_agent};
 use crate::calls::AgentRefusal;
 use crate::connections::{ClientConnection, FirstMessage};
-use crate::{Server, calls, tunnel};
+use crate::{Server, calls, datacenter_tunnel};
 
 /// The most agents of other datacenters at one server. The rest of its places stay for its own.
 const REMOTE_AGENTS_MAX: usize = 4096;
@@ -98,7 +98,8 @@ impl Visit {
         let serve = async {
             if let Some(Hop::To(address)) = hop {
                 let settings = &self.server.profile.calls;
-                return Box::pin(tunnel::pass_on(settings, stream, &greeting, address)).await;
+                return Box::pin(datacenter_tunnel::pass_on(settings, stream, &greeting, address))
+                    .await;
             }
             let welcome = agent_message::encode(&Welcome { refusal: None });
             frame::write_frame(&mut stream, &welcome).await?;

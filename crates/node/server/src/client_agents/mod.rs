@@ -41,7 +41,7 @@ pub(super) use self::memory::AgentsMemory;
 use super::Server;
 use super::access::known_rights;
 use super::copies::writes::WriteSender;
-use super::exports::AgentExports;
+use crate::backup_export::AgentExports;
 
 /// The maximum number of client agents of one server. Others must use another one.
 pub(super) const AGENTS_MAX: usize = 8192;
@@ -334,7 +334,7 @@ impl Answering {
         self.agent.admit(Priority::of_write(&command, write.source))?;
         let server = self.agent.server.clone();
         let write = async move {
-            super::requests::write(&server, command, write, Some(origin), sender).await
+            crate::request_routing::write(&server, command, write, Some(origin), sender).await
         };
         until_done(write, memory).await
     }

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore};
 use tribune_replica::{MessageBody, MessageError, ServerMessage};
 use tribune_rpc::frame::{read_content, read_length};
 
-use crate::jobs::{JobSender, ReceivedMessage, ReplicaJob};
+use crate::job_queue::{JobSender, ReceivedMessage, ReplicaJob};
 
 /// The most bytes of received messages of a channel that wait for the replica. At this limit the
 /// server reads no further message, and its peers have to wait.

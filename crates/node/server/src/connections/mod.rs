@@ -36,7 +36,7 @@ pub(crate) use self::listen::{ClientConnection, FirstMessage};
 use self::peers::Peers;
 use self::snapshot::SnapshotCopies;
 pub(crate) use self::snapshot::{FetchError, FetchedSnapshot, RemoteSnapshot};
-use crate::jobs::JobSender;
+use crate::job_queue::JobSender;
 
 /// The maximum bytes of the queries of other servers that wait for their answers.
 const QUERIES_BYTES_MAX: usize = 16 << 20;

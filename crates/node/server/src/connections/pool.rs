@@ -16,7 +16,7 @@ use tribune_rpc::dial::{RETRY_DELAY_MAX, Retry};
 
 use super::inbox::Channel;
 use super::peers::Peers;
-use crate::jobs::ReplicaJob;
+use crate::job_queue::ReplicaJob;
 
 /// The shortest time between two updates. In a large pool, many members may change at a time.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);

@@ -14,7 +14,7 @@ use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::{LogEntry, SnapshotError, snapshot_file};
 
 use super::*;
-use crate::jobs::{JobQueue, ReplicaJob, queue};
+use crate::job_queue::{JobQueue, ReplicaJob, queue};
 
 const TIME_MAX: Duration = Duration::from_secs(20);
 

@@ -19,7 +19,7 @@ use tribune_state::{Caller, Query, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
 use super::settlement::{list, settle};
-use super::{CallError, SiteNow, await_end_of, erasure, follow, link, state, store};
+use super::{CallError, SiteNow, await_end_of, follow, link, purge_progress, state, store};
 use crate::Server;
 
 const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
@@ -53,12 +53,12 @@ async fn carry_out(
             CopyOutcome::Standing(Standing::of(SiteNow::of(server).site()).map(Box::new))
         }
         CopyCall::AwaitWrite { source, keys, write } => {
-            erasure::await_write(server, &source, &keys, write).await?;
+            purge_progress::await_write(server, &source, &keys, write).await?;
             CopyOutcome::Done
         }
         CopyCall::Unreached(keys) => {
             rights().await?.require(Resource::Key.read(&keys))?;
-            CopyOutcome::Unreached(erasure::unreached(server, &keys, &caller).await)
+            CopyOutcome::Unreached(purge_progress::unreached(server, &keys, &caller).await)
         }
         CopyCall::Differences => {
             let rights = rights().await?;

@@ -11,7 +11,9 @@ use tribune_replica::requests::ServerAccess as _;
 use tribune_state::copies::{CopyQuery, CopyScope, SourceChanges};
 use tribune_state::{Caller, Index, query};
 
-use super::{POLL_INTERVAL, SiteNow, arrange, earlier, link, lock, source_error, state, status};
+use super::{
+    POLL_INTERVAL, SiteNow, arrange, link, lock, rolling_upgrade, source_error, state, status,
+};
 use crate::Server;
 
 /// Without a change, the source is asked again after this time.
@@ -79,13 +81,13 @@ impl Copy<'_> {
                 let there: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
                 tokio::select! {
-                    changed = earlier::change(&*there, scope, &token, index), if waits => {
+                    changed = rolling_upgrade::change(&*there, scope, &token, index), if waits => {
                         changed.map_err(source_error)?;
                     }
                     () = outdated(POLL_INTERVAL), if waits => {}
                     else => {}
                 }
-                FollowInput::Earlier(earlier::rows(&*there, scope, &token).await?)
+                FollowInput::Earlier(rolling_upgrade::rows(&*there, scope, &token).await?)
             }
             FollowStep::AskStanding => match arrange::standing(server, source).await {
                 Ok(standing) => FollowInput::Standing(standing),

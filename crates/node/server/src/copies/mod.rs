@@ -5,13 +5,13 @@
 
 mod arrange;
 pub(super) mod calls;
-mod earlier;
-mod erasure;
 mod follow;
-pub(super) mod lookup;
+mod purge_progress;
+mod rolling_upgrade;
 mod settlement;
 mod shared;
 pub(super) mod status;
+pub(super) mod token_lookup;
 pub(super) mod writes;
 
 use std::sync::Arc;

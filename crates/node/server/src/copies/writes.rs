@@ -11,8 +11,8 @@ use tribune_state::acl::{AclCommand, AclTables};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal};
 
 use super::{
-    COPY_WAIT_MAX, MOVE_WAIT_MAX, POLL_INTERVAL, SiteNow, await_end_of, await_owner, link, lookup,
-    state,
+    COPY_WAIT_MAX, MOVE_WAIT_MAX, POLL_INTERVAL, SiteNow, await_end_of, await_owner, link, state,
+    token_lookup,
 };
 use crate::Server;
 
@@ -31,7 +31,7 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
     let has_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
     matches!(command, Command::Acl(_))
         || has_keys && !state(server).settings.load().key_sources.is_empty()
-        || lookup::is_needed(server, caller)
+        || token_lookup::is_needed(server, caller)
 }
 
 pub async fn write(
@@ -77,7 +77,7 @@ async fn attempt(
         (route(now.site(), command, &write.caller, &is_own), now.site().primary().to_owned())
     };
     let here = async || {
-        lookup::look_up(server, &write.caller).await;
+        token_lookup::look_up(server, &write.caller).await;
         server.write_here(command.clone(), write.clone(), origin).await
     };
     let origin_of_moved = origin.filter(|_| route == Route::Primary);

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::clusters;
 use crate::clusters::{ClusterId, ClusterTag};
-use crate::leader::pool::{PoolMember, PoolMembers, PoolStatus};
+use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 use crate::message::Hello;
 
 /// If no agent answers for this time, a server that may start a cluster alone does so.

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use super::failure::ServerFailure;
+use crate::fatal_errors::ServerFailure;
 
 /// Once a job of the disk has taken this long, writes wake the replica's thread: a stalled disk
 /// must not keep them from the other servers. Earlier ones go with the next message or tick.

@@ -3,8 +3,8 @@
 use rustls::pki_types::UnixTime;
 use rustls::{ClientConnection, Connection, Error, ServerConnection};
 
-use super::port::verify;
 use super::{PortTls, TlsFault};
+use crate::server_port::verify;
 
 /// TLS 1.2 needs four flights.
 const FLIGHTS_MAX: usize = 6;

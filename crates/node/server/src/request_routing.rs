@@ -18,8 +18,9 @@ use tribune_state::stamp::Origin;
 use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
 
 use super::copies::writes::{self, WriteSender};
-use super::copies::{self, lookup};
-use super::{Server, access, calls, exports};
+use super::{Server, access, calls, copies};
+use crate::backup_export;
+use crate::copies::token_lookup;
 
 /// A client agent may send a write again with the same origin.
 pub(super) fn write(
@@ -41,8 +42,8 @@ async fn ask_owner(
     read: Read,
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     server.admit_read(&read)?;
-    if lookup::concerns(server, &query, &read.caller)
-        && let Some(primary) = Box::pin(lookup::prepare(server, &query, &read)).await?
+    if token_lookup::concerns(server, &query, &read.caller)
+        && let Some(primary) = Box::pin(token_lookup::prepare(server, &query, &read)).await?
     {
         return primary.ask(query, Read { source: Source::Agent, ..read }).await;
     }
@@ -96,7 +97,7 @@ impl Cluster for Server {
     }
 
     fn export(&self, read: Read) -> PendingResult<'_, Export> {
-        Box::pin(exports::begin(self, read))
+        Box::pin(backup_export::begin(self, read))
     }
 
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {

@@ -19,7 +19,7 @@ use tribune_state::catalog::{
 };
 use tribune_state::{Command, NodeName, Outcome, query};
 
-use super::agent::local::enable;
+use crate::agent::services_and_checks::enable;
 
 pub async fn maintain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (enable, reason) = (enable(&call)?, call.params.public("reason").to_owned());

@@ -317,7 +317,7 @@ async fn server_config(
     Ok(ServerConfig {
         calls: CallSettings {
             copies: CopiesState::new(crate::copies::settings(config, access)).into(),
-            backups: tribune_backup::previous::start(config, parts.long_work.0.clone()),
+            backups: tribune_backup::before_restore::start(config, parts.long_work.0.clone()),
             lan_keys: pool.keys().cloned(),
             wan_keys: wan_pool.keys().cloned(),
             lan: pool.handle().cloned(),

@@ -17,8 +17,8 @@ use tribune_state::codec::encoded_bytes;
 use tribune_state::stamp::Origin;
 use tribune_state::{Command, Outcome};
 
-use super::failure::ServerFailure;
-use super::turns::Turns;
+use crate::fatal_errors::ServerFailure;
+use crate::replica_turns::Turns;
 
 /// The maximum bytes of the jobs in the queue. Further requests are refused, those of a low
 /// priority earlier.

@@ -13,7 +13,7 @@ use crate::check::PersistedCheck;
 use crate::check::plan::CheckPlan;
 use crate::error::RequestError;
 use crate::register::{self, Origin, ReadyCheck};
-use crate::size;
+use crate::size_limits;
 use crate::state::State;
 
 /// Enables or disables maintenance mode of a service, or of the node if there is none.
@@ -40,7 +40,7 @@ pub(crate) fn maintain(
     if state.checks.by_id().contains_key(&check) {
         return Ok(());
     }
-    size::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
+    size_limits::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
     let plan = plan(&definition);
     let service = service.unwrap_or_default();
     let persisted =

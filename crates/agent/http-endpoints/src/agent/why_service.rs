@@ -24,7 +24,7 @@ use tribune_state::catalog::{
 };
 use tribune_state::{ServiceName, query};
 
-use super::local::check_bytes;
+use super::services_and_checks::check_bytes;
 use crate::catalog::tags_of;
 use crate::list::page_range;
 

@@ -20,12 +20,12 @@ use tribune_state::{Event, Outcome, View};
 use tribune_storage::{Batch, Disk, LogEvent, LogJob};
 
 use super::disk_thread::DiskJob;
-use super::failure::ServerFailure;
-use super::jobs::{JobQueue, JobSender, ReplicaJob, Responder};
-use super::meter::Meter;
-use super::shared::Shared;
-use super::turns::Drive;
 use crate::connections::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
+use crate::fatal_errors::ServerFailure;
+use crate::job_queue::{JobQueue, JobSender, ReplicaJob, Responder};
+use crate::replica_metrics::Meter;
+use crate::replica_turns::Drive;
+use crate::shared_state::Shared;
 
 /// The replica, and what its effects need.
 pub(crate) struct Driver<D> {
