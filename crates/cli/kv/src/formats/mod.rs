@@ -3,9 +3,9 @@
 //! version.
 
 mod json;
-mod libyaml;
 mod properties;
 mod yaml;
+mod yaml_syntax;
 
 use std::collections::BTreeMap;
 
@@ -267,7 +267,7 @@ mod tests {
         let laughs = (1..20).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}, *a{0}]\n", n - 1));
         for (name, text, expected) in [
             ("a.json", "{\n\"a\": }", "line 2"),
-            ("a.yaml", "a: 1\nb: [\n", "line 3"),
+            ("a.yaml", "a: 1\nb: [\n", "unclosed bracket '[' at line 2"),
             ("a.yaml", "a: 1\n---\nb: 2\n", "several documents"),
             ("a.yaml", &format!("a0: &a0 x\n{}", String::from_iter(laughs)), "more values"),
             ("a.properties", "a=1\n#---\na=2\n", "several documents"),

@@ -3,40 +3,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use granit_parser::Event;
 
-use super::{Leaves, SEVERAL_DOCUMENTS, libyaml};
+use super::yaml_syntax::ValidYaml;
+use super::{Leaves, SEVERAL_DOCUMENTS};
 
 const DEPTH_MAX: usize = 64;
 /// The most bytes of all values that have an anchor.
 const ANCHORS_BYTES_MAX: usize = 32 << 20;
 
-/// A file is accepted if it is YAML 1.2, or if libyaml reads it.
-fn events(text: &str) -> Result<Vec<Event<'_>>, String> {
-    let strict: Result<_, _> =
-        Parser::new_from_str(text).map(|it| it.map(|(event, _)| event)).collect();
-    strict.or_else(|error| {
-        libyaml::events(text)
-            .ok_or_else(|| format!("{} at line {}", error.info(), error.marker().line()))
-    })
-}
-
 pub(super) fn check(text: &str) -> Result<(), String> {
-    events(text).map(drop)
+    validate(text).map(drop)
 }
 
 pub(super) fn spread(text: &str) -> Result<Leaves, String> {
-    let mut reader =
-        Reader { events: events(text)?.into_iter(), anchors: BTreeMap::new(), anchors_bytes: 0 };
+    let yaml = validate(text)?;
+    let mut reader = Reader { events: yaml.events(), anchors: BTreeMap::new(), anchors_bytes: 0 };
     let mut documents = Vec::new();
     while let Some(event) = reader.events.next() {
         documents.extend(reader.node(event, 0)?);
-        documents.retain(|it: &Leaves| it.all.iter().any(|(path, it)| path.len() + it.len() > 0));
+        documents.retain(has_content);
         if documents.len() > 1 {
             return Err(SEVERAL_DOCUMENTS.to_owned());
         }
     }
     Ok(documents.pop().unwrap_or_default())
+}
+
+fn validate(text: &str) -> Result<ValidYaml<'_>, String> {
+    ValidYaml::new(text)
+        .map_err(|error| format!("{} at line {}", error.info(), error.marker().line()))
+}
+
+fn has_content(document: &Leaves) -> bool {
+    document.all.iter().any(|(path, value)| !path.is_empty() || !value.is_empty())
 }
 
 struct Reader<I> {
@@ -47,7 +47,7 @@ struct Reader<I> {
 
 impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
     fn next(&mut self, depth: usize) -> Result<Option<Leaves>, String> {
-        let event = self.events.next().unwrap_or(Event::StreamEnd);
+        let Some(event) = self.events.next() else { return Ok(None) };
         self.node(event, depth + 1)
     }
 
@@ -56,27 +56,26 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
         let mut leaves = Leaves::default();
         let anchor = match event {
             _ if depth > DEPTH_MAX => return Err(format!("it is nested deeper than {DEPTH_MAX}")),
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id, .. } => {
                 return Ok(Some(
-                    self.anchors.get(&anchor).ok_or("an alias refers to itself")?.clone(),
+                    self.anchors.get(&anchor_id).ok_or("an alias refers to itself")?.clone(),
                 ));
             }
-            Event::Scalar(text, style, anchor, _) => {
-                let is_null =
-                    style == ScalarStyle::Plain && ["~", "null", "Null", "NULL"].contains(&&*text);
-                leaves.add(Vec::new(), if is_null { String::new() } else { text.into() })?;
-                anchor
+            Event::Scalar { value, style, anchor_id, .. } => {
+                let is_null = style.is_plain() && ["~", "null", "Null", "NULL"].contains(&&*value);
+                leaves.add(Vec::new(), if is_null { String::new() } else { value.into() })?;
+                anchor_id
             }
-            Event::SequenceStart(anchor, _) => {
+            Event::SequenceStart { anchor_id, .. } => {
                 let mut numbers = 0_usize..;
                 while let Some((item, at)) = self.next(depth)?.zip(numbers.next()) {
                     nest(&mut leaves, &at.to_string(), item)?;
                 }
-                anchor
+                anchor_id
             }
-            Event::MappingStart(anchor, _) => {
+            Event::MappingStart { anchor_id, .. } => {
                 leaves = self.mapping(depth)?;
-                anchor
+                anchor_id
             }
             _ => return Ok(None),
         };
@@ -101,9 +100,9 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             if !names.insert(name.clone()) {
                 return Err(format!("the name {name:?} appears twice"));
             }
-            let first = self.events.next().unwrap_or(Event::StreamEnd);
+            let Some(first) = self.events.next() else { break };
             match first {
-                Event::SequenceStart(..) if name == "<<" => {
+                Event::SequenceStart { .. } if name == "<<" => {
                     let mut all = Leaves::default();
                     while let Some(other) = self.next(depth)? {
                         nest(&mut all, "", other.clone())?;

@@ -1,0 +1,201 @@
+//! Checks the syntax of YAML. Most programs use libyaml or a port of it, which accepts some files
+//! that YAML 1.2 forbids. The parser allows the loose indentation in those. For other harmless
+//! deviations, this module rewrites the text into a form with the same values.
+//!
+//! Invariant: a repair keeps the number of each line.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use granit_parser::{ErrorKind, Event, Parser, ScanError, StrInput, StructureStyle, options};
+
+/// The text is parsed again after each repair.
+const REPAIRS_MAX: usize = 256;
+/// Bounds the parser's memory.
+const NESTING_MAX: usize = 10_000;
+/// The last 256 code points are for private use. They stand in for characters that the parser
+/// refuses in a value.
+const MASK_START: u32 = 0x10_ff00;
+
+/// A text that the parser reads without an error.
+#[derive(Debug)]
+pub(super) struct ValidYaml<'a>(Cow<'a, str>);
+
+impl ValidYaml<'_> {
+    pub fn new(text: &str) -> Result<ValidYaml<'_>, ScanError> {
+        let mut text = Cow::Borrowed(text);
+        let mut repairs = 0;
+        while let Some(error) = parser(&text).find_map(Result::err) {
+            if repairs == REPAIRS_MAX {
+                return Err(error);
+            }
+            text = Cow::Owned(repair(&text, &error).ok_or(error)?);
+            repairs += 1;
+        }
+        Ok(ValidYaml(text))
+    }
+
+    pub fn events(&self) -> impl Iterator<Item = Event<'_>> {
+        let is_repaired = matches!(self.0, Cow::Owned(_));
+        parser(&self.0).flatten().map(move |(mut event, _span)| {
+            if is_repaired && let Event::Scalar { value, .. } = &mut event {
+                *value = value.chars().map(unmask).collect();
+            }
+            event
+        })
+    }
+}
+
+fn parser(text: &str) -> Parser<'_, StrInput<'_>> {
+    let options = options! {
+        // Files that were joined together have a byte-order mark in the middle.
+        bom_inside_document_as_content: true,
+        flow_nesting_limit: NESTING_MAX,
+        block_nesting_limit: NESTING_MAX,
+    };
+    Parser::new_from_str_with_options(text, options)
+}
+
+/// None if the error is a real mistake.
+fn repair(text: &str, error: &ScanError) -> Option<String> {
+    let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
+    match error.kind() {
+        // `"a"#comment`
+        ErrorKind::CommentNotSeparated => Some(format!("{before} {after}")),
+        // `[+, -]` and `[>=1.0]`
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator
+        | ErrorKind::UnexpectedCharacter { character: '>' | '|', .. } => {
+            let mut rest = after.chars();
+            let masked = mask(rest.next()?);
+            Some(format!("{before}{masked}{}", rest.as_str()))
+        }
+        // Such as the escape character of a terminal's colours.
+        ErrorKind::UnexpectedCharacter { character, .. } if character.is_control() => {
+            Some(text.replace(*character, &mask(*character).to_string()))
+        }
+        // The `|` of a block is on a line of its own, and is not indented more than its key.
+        ErrorKind::SimpleKeyExpected if after.starts_with(['|', '>']) => {
+            Some(format!("{before} {after}"))
+        }
+        // JSON that is indented with tabs, as the value of a key.
+        ErrorKind::TabInBlockIndentation => {
+            without_tabs_in_brackets(text).filter(|changed| changed != text)
+        }
+        _ => None,
+    }
+}
+
+fn mask(character: char) -> char {
+    char::from_u32(MASK_START + u32::from(character)).unwrap_or(character)
+}
+
+fn unmask(character: char) -> char {
+    u32::from(character).checked_sub(MASK_START).and_then(char::from_u32).unwrap_or(character)
+}
+
+/// Within brackets, the white space at the start of a line has no meaning.
+fn without_tabs_in_brackets(text: &str) -> Option<String> {
+    if !text.contains('\t') {
+        return None;
+    }
+    let in_brackets = lines_in_brackets(&ValidYaml::new(&text.replace('\t', " ")).ok()?);
+    let mut changed = String::new();
+    for (number, line) in (1..).zip(text.split_inclusive('\n')) {
+        if in_brackets.contains(&number) {
+            let content = line.trim_start_matches([' ', '\t']);
+            changed.push_str(&" ".repeat(line.len() - content.len()));
+            changed.push_str(content);
+        } else {
+            changed.push_str(line);
+        }
+    }
+    Some(changed)
+}
+
+/// The numbers of the lines that start within `[...]` or `{...}`.
+fn lines_in_brackets(yaml: &ValidYaml<'_>) -> BTreeSet<usize> {
+    let mut lines = BTreeSet::new();
+    let mut depth = 0_usize;
+    let mut first_line = 0;
+    for (event, span) in parser(&yaml.0).flatten() {
+        match event {
+            Event::SequenceStart { style, .. } | Event::MappingStart { style, .. } => {
+                if depth > 0 {
+                    depth += 1;
+                } else if style == StructureStyle::Flow {
+                    depth = 1;
+                    first_line = span.start.line();
+                }
+            }
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } if depth > 0 => {
+                depth -= 1;
+                if depth == 0 {
+                    lines.extend(first_line + 1..=span.start.line());
+                }
+            }
+            _ => {}
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn scalars(text: &str) -> Result<Vec<String>, ScanError> {
+        let yaml = ValidYaml::new(text)?;
+        let values = yaml.events().filter_map(|event| match event {
+            Event::Scalar { value, .. } => Some(value.into_owned()),
+            _ => None,
+        });
+        Ok(values.collect())
+    }
+
+    #[test]
+    fn a_repair_keeps_the_values() {
+        for (text, expected) in [
+            ("é: \"#b\"#c\nd: [e]#f", &["é", "#b", "d", "e"][..]),
+            ("a: [+, -]", &["a", "+", "-"]),
+            ("a: [>=1.0, b]", &["a", ">=1.0", "b"]),
+            ("a: \x1b[1mb\x1b[0m\nc: '\x1b'", &["a", "\x1b[1mb\x1b[0m", "c", "\x1b"]),
+            ("a:\n|\n b\n", &["a", "b\n"]),
+            ("a:\n  b: [\n  c\n  ]", &["a", "b", "c"]),
+            ("a:\n  b: {\n\t\"c\": \"d\te\"#f\n\t}", &["a", "b", "c", "d\te"]),
+            ("a: [\n\t'b'\n]\nc: |\n  d\n  \te\n", &["a", "b", "c", "d\n\te\n"]),
+            ("a: \"Hello !name, welcome\"\nb: !Ref c", &["a", "Hello !name, welcome", "b", "c"]),
+        ] {
+            assert_eq!(scalars(text).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_keeps_its_line_after_a_repair() {
+        for (text, line) in [("a:\n  b: c\n\td: e", 3), ("a: 'b'#c\nd: e: f", 2), ("a: *b", 1)] {
+            assert_eq!(ValidYaml::new(text).unwrap_err().marker().line(), line, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_repairs_is_limited() {
+        assert!(ValidYaml::new(&format!("[{}]", "-,".repeat(REPAIRS_MAX + 1))).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_refused_or_has_balanced_events_on_the_same_lines(
+            text in r#"([\[\]{},:?!&*|>%<'"\\#aé1 \n\t\u{85}-]|: |\n  |---){0,24}"#
+        ) {
+            let Ok(yaml) = ValidYaml::new(&text) else { return Ok(()) };
+            prop_assert_eq!(yaml.0.lines().count(), text.lines().count());
+            let depth_changes = yaml.events().map(|event| match event {
+                Event::MappingStart { .. } | Event::SequenceStart { .. } => 1,
+                Event::MappingEnd { .. } | Event::SequenceEnd { .. } => -1,
+                _ => 0,
+            });
+            prop_assert_eq!(depth_changes.sum::<i32>(), 0);
+        }
+    }
+}
