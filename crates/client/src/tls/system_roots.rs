@@ -1,88 +1,68 @@
-//! The roots that the system trusts. Each distribution keeps them in another place.
+//! The roots that the system trusts. openssl-probe knows where each distribution keeps them, and
+//! rustls-native-certs reads them.
+//!
+//! `load_native_certs` alone would trust nothing if `SSL_CERT_FILE` names a missing file, and would
+//! drop the system's bundle if `SSL_CERT_DIR` is set.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::env;
 use std::path::{Path, PathBuf};
 
 use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
 use super::TlsError;
 
-/// Names a bundle of roots to use instead of the system's, as OpenSSL and Go do.
-const BUNDLE_VARIABLE: &str = "SSL_CERT_FILE";
-/// The same for folders of certificates, with colons between.
-const FOLDERS_VARIABLE: &str = "SSL_CERT_DIR";
+/// Names directories of certificates, with colons between them, as for OpenSSL and Go.
+const DIRECTORIES_VARIABLE: &str = "SSL_CERT_DIR";
 
-/// Where distributions keep their bundle.
-const BUNDLES: [&str; 7] = [
-    // Debian, Ubuntu, Arch, Gentoo, Alpine, NixOS.
-    "/etc/ssl/certs/ca-certificates.crt",
-    // Fedora and Red Hat; newer ones only have the second.
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    // openSUSE and SUSE; the first is a link to the second.
-    "/etc/ssl/ca-bundle.pem",
-    "/var/lib/ca-certificates/ca-bundle.pem",
-    // Alpine without its package of certificates, and BSD.
-    "/etc/ssl/cert.pem",
-    "/usr/local/share/certs/ca-root-nss.crt",
-];
-/// Where they keep single certificates. A system may have only these.
-const FOLDERS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
-
-/// The roots of the system; none if it has no bundle and no folder.
+/// The roots of the system; none if it has no bundle and no directory.
 pub(super) fn load() -> Result<RootCertStore, TlsError> {
-    let named = |variable| std::env::var_os(variable).filter(|named| !named.is_empty());
-    let folders = named(FOLDERS_VARIABLE).map(|all| std::env::split_paths(&all).collect());
-    load_from(Path::new("/"), named(BUNDLE_VARIABLE).map(PathBuf::from), folders)
+    // The file that `SSL_CERT_FILE` names if it exists, or else the bundle of the distribution.
+    let probed = openssl_probe::probe().cert_file;
+    let bundle = probed.as_deref().filter(|path| path.is_file());
+    let mut directories = match env::var_os(DIRECTORIES_VARIABLE) {
+        Some(list) if !list.is_empty() => Vec::from_iter(env::split_paths(&list)),
+        _ => Vec::new(),
+    };
+    // The distribution's directories contain its bundle, or single certificates instead.
+    let is_bundle_unusable = probed.is_some() && bundle.is_none();
+    if is_bundle_unusable || (probed.is_none() && directories.is_empty()) {
+        directories.extend(openssl_probe::candidate_cert_dirs().map(PathBuf::from));
+    }
+    let mut roots = load_from(bundle, &directories)?;
+    if roots.is_empty() {
+        // macOS keeps its roots in the keychain.
+        roots.add_parsable_certificates(load_native_certs().certs);
+    }
+    Ok(roots)
 }
 
-/// The roots of a system whose files are below `root`.
-fn load_from(
-    root: &Path,
-    bundle: Option<PathBuf>,
-    folders: Option<Vec<PathBuf>>,
-) -> Result<RootCertStore, TlsError> {
-    let below = |path: &str| root.join(path.trim_start_matches('/'));
-    let bundle = bundle.into_iter().chain(BUNDLES.map(below)).find(|path| path.is_file());
-    let folders = folders.unwrap_or_else(|| match &bundle {
-        Some(_) => Vec::new(),
-        None => FOLDERS.map(below).to_vec(),
-    });
-    let mut found = BTreeSet::new();
-    for folder in &folders {
-        // Links lead to most certificates a second time.
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            found.extend(certificates(&entry.path()).unwrap_or_default());
-        }
+/// A root that cannot be read is not trusted. That is an error only if there is a bundle, and no
+/// root is left.
+fn load_from(bundle: Option<&Path>, directories: &[PathBuf]) -> Result<RootCertStore, TlsError> {
+    let of_bundle = load_certs_from_paths(bundle, None);
+    let mut certificates = of_bundle.certs;
+    for directory in directories {
+        certificates.extend(load_certs_from_paths(None, Some(directory)).certs);
     }
-    let mut unread = None;
-    if let Some(bundle) = &bundle {
-        match certificates(bundle) {
-            Ok(all) => found.extend(all),
-            Err(error) => unread = Some(TlsError::new(bundle, error)),
-        }
-    }
+    // A directory usually repeats the certificates of the bundle.
+    certificates.sort_by(|left, right| left.as_ref().cmp(right.as_ref()));
+    certificates.dedup();
     let mut roots = RootCertStore::empty();
-    // A root that cannot be read is not trusted.
-    let (count, _) = roots.add_parsable_certificates(found.into_iter().map(CertificateDer::from));
-    match (bundle, unread) {
-        (Some(bundle), unread) if count == 0 => {
-            Err(unread.unwrap_or_else(|| TlsError::new(&bundle, "it contains no root certificate")))
-        }
+    roots.add_parsable_certificates(certificates);
+    match bundle {
+        Some(bundle) if roots.is_empty() => Err(match of_bundle.errors.first() {
+            Some(error) => TlsError::new(bundle, error),
+            None => TlsError::new(bundle, "it contains no root certificate"),
+        }),
         _ => Ok(roots),
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<Vec<u8>>, rustls::pki_types::pem::Error> {
-    let all = CertificateDer::pem_file_iter(path)?;
-    Ok(all.filter_map(Result::ok).map(|certificate| certificate.to_vec()).collect())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
     use super::*;
@@ -93,52 +73,34 @@ mod tests {
         params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
     }
 
-    /// An empty system.
-    fn system(name: &str) -> PathBuf {
-        let root = std::env::temp_dir().join(format!("roots-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&root);
-        fs::create_dir_all(&root).unwrap();
-        root
-    }
-
-    fn put(root: &Path, path: &str, text: &str) -> PathBuf {
-        let path = root.join(path.trim_start_matches('/'));
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
-        path
+    #[test]
+    fn the_bundle_and_the_directories_are_merged() {
+        let directory = tempfile::tempdir().unwrap();
+        let bundle = tempfile::NamedTempFile::new().unwrap();
+        let shared = certificate();
+        fs::write(&bundle, format!("{shared}{}", certificate())).unwrap();
+        fs::write(directory.path().join("shared.pem"), shared.replace('\n', "\r\n")).unwrap();
+        fs::write(directory.path().join("own.pem"), certificate()).unwrap();
+        fs::write(directory.path().join("README"), "no certificate").unwrap();
+        let directories = [directory.path().join("absent"), directory.path().to_owned()];
+        assert_eq!(load_from(Some(bundle.path()), &[]).unwrap().len(), 2);
+        assert_eq!(load_from(None, &directories).unwrap().len(), 2);
+        assert_eq!(load_from(Some(bundle.path()), &directories).unwrap().len(), 3);
     }
 
     #[test]
-    fn the_roots_of_each_distribution_are_found() {
-        let certificate = certificate();
-        let single = FOLDERS.map(|folder| format!("{folder}/one.pem"));
-        for path in BUNDLES.iter().copied().chain(single.iter().map(String::as_str)) {
-            let root = system("places");
-            put(&root, path, &certificate);
-            assert_eq!(load_from(&root, None, None).unwrap().len(), 1, "{path}");
-            fs::remove_dir_all(root).unwrap();
-        }
-    }
-
-    #[test]
-    fn named_files_and_folders_replace_those_of_the_system() {
-        let (root, certificate) = (system("named"), certificate());
-        put(&root, BUNDLES[0], &certificate);
-        assert_eq!(load_from(&root, None, None).unwrap().len(), 1);
-        let bundle = put(&root, "own.pem", "no certificate");
-        let why = load_from(&root, Some(bundle.clone()), None).map(|_| ()).unwrap_err().to_string();
+    fn a_bundle_without_roots_is_an_error_unless_a_directory_has_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let bundle = directory.path().join("own.pem");
+        fs::write(&bundle, "no certificate").unwrap();
+        let why = load_from(Some(&bundle), &[]).unwrap_err().to_string();
         assert_eq!(why, format!("{bundle:?}, for TLS: it contains no root certificate"));
-        put(&root, "folder/a.pem", &certificate);
-        put(&root, "folder/b.pem", &certificate);
-        let folders = Some(vec![root.join("nosuch"), root.join("folder")]);
-        assert_eq!(load_from(&root, Some(bundle), folders).unwrap().len(), 1);
-        fs::remove_dir_all(root).unwrap();
+        fs::write(directory.path().join("a.pem"), certificate()).unwrap();
+        assert_eq!(load_from(Some(&bundle), &[directory.path().to_owned()]).unwrap().len(), 1);
     }
 
     #[test]
     fn a_system_without_roots_trusts_nobody() {
-        let root = system("empty");
-        assert!(load_from(&root, None, None).unwrap().is_empty());
-        fs::remove_dir_all(root).unwrap();
+        assert!(load_from(None, &[]).unwrap().is_empty());
     }
 }
