@@ -70,7 +70,9 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
             Some(format!("{before}{masked}{}", rest.as_str()))
         }
         // Such as the escape character of a terminal's colours.
-        ErrorKind::UnexpectedCharacter { character, .. } if character.is_control() => {
+        ErrorKind::UnexpectedCharacter { character, .. }
+            if character.is_control() && !character.is_whitespace() =>
+        {
             Some(text.replace(*character, &mask(*character).to_string()))
         }
         // The `|` of a block is on a line of its own, and is not indented more than its key.
@@ -173,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_mistake_keeps_its_line_after_a_repair() {
-        for (text, line) in [("a:\n  b: c\n\td: e", 3), ("a: 'b'#c\nd: e: f", 2), ("a: *b", 1)] {
+        for (text, line) in [("a:\n  b: 'c'\n\td: e", 3), ("a: 'b'#c\nd: e: f", 2), ("a: *b", 1)] {
             assert_eq!(ValidYaml::new(text).unwrap_err().marker().line(), line, "{text}");
         }
     }
