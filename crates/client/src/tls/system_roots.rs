@@ -7,6 +7,7 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use openssl_probe::candidate_cert_dirs;
 use rustls::RootCertStore;
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
@@ -14,27 +15,35 @@ use super::TlsError;
 
 /// Names directories of certificates, with colons between them, as for OpenSSL and Go.
 const DIRECTORIES_VARIABLE: &str = "SSL_CERT_DIR";
+/// What Debian and Red Hat call the bundle in their directory of certificates.
+const BUNDLE_NAMES: [&str; 2] = ["ca-certificates.crt", "ca-bundle.crt"];
 
 /// The roots of the system; none if it has no bundle and no directory.
 pub(super) fn load() -> Result<RootCertStore, TlsError> {
-    // The file that `SSL_CERT_FILE` names if it exists, or else the bundle of the distribution.
-    let probed = openssl_probe::probe().cert_file;
-    let bundle = probed.as_deref().filter(|path| path.is_file());
-    let mut directories = match env::var_os(DIRECTORIES_VARIABLE) {
+    let bundle = find_bundle();
+    let directories = match env::var_os(DIRECTORIES_VARIABLE) {
         Some(list) if !list.is_empty() => Vec::from_iter(env::split_paths(&list)),
-        _ => Vec::new(),
+        _ if bundle.is_some() => Vec::new(),
+        _ => Vec::from_iter(candidate_cert_dirs().map(PathBuf::from)),
     };
-    // The distribution's directories contain its bundle, or single certificates instead.
-    let is_bundle_unusable = probed.is_some() && bundle.is_none();
-    if is_bundle_unusable || (probed.is_none() && directories.is_empty()) {
-        directories.extend(openssl_probe::candidate_cert_dirs().map(PathBuf::from));
-    }
-    let mut roots = load_from(bundle, &directories)?;
+    let mut roots = load_from(bundle.as_deref(), &directories)?;
     if roots.is_empty() {
         // macOS keeps its roots in the keychain.
         roots.add_parsable_certificates(load_native_certs().certs);
     }
     Ok(roots)
+}
+
+/// The file that `SSL_CERT_FILE` names, or else the bundle of the distribution.
+fn find_bundle() -> Option<PathBuf> {
+    let probed = openssl_probe::probe().cert_file?;
+    if probed.is_file() {
+        return Some(probed);
+    }
+    // The variable names a directory or a device, and the probe has looked no further.
+    candidate_cert_dirs()
+        .flat_map(|directory| BUNDLE_NAMES.map(|name| directory.join(name)))
+        .find(|path| path.is_file())
 }
 
 /// A root that cannot be read is not trusted. That is an error only if there is a bundle, and no
