@@ -5,6 +5,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod addresses;
 mod aws;
 mod azure;
 mod call;
@@ -18,16 +19,13 @@ mod refusal;
 mod settings;
 mod xml;
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use tribune_config::{CloudJoin, Provider};
 
+pub use self::addresses::Addresses;
 pub use self::error::{CallError, CloudError, SettingsError};
 pub use self::refusal::Refusal;
-
-/// IP addresses, each with or without a port.
-pub type Addresses = BTreeSet<String>;
 
 /// # Errors
 /// If the cloud does not answer or refuses, or no machine matches.
