@@ -10,9 +10,10 @@ use tribune_state::acl::Access::{Read, Write};
 use tribune_state::acl::AclKind;
 use tribune_state::acl::Resource::*;
 
+use crate::agent::services_and_checks as local;
 use crate::{
-    acl, agent, any_node, catalog, coordinate, event, feed, health, internal_ui, kv, list, mesh,
-    operator, prepared_query, session, status, txn, unsupported,
+    acl, agent, any_node, catalog, coordinate, event, feed, health, internal_ui as internal, kv,
+    list, mesh, operator, prepared_query, session, status, txn, unsupported,
 };
 
 /// A handler is a function, or the name of a missing feature.
@@ -231,13 +232,13 @@ routes! {
     "/v1/internal/service-virtual-ip" Quick [
         PUT: Needs(Mesh, Write) => mesh::config::assign_addresses
     ],
-    "/v1/internal/ui/nodes" Long [GET: Rows(Node) => internal_ui::nodes],
-    "/v1/internal/ui/node/" Quick [GET: Rows(Node) => internal_ui::node],
-    "/v1/internal/ui/services" Long [GET: Rows(Service) => internal_ui::services],
+    "/v1/internal/ui/nodes" Long [GET: Rows(Node) => internal::nodes],
+    "/v1/internal/ui/node/" Quick [GET: Rows(Node) => internal::node],
+    "/v1/internal/ui/services" Long [GET: Rows(Service) => internal::services],
     "/v1/internal/ui/catalog-overview" Long [
-        GET: Needs(Operator, Read) => internal_ui::catalog_overview
+        GET: Needs(Operator, Read) => internal::catalog_overview
     ],
-    "/v1/internal/ui/exported-services" Quick [GET: Rows(Service) => internal_ui::exported_services],
+    "/v1/internal/ui/exported-services" Quick [GET: Rows(Service) => internal::exported_services],
     "/v1/internal/ui/gateway-services-nodes/" Quick [
         GET: OfPath(Service, Read) => mesh::gateway::summary
     ],
@@ -245,9 +246,9 @@ routes! {
         GET: OfPath(Service, Read) => mesh::gateway::intentions
     ],
     "/v1/internal/ui/service-topology/" Long [
-        GET: OfPath(Service, Read) => internal_ui::service_topology
+        GET: OfPath(Service, Read) => internal::service_topology
     ],
-    "/v1/internal/ui/metrics-proxy/" Quick [GET: Needs(Operator, Read) => internal_ui::metrics_proxy],
+    "/v1/internal/ui/metrics-proxy/" Quick [GET: Needs(Operator, Read) => internal::metrics_proxy],
     "/v1/acl/bootstrap" Quick [PUT: Open => acl::bootstrap],
     "/v1/acl/replication" Quick [GET: Open => acl::replication],
     "/v1/acl/login" Quick [POST: Open => acl::login::login],
@@ -309,41 +310,41 @@ routes! {
     "/v1/agent/leave" Quick [PUT: Needs(Agent, Write) => agent::control::leave],
     "/v1/agent/reload" Quick [PUT: Needs(Agent, Write) => agent::control::reload],
     "/v1/agent/force-leave/" Quick [PUT: Needs(Operator, Write) => agent::control::force_leave],
-    "/v1/agent/maintenance" Quick [PUT: Needs(Node, Write) => agent::services_and_checks::maintain_node],
+    "/v1/agent/maintenance" Quick [PUT: Needs(Node, Write) => local::maintain_node],
     "/v1/agent/metrics" Quick [GET: Needs(Agent, Read) => agent::metrics::read],
     "/v1/agent/metrics/stream" Quick [GET: Needs(Agent, Read) => agent::metrics::stream],
     "/v1/agent/monitor" Quick [GET: Needs(Agent, Read) => agent::monitor::stream],
     "/v1/agent/why/service/" Long [GET: OfPath(Service, Read) => agent::why_service::service],
     "/v1/agent/xds" Quick [GET: Needs(Agent, Read) => mesh::proxy::xds_clients],
     "/v1/agent/load-balancers" Quick [GET: Needs(Agent, Read) => agent::load_balancers],
-    "/v1/agent/services" Long [GET: Rows(Service) => agent::services_and_checks::services],
-    "/v1/agent/service/" Quick [GET: Named(&[Service], Read) => agent::services_and_checks::service],
-    "/v1/agent/checks" Long [GET: Rows(Service) => agent::services_and_checks::checks],
+    "/v1/agent/services" Long [GET: Rows(Service) => local::services],
+    "/v1/agent/service/" Quick [GET: Named(&[Service], Read) => local::service],
+    "/v1/agent/checks" Long [GET: Rows(Service) => local::checks],
     "/v1/agent/health/service/id/" Quick [
-        GET: Named(&[Service], Read) => agent::services_and_checks::health_by_id
+        GET: Named(&[Service], Read) => local::health_by_id
     ],
     "/v1/agent/health/service/name/" Long [
-        GET: OfPath(Service, Read) => agent::services_and_checks::health_by_name
+        GET: OfPath(Service, Read) => local::health_by_name
     ],
     "/v1/agent/service/register" Quick [
-        PUT: Named(&[Service], Write) => agent::services_and_checks::register_service
+        PUT: Named(&[Service], Write) => local::register_service
     ],
     "/v1/agent/service/deregister/" Quick [
-        PUT: Named(&[Service], Write) => agent::services_and_checks::deregister_service
+        PUT: Named(&[Service], Write) => local::deregister_service
     ],
     "/v1/agent/service/maintenance/" Quick [
-        PUT: Named(&[Service], Write) => agent::services_and_checks::maintain_service
+        PUT: Named(&[Service], Write) => local::maintain_service
     ],
     "/v1/agent/check/register" Quick [
-        PUT: Named(&[Service, Node], Write) => agent::services_and_checks::register_check
+        PUT: Named(&[Service, Node], Write) => local::register_check
     ],
     "/v1/agent/check/deregister/" Quick [
-        PUT: Named(&[Service, Node], Write) => agent::services_and_checks::deregister_check
+        PUT: Named(&[Service, Node], Write) => local::deregister_check
     ],
-    "/v1/agent/check/pass/" Quick [PUT: Named(&[Service, Node], Write) => agent::services_and_checks::pass],
-    "/v1/agent/check/warn/" Quick [PUT: Named(&[Service, Node], Write) => agent::services_and_checks::warn],
-    "/v1/agent/check/fail/" Quick [PUT: Named(&[Service, Node], Write) => agent::services_and_checks::fail],
-    "/v1/agent/check/update/" Quick [PUT: Named(&[Service, Node], Write) => agent::services_and_checks::update],
+    "/v1/agent/check/pass/" Quick [PUT: Named(&[Service, Node], Write) => local::pass],
+    "/v1/agent/check/warn/" Quick [PUT: Named(&[Service, Node], Write) => local::warn],
+    "/v1/agent/check/fail/" Quick [PUT: Named(&[Service, Node], Write) => local::fail],
+    "/v1/agent/check/update/" Quick [PUT: Named(&[Service, Node], Write) => local::update],
     "/v1/agent/connect/authorize" Quick [
         POST: Named(&[Service], Write) => mesh::intention::authorize
     ],

@@ -18,7 +18,7 @@ use tribune_state::stamp::Origin;
 use tribune_state::{Command, Outcome};
 
 use crate::fatal_errors::ServerFailure;
-use crate::replica_turns::Turns;
+use crate::replica_driver::turns::Turns;
 
 /// The maximum bytes of the jobs in the queue. Further requests are refused, those of a low
 /// priority earlier.

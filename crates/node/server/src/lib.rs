@@ -24,8 +24,6 @@ pub mod mesh;
 mod metrics;
 pub mod recovery;
 mod replica_driver;
-mod replica_metrics;
-mod replica_turns;
 mod request_routing;
 mod shared_state;
 mod start;

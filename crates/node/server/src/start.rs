@@ -31,9 +31,9 @@ use crate::connections::{AGENTS_WAITING_MAX, Connections, RpcConfig};
 use crate::fatal_errors::ServerFailure;
 use crate::job_queue::{JobSender, ReplicaJob, queue};
 use crate::metrics::ServerMetrics;
+use crate::replica_driver::meter::Meter;
+use crate::replica_driver::turns::REPLICA_THREAD;
 use crate::replica_driver::{Driver, Requests};
-use crate::replica_metrics::Meter;
-use crate::replica_turns::REPLICA_THREAD;
 use crate::shared_state::Shared;
 
 /// The configuration of a server.

@@ -14,9 +14,9 @@ use crate::fatal_errors::ServerFailure;
 /// must not keep them from the other servers. Earlier ones go with the next message or tick.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
-pub(super) const REPLICA_THREAD: &str = "replica";
+pub(crate) const REPLICA_THREAD: &str = "replica";
 
-pub(super) trait Drive: Send {
+pub(crate) trait Drive: Send {
     /// Processes the queued jobs. Returns the time until the next turn is due; none to stop.
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure>;
 }
@@ -45,7 +45,7 @@ struct State {
 
 impl Turns {
     /// Makes the calling thread the replica's, until the server stops or fails.
-    pub(super) fn run(&self, driver: Box<dyn Drive>) -> Result<(), ServerFailure> {
+    pub(crate) fn run(&self, driver: Box<dyn Drive>) -> Result<(), ServerFailure> {
         let state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
         self.thread.get_or_init(thread::current);
         state().driver = Some(driver);
@@ -59,7 +59,7 @@ impl Turns {
     }
 
     /// `wake` must make the disk's thread call [`Turns::take_on_disk_thread`].
-    pub(super) fn set_disk(&self, wake: impl Fn() + Send + Sync + 'static) {
+    pub(crate) fn set_disk(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.wake_disk.get_or_init(|| Box::new(wake));
     }
 
@@ -72,23 +72,23 @@ impl Turns {
         }
     }
 
-    pub(super) fn take_on_disk_thread(&self) {
+    pub(crate) fn take_on_disk_thread(&self) {
         self.disk().is_asked = false;
         self.take();
     }
 
-    pub(super) fn set_disk_busy(&self, is_busy: bool) {
+    pub(crate) fn set_disk_busy(&self, is_busy: bool) {
         self.disk().busy_since = is_busy.then(Instant::now);
     }
 
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if let Some(thread) = self.thread.get() {
             thread.unpark();
         }
     }
 
     /// A write needs the disk's thread anyway. While that is busy, writes gather for one batch.
-    pub(super) fn wake_for_write(&self) {
+    pub(crate) fn wake_for_write(&self) {
         let Some(wake_disk) = self.wake_disk.get() else { return self.wake() };
         let mut disk = self.disk();
         let is_stalled = disk.busy_since.is_some_and(|since| since.elapsed() > DISK_WAIT_MAX);

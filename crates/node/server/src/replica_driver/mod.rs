@@ -1,5 +1,8 @@
 //! Drives the replica: collects inputs, calls `step` and carries out the effects.
 
+pub(crate) mod meter;
+pub(crate) mod turns;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -23,8 +26,8 @@ use super::disk_thread::DiskJob;
 use crate::connections::{Connections, FetchError, FetchedSnapshot, RemoteSnapshot};
 use crate::fatal_errors::ServerFailure;
 use crate::job_queue::{JobQueue, JobSender, ReplicaJob, Responder};
-use crate::replica_metrics::Meter;
-use crate::replica_turns::Drive;
+use crate::replica_driver::meter::Meter;
+use crate::replica_driver::turns::Drive;
 use crate::shared_state::Shared;
 
 /// The replica, and what its effects need.
