@@ -128,10 +128,13 @@ const HIDDEN: &[(&str, &str)] = &[
 
 #[test]
 fn every_used_key_has_a_reader_outside_of_this_crate() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut sources = agent_sources();
-    let others =
-        ["config/src/local_services.rs", "config/src/tls.rs", "agent-core/src/settings.rs"];
+    let others = [
+        "agent/config/src/local_services.rs",
+        "agent/config/src/tls.rs",
+        "core/agent-core/src/settings.rs",
+    ];
     for used in others {
         sources.push(fs::read_to_string(crates.join(used)).unwrap());
     }
@@ -227,9 +230,21 @@ fn has_word(source: &str, word: &str, not_before: &[char]) -> bool {
 }
 
 fn agent_sources() -> Vec<String> {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let parts = "agent access backup dns http log pool telemetry tls".split(' ');
-    parts.flat_map(|name| sources(&crates.join(name).join("src"))).collect()
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let parts = [
+        "agent/agent",
+        "agent/auth",
+        "agent/backup",
+        "agent/certificates",
+        "agent/dns",
+        "agent/http-api",
+        "agent/http-endpoints",
+        "agent/http-server",
+        "agent/log",
+        "agent/membership",
+        "agent/telemetry",
+    ];
+    parts.iter().flat_map(|name| sources(&crates.join(name).join("src"))).collect()
 }
 
 /// The fields that differ between the two.

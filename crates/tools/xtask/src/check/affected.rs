@@ -110,7 +110,7 @@ fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
 
 fn owner<'a>(packages: &'a [Package], file: &str) -> Option<&'a Package> {
     let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
-    let path = workspace::root().join(if is_embedded { "crates/agent/http" } else { file });
+    let path = workspace::root().join(if is_embedded { "crates/agent/http-api" } else { file });
     packages.iter().find(|package| path.starts_with(package.folder()))
 }
 
@@ -124,13 +124,13 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/user/", "tribune", "pages::"),
     ("docs/zh/", "tribune", "pages::"),
     ("docs/user/rust.md", "tribune-client", ALL),
-    ("docs/compat.md", "tribune-http", "routes::"),
+    ("docs/compat.md", "tribune-http-endpoints", "routes::"),
     ("crates/", "tribune-config", "tests::used::"),
-    ("crates/core/api/src/schema/tests/", "tribune-http", "tests::fields::"),
+    ("crates/core/api/src/schema/tests/", "tribune-http-endpoints", "tests::fields::"),
     ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 
-/// The crate `http` embeds them.
+/// The crate `http-api` embeds them.
 const UI_FILES: [&str; 3] = ["ui/index.html", "ui/src/", "ui/vendor/"];
 
 /// Outside the packages, no crate is built from these.
@@ -142,20 +142,20 @@ mod tests {
     use super::*;
 
     fn packages() -> Vec<Package> {
-        let package = |(name, used): (&str, &str)| Package {
+        let package = |(name, folder, used): (&str, &str, &str)| Package {
             targets: Vec::new(),
             name: name.to_owned(),
-            manifest_path: workspace::root()
-                .join(format!("crates/{}/Cargo.toml", name.trim_start_matches("tribune-"))),
+            manifest_path: workspace::root().join(format!("crates/{folder}/Cargo.toml")),
             dependencies: vec![Dependency { name: format!("tribune-{used}") }],
         };
         let all = [
-            ("tribune", "http"),
-            ("tribune-http", "agent-core"),
-            ("tribune-agent-core", "state"),
-            ("tribune-config", "state"),
-            ("tribune-state", "none"),
-            ("tribune-xtask", "none"),
+            ("tribune", "tribune", "http-endpoints"),
+            ("tribune-http-endpoints", "agent/http-endpoints", "http-api"),
+            ("tribune-http-api", "agent/http-api", "agent-core"),
+            ("tribune-agent-core", "core/agent-core", "state"),
+            ("tribune-config", "agent/config", "state"),
+            ("tribune-state", "core/state", "none"),
+            ("tribune-xtask", "tools/xtask", "none"),
         ];
         all.map(package).into()
     }
@@ -172,13 +172,19 @@ mod tests {
 
     #[test]
     fn a_change_selects_its_crate_the_crates_above_it_and_the_tests_that_read_it() {
-        let everything = "tribune agent-core config http state xtask";
+        let everything = "tribune agent-core config http-api http-endpoints state xtask";
         for (files, expected) in [
-            (&["crates/agent/http/src/kv.rs"][..], "tribune config/tests::used:: http xtask"),
+            (
+                &["crates/agent/http-endpoints/src/kv/mod.rs"][..],
+                "tribune config/tests::used:: http-endpoints xtask",
+            ),
             (&["crates/core/state/src/lib.rs"], everything),
             (&["crates/core/state/src/tests.rs"], "config/tests::used:: state xtask"),
             (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),
-            (&["README.md", "ui/src/app.js", "docs/compat.md"], "tribune http xtask"),
+            (
+                &["README.md", "ui/src/app.js", "docs/compat.md"],
+                "tribune http-api http-endpoints xtask",
+            ),
             (&["CHANGELOG.md", ".ci/run"], "xtask"),
             (&["Cargo.lock"], everything),
             (&["unknown/file"], everything),

@@ -50,11 +50,11 @@ mod tests {
     #[test]
     fn a_package_is_missed_until_clippy_has_accepted_all_its_targets() {
         let (packages, folder) = (Package::all().unwrap(), tempfile::tempdir().unwrap());
-        let http = packages.iter().filter(|package| package.name == "tribune-http").collect();
+        let http = packages.iter().filter(|package| package.name == "tribune-http-api").collect();
         let lints = Lints::new(http, folder.path().to_owned()).unwrap();
-        assert_eq!(lints.missed(&[]), ["tribune-http"]);
-        fs::write(folder.path().join("tribune-http/lib.rmeta"), "").unwrap();
-        assert!(lints.missed(&["crates/agent/http/src/lib.rs"]).is_empty());
-        assert_eq!(lints.missed(&["crates/agent/http/build.rs"]), ["tribune-http"]);
+        assert_eq!(lints.missed(&[]), ["tribune-http-api"]);
+        fs::write(folder.path().join("tribune-http-api/lib.rmeta"), "").unwrap();
+        assert!(lints.missed(&["crates/agent/http-api/src/lib.rs"]).is_empty());
+        assert_eq!(lints.missed(&["crates/agent/http-api/build.rs"]), ["tribune-http-api"]);
     }
 }

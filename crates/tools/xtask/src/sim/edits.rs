@@ -80,8 +80,7 @@ mod tests {
     #[test]
     fn each_edit_has_one_place_in_the_sources() {
         for list in [BUGS, GUARDS] {
-            let files =
-                edited_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), list).unwrap();
+            let files = edited_files(&crate::workspace::root().join("crates"), list).unwrap();
             for Bug { name, .. } in entries(list) {
                 assert!(
                     files.values().any(|text| text.contains(name)),

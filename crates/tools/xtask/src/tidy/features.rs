@@ -15,7 +15,7 @@ pub fn check() -> Result<()> {
     ensure!(
         rebuilt.is_empty(),
         "tests turn on more features of {rebuilt:?}, so `cargo test` repeats the build of \
-         `cargo run`: turn them on in crates/testkit/Cargo.toml too"
+         `cargo run`: turn them on in crates/tools/testkit/Cargo.toml too"
     );
     Ok(())
 }

@@ -4,6 +4,7 @@
 mod circles;
 mod crates;
 mod features;
+mod layers;
 mod source;
 
 use std::fmt;
@@ -54,6 +55,7 @@ pub fn run() -> Result<()> {
 fn judge(files: &[Source]) -> Vec<Complaint> {
     let mut complaints = source::judge(files);
     complaints.extend(crates::judge(files));
+    complaints.extend(layers::judge(files));
     complaints.sort();
     complaints
 }
@@ -85,11 +87,17 @@ mod tests {
     fn every_rule_reports_only_its_violations() {
         let mut text = include_str!("testdata/broken.txt").to_owned();
         let long = "const A: u8 = 1;\n".repeat(500);
-        text.push_str(&format!("=== crates/agent/src/long.rs\n//! x\n{long}"));
-        text.push_str(&format!("=== crates/agent/src/fine.rs\n//! x\n{}", &long[17..]));
+        text.push_str(&format!("=== crates/agent/agent/src/long.rs\n//! x\n{long}"));
+        text.push_str(&format!("=== crates/agent/agent/src/fine.rs\n//! x\n{}", &long[17..]));
         text.push_str("#[cfg(test)]\nmod tests {\n    const B: u8 = 1;\n}\n");
-        text.push_str("=== crates/docs/Cargo.toml\ndoctest = false\n[lints]\nworkspace = true\n");
-        text.push_str("=== crates/docs/src/lib.rs\n//! ```\n");
+        text.push_str(
+            "=== crates/tools/docs/Cargo.toml\ndoctest = false\n[lints]\nworkspace = true\n",
+        );
+        text.push_str("=== crates/tools/docs/src/lib.rs\n//! ```\n");
+        for number in 0..25 {
+            let path = format!("crates/cli/big/src/part{number}/mod.rs");
+            text.push_str(&format!("=== {path}\n//! x\n{}", &long[17..]));
+        }
         for number in 0..21 {
             text.push_str(&format!("=== docs/many/{number}.md\n"));
         }

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 use super::Complaint;
-use super::crates::is_core;
+use super::layers::{self, is_core};
 
 /// One file. Only Rust sources and manifests have a string.
 pub struct Source {
@@ -139,14 +139,14 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
         banned(
             "imbl::",
             r"CODE\bimbl::",
-            |source, _| !source.path.starts_with("crates/state/src/table"),
-            "use `Table` of crates/state/src/table.rs",
+            |source, _| !source.path.starts_with("crates/core/state/src/table"),
+            "use `Table` of crates/core/state/src/table.rs",
         ),
         banned(
             "raft:",
             r"CODE(?:^|[^:\w])raft::",
-            |source, _| !source.path.starts_with("crates/replica/src/consensus"),
-            "use the message types of crates/replica/src/consensus",
+            |source, _| !source.path.starts_with("crates/core/replica/src/consensus"),
+            "use the message types of crates/core/replica/src/consensus",
         ),
     ]
 });
@@ -174,7 +174,7 @@ fn lines(source: &Source) -> Vec<Complaint> {
 /// of the API, of the configuration or of a command line.
 fn struct_sizes(source: &Source) -> Vec<Complaint> {
     let mut complaints = Vec::new();
-    if source.path.starts_with("crates/api/") || source.path.contains("/config") {
+    if source.path.starts_with("crates/core/api/") || source.path.contains("/config") {
         return complaints;
     }
     let lines: Vec<&str> = source.text.lines().take(source.own_lines).collect();
@@ -198,7 +198,9 @@ fn struct_sizes(source: &Source) -> Vec<Complaint> {
 
 /// An inherent impl belongs to the file of its type, so that methods are easy to find.
 fn split_impls(files: &[Source]) -> Vec<Complaint> {
-    let crate_of = |source: &Source| source.path.split('/').nth(1).unwrap_or_default().to_owned();
+    let crate_of = |source: &Source| {
+        layers::crate_of(&source.path).map_or("", |(folder, _)| folder).to_owned()
+    };
     let mut homes: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
     for source in files {
         for found in source.own().filter_map(|(_, line)| declaration(line)) {

@@ -1,0 +1,228 @@
+//! The layers of the workspace, and the imports that they allow. The compiler refuses an import
+//! that a manifest does not have; this checks the manifests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Complaint;
+use super::source::Source;
+
+/// A crate imports only crates of its own layer and of earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Layer {
+    /// Published for other programs.
+    Library,
+    /// Pure state machines.
+    Core,
+    Node,
+    Agent,
+    CommandLine,
+    /// Not part of the program.
+    Tools,
+}
+
+impl Layer {
+    /// The layer of a crate, by its folder below `crates/`.
+    pub fn of(folder: &str) -> Option<Layer> {
+        let row = LAYERS.iter().find(|(start, _)| folder.starts_with(start));
+        row.map(|(_, layer)| *layer)
+    }
+}
+
+/// The folder of a file's crate below `crates/`, and the path of the file within it.
+pub fn crate_of(path: &str) -> Option<(&str, &str)> {
+    let path = path.strip_prefix("crates/")?;
+    let (first, _) = path.split_once('/')?;
+    let slashes_in_folder = usize::from(!TOP_CRATES.contains(&first));
+    let (end, _) = path.match_indices('/').nth(slashes_in_folder)?;
+    Some((&path[..end], &path[end + 1..]))
+}
+
+/// Whether a file belongs to a crate of the core.
+pub fn is_core(path: &str) -> bool {
+    // The types of the API are both a library and a part of the core.
+    crate_of(path)
+        .is_some_and(|(folder, _)| folder == "core/api" || Layer::of(folder) == Some(Layer::Core))
+}
+
+pub fn judge(files: &[Source]) -> Vec<Complaint> {
+    let manifests: BTreeMap<&str, Manifest<'_>> = files
+        .iter()
+        .filter_map(Manifest::parse)
+        .map(|manifest| (manifest.name, manifest))
+        .collect();
+    let mut complaints = Vec::new();
+    for manifest in manifests.values() {
+        let (path, folder) = (manifest.path, manifest.folder);
+        if Layer::of(folder).is_none() {
+            let instead = "move it into the folder of a layer; ARCHITECTURE.md lists them";
+            complaints.push(Complaint::new(path, 1, format!("`{folder}` has no layer"), instead));
+        }
+        let refused = manifest.imports.iter().filter(|name| !manifest.may_import(name, &manifests));
+        for name in refused {
+            let found = format!("`{folder}` may not import `{name}`");
+            complaints.push(Complaint::new(path, 1, found, MOVE_IT));
+        }
+        let reached = manifest.reach(&manifests);
+        let banned = NEVER.iter().filter(|(from, to)| *from == folder && reached.contains(to));
+        for (_, to) in banned {
+            let found = format!("`{folder}` depends on `{to}`, perhaps through other crates");
+            complaints.push(Complaint::new(path, 1, found, MOVE_IT));
+        }
+    }
+    complaints
+}
+
+struct Manifest<'a> {
+    path: &'a str,
+    folder: &'a str,
+    name: &'a str,
+    /// The names of its dependencies, without those of tests.
+    imports: Vec<&'a str>,
+}
+
+impl<'a> Manifest<'a> {
+    fn parse(file: &'a Source) -> Option<Manifest<'a>> {
+        let (folder, _) = crate_of(&file.path).filter(|(_, name)| *name == "Cargo.toml")?;
+        let name = file.text.lines().find_map(|line| line.strip_prefix("name = "))?;
+        let section = file.text.split("\n[").find_map(|part| part.strip_prefix("dependencies]\n"));
+        let imports = section
+            .unwrap_or_default()
+            .lines()
+            .filter_map(|line| line.split(['.', ' ', '=']).next())
+            .filter(|name| !name.is_empty() && !name.starts_with('#'))
+            .collect();
+        Some(Manifest { path: &file.path, folder, name: name.trim_matches('"'), imports })
+    }
+
+    fn may_import(&self, name: &str, all: &BTreeMap<&str, Manifest<'_>>) -> bool {
+        let is_pure = is_core(self.path);
+        let Some(other) = all.get(name) else {
+            let mut allowed = CORE_LIBRARIES.iter().filter(|(folder, _)| *folder == self.folder);
+            return !is_pure || allowed.any(|(_, libraries)| libraries.contains(&name));
+        };
+        // Without its feature `proxy`, the balancer is pure too.
+        let is_other_pure = is_core(other.path) || other.folder == "net/balancer";
+        let needs_pure = is_pure || self.folder == "tools/sim";
+        Layer::of(other.folder) <= Layer::of(self.folder) && (is_other_pure || !needs_pure)
+    }
+
+    /// The folders of the crates that it depends on, directly or not.
+    fn reach(&self, all: &BTreeMap<&str, Manifest<'a>>) -> BTreeSet<&'a str> {
+        let mut reached = BTreeSet::new();
+        let mut waiting = self.imports.clone();
+        while let Some(name) = waiting.pop() {
+            if let Some(other) = all.get(name)
+                && reached.insert(other.folder)
+            {
+                waiting.extend(&other.imports);
+            }
+        }
+        reached
+    }
+}
+
+const MOVE_IT: &str = "move what needs it to where it is allowed, or write an ADR and allow it";
+
+/// Users name these paths, so the two crates are not in the folder of a layer.
+const TOP_CRATES: [&str; 2] = ["client", "tribune"];
+
+/// The start of a crate's folder, and its layer. The first match counts.
+const LAYERS: &[(&str, Layer)] = &[
+    ("core/api", Layer::Library),
+    ("net/", Layer::Library),
+    ("client", Layer::Library),
+    ("core/", Layer::Core),
+    ("mesh/model", Layer::Core),
+    ("mesh/rules", Layer::Core),
+    ("mesh/xds", Layer::Core),
+    ("mesh/control", Layer::Agent),
+    ("mesh/", Layer::Node),
+    ("node/", Layer::Node),
+    ("agent/", Layer::Agent),
+    ("platform/", Layer::Agent),
+    ("cli/", Layer::CommandLine),
+    ("tribune", Layer::CommandLine),
+    ("tools/", Layer::Tools),
+];
+
+/// The first crate must not depend on the second, although their layers would allow it.
+const NEVER: &[(&str, &str)] = &[
+    ("mesh/sidecar", "core/replica"),
+    ("mesh/control", "agent/http-api"),
+    ("platform/cloud", "mesh/rules"),
+    ("platform/kubernetes", "mesh/rules"),
+];
+
+/// The external crates that each crate of the core may import.
+const CORE_LIBRARIES: &[(&str, &[&str])] = &[
+    (
+        "core/api",
+        &[
+            "memchr",
+            "serde",
+            "serde_json",
+            "base64",
+            "jiff",
+            "thiserror",
+            "bytes",
+            "indexmap",
+            "strsim",
+            "derive_more",
+        ],
+    ),
+    (
+        "core/state",
+        &[
+            "serde",
+            "serde_json",
+            "derive_more",
+            "ecow",
+            "equivalent",
+            "imbl",
+            "postcard",
+            "thiserror",
+            "uuid",
+            "bytes",
+            "sha2",
+            "smallvec",
+            "crc32c",
+            "memchr",
+            "regex",
+            "regex-syntax",
+        ],
+    ),
+    (
+        "mesh/model",
+        &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
+    ),
+    (
+        "mesh/rules",
+        &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
+    ),
+    ("core/federation", &["serde", "thiserror"]),
+    ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde_json", "sha2", "thiserror"]),
+    ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),
+    (
+        "core/replica",
+        &[
+            "raft",
+            "protobuf",
+            "slog",
+            "thiserror",
+            "uuid",
+            "bytes",
+            "rand_chacha",
+            "crc32c",
+            "postcard",
+            "serde",
+        ],
+    ),
+    (
+        "core/agent-core",
+        &["serde", "serde_json", "thiserror", "uuid", "rand_chacha", "postcard", "bytes"],
+    ),
+    (
+        "core/gossip",
+        &["crc32fast", "derive_more", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"],
+    ),
+];
