@@ -45,7 +45,7 @@ pub fn main() -> ExitCode {
     }
     console.arguments = arguments;
     let words = if is_container { container::words(&console, &words) } else { Ok(words) };
-    let code = words.map(|words| run(&mut console, &words));
+    let code = words.map(|words| run(&mut console, &words)).map_err(|why| why.to_string());
     let lost =
         |error| Err(format!("Error writing the output: {}", tribune_client::io_text(&error)));
     match console.write_error.take().map_or(code, lost) {

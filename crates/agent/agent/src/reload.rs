@@ -13,6 +13,7 @@ use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
 use tribune_http_api::ApiHandle;
+use tribune_http_api::api::lifecycle::ReloadError;
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
 use tribune_os::Failure;
@@ -49,10 +50,10 @@ impl Reloader {
     ///
     /// # Errors
     /// Why the old configuration is still in force.
-    pub async fn reload(&mut self) -> Result<(), String> {
+    pub async fn reload(&mut self) -> Result<(), ReloadError> {
         sd_notify::reloading();
         tracing::info!("reloading the configuration");
-        let done = self.apply().await.map_err(|error| error.to_string());
+        let done = self.apply().await.map_err(ReloadError::from);
         self.has_failed.set(done.is_err().into());
         match &done {
             Ok(()) => tracing::info!("configuration reloaded"),

@@ -189,14 +189,27 @@ impl TxnOperations {
             plan.writes |= writes;
             match op {
                 Ok(op) => plan.ops.push(op),
-                Err(why) => plan.refused.push((number, why)),
+                Err(why) => plan.refused.push((number, why.to_string())),
             }
         }
         plan
     }
 }
 
-type PlannedOp = (bool, Result<TxnOp, String>);
+/// Why one operation is invalid.
+#[derive(Debug, thiserror::Error)]
+enum OpError {
+    #[error("unknown {noun} operation: {verb}")]
+    UnknownVerb { noun: &'static str, verb: String },
+    #[error("{}", messages::TXN_MUST_PROVIDE_KEY)]
+    NoKey,
+    #[error(transparent)]
+    Registration(#[from] validation::RegistrationError),
+    #[error("{0}")]
+    Definition(String),
+}
+
+type PlannedOp = (bool, Result<TxnOp, OpError>);
 
 fn to_op(sent: wire::TxnOp, datacenter: &str) -> Option<PlannedOp> {
     if let Some(op) = sent.kv {
@@ -235,29 +248,29 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
         "check-index" => (false, KvOp::CheckIndex(key.clone(), index)),
         "check-session" => (false, KvOp::CheckSession(key.clone(), op.session)),
         "check-not-exists" => (false, KvOp::CheckNotExists(key.clone())),
-        other => return (false, Err(format!("unknown KV operation: {other}"))),
+        other => return (false, Err(OpError::UnknownVerb { noun: "KV", verb: other.to_owned() })),
     };
-    if let Err(text) = validation::check_tenancy(&op.namespace, &op.partition, "") {
-        return (writes, Err(text));
+    if let Err(why) = validation::check_tenancy(&op.namespace, &op.partition, "") {
+        return (writes, Err(why.into()));
     }
     if key.is_empty() && !matches!(planned, KvOp::Write(KvCommand::DeleteTree(_))) {
-        return (writes, Err(messages::TXN_MUST_PROVIDE_KEY.to_owned()));
+        return (writes, Err(OpError::NoKey));
     }
     (writes, Ok(TxnOp::Kv(planned)))
 }
 
-fn verb(text: &str, noun: &str) -> Result<Verb, String> {
+fn verb(text: &str, noun: &'static str) -> Result<Verb, OpError> {
     match text {
         "get" => Ok(Verb::Get),
         "set" => Ok(Verb::Set),
         "cas" => Ok(Verb::Cas),
         "delete" => Ok(Verb::Delete),
         "delete-cas" => Ok(Verb::DeleteCas),
-        other => Err(format!("unknown {noun} operation: {other}")),
+        other => Err(OpError::UnknownVerb { noun, verb: other.to_owned() }),
     }
 }
 
-fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, String> {
+fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, OpError> {
     let verb = verb(text, "node")?;
     if verb != Verb::Get {
         validation::check_node(&node.node, &node.id)?;
@@ -267,7 +280,7 @@ fn node_op(text: &str, node: Node, datacenter: &str) -> Result<TxnOp, String> {
     Ok(TxnOp::Node(verb, Box::new(row)))
 }
 
-fn service_op(text: &str, node: &str, service: NodeService) -> Result<TxnOp, String> {
+fn service_op(text: &str, node: &str, service: NodeService) -> Result<TxnOp, OpError> {
     let verb = verb(text, "service")?;
     if verb != Verb::Get {
         validation::check_service(&service)?;
@@ -275,12 +288,14 @@ fn service_op(text: &str, node: &str, service: NodeService) -> Result<TxnOp, Str
     if matches!(verb, Verb::Set | Verb::Cas) {
         validation::check_service_meta(node, &service)?;
     }
-    definition_complaint(service.tags.as_deref(), 0).map_or(Ok(()), Err)?;
+    if let Some(complaint) = definition_complaint(service.tags.as_deref(), 0) {
+        return Err(OpError::Definition(complaint));
+    }
     validation::check_tenancy("", "", &service.peer_name)?;
     Ok(TxnOp::Service(verb, node.into(), Box::new(service.into())))
 }
 
-fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, String> {
+fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
     let verb = verb(text, "check")?;
     // A TCP check gets the type of its protocol (the Go client's `TestAPI_ClientTxn`), an HTTP
     // check does not (transcript txn/more).

@@ -28,22 +28,31 @@ pub(super) struct Syslog {
     connection: Option<Connection>,
 }
 
+/// Why syslog cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SyslogError {
+    #[error("invalid facility {0:?}")]
+    Facility(String),
+    #[error("no daemon is listening")]
+    NoDaemon,
+}
+
 impl Syslog {
     /// Connects to the daemon.
     ///
     /// # Errors
     /// If there is no such facility or no daemon.
-    pub fn open(facility: &str) -> Result<Syslog, String> {
+    pub fn open(facility: &str) -> Result<Syslog, SyslogError> {
         Syslog::open_at(SOCKETS.map(PathBuf::from).to_vec(), facility)
     }
 
-    fn open_at(sockets: Vec<PathBuf>, facility: &str) -> Result<Syslog, String> {
+    fn open_at(sockets: Vec<PathBuf>, facility: &str) -> Result<Syslog, SyslogError> {
         let name = facility.to_ascii_uppercase();
         let facility = FACILITIES
             .iter()
             .position(|known| *known == name)
-            .ok_or_else(|| format!("invalid facility {facility:?}"))?;
-        let connection = Some(Connection::open(&sockets).ok_or("no daemon is listening")?);
+            .ok_or_else(|| SyslogError::Facility(facility.to_owned()))?;
+        let connection = Some(Connection::open(&sockets).ok_or(SyslogError::NoDaemon)?);
         Ok(Syslog { facility, sockets, connection })
     }
 
@@ -123,7 +132,7 @@ mod tests {
 
     #[test]
     fn an_unknown_facility_is_refused() {
-        assert!(Syslog::open("LOCAL8").unwrap_err().contains("LOCAL8"));
+        assert!(Syslog::open("LOCAL8").unwrap_err().to_string().contains("LOCAL8"));
     }
 
     #[test]
@@ -132,7 +141,9 @@ mod tests {
         std::fs::create_dir_all(&folder).unwrap();
         let path = folder.join("log");
         let sockets = vec![folder.join("nosuch"), path.clone()];
-        assert!(Syslog::open_at(sockets.clone(), "USER").unwrap_err().contains("no daemon"));
+        assert!(
+            Syslog::open_at(sockets.clone(), "USER").unwrap_err().to_string().contains("no daemon")
+        );
         let start = || {
             let _ = std::fs::remove_file(&path);
             UnixDatagram::bind(&path).unwrap()

@@ -11,6 +11,7 @@ use tribune_base::entropy::random_u64;
 use tribune_config::CloudJoin;
 use tribune_gossip::{Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
+use tribune_replica::clusters::ClusterId;
 
 /// The delay after the first failure to join an agent. It doubles with each further one.
 pub const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
@@ -21,14 +22,34 @@ const CLOUD_AGENTS_MAX: usize = 32;
 /// An agent to join that does not answer for this long is reported.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
+/// Why this agent has not joined another one.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    #[error("gossip is disabled: ports.serf_lan is -1")]
+    NoLanPool,
+    #[error("this agent has no pool between datacenters")]
+    NoWanPool,
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+    #[error("{0}")]
+    NoAnswer(String),
+    #[error(
+        "{name:?} belongs to the cluster {other}, and this agent to {own}, so they share a pool \
+         but do not use each other's servers. To move this agent, stop it, delete its data \
+         directory (on a client agent only the file cluster-id there), and start it again with \
+         retry_join"
+    )]
+    OtherCluster { name: NodeName, own: ClusterId, other: ClusterId },
+}
+
 /// Joins the pool of an agent. Returns its name; none if it is this one.
 ///
 /// # Errors
 /// The reason, if it does not answer.
-pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<NodeName>, String> {
-    let joined = gossip.join(&[address.to_string()]).await.map_err(|error| error.to_string())?;
+pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<NodeName>, JoinError> {
+    let joined = gossip.join(&[address.to_string()]).await?;
     match joined.failures.into_iter().next() {
-        Some((_, why)) => Err(why),
+        Some((_, why)) => Err(JoinError::NoAnswer(why)),
         None => Ok(joined.reached.into_iter().next()),
     }
 }

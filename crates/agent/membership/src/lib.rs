@@ -41,6 +41,7 @@ use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{agents, clusters};
 use tribune_server::Identity;
 
+pub use crate::joining::JoinError;
 use crate::joining::{RETRY_DELAY_MIN, join_one, keep_joining_agent};
 
 /// The versions of the protocols of an agent without gossip, as others have them.
@@ -342,18 +343,13 @@ impl LanPool {
     ///
     /// # Errors
     /// The reason, if it does not answer, or belongs to another cluster.
-    pub async fn join(&self, address: SocketAddr) -> Result<(), String> {
-        let gossip = self.gossip.as_ref().ok_or("gossip is disabled: ports.serf_lan is -1")?;
+    pub async fn join(&self, address: SocketAddr) -> Result<(), JoinError> {
+        let gossip = self.gossip.as_ref().ok_or(JoinError::NoLanPool)?;
         let Some(name) = join_one(gossip, address).await? else { return Ok(()) };
         let clusters = clusters::apart(&self.members.borrow(), [&self.name, &name]);
         self.has_found(vec![name.clone()]);
         let Some([own_cluster, other]) = clusters else { return Ok(()) };
-        Err(format!(
-            "{name:?} belongs to the cluster {other}, and this agent to {own_cluster}, so they \
-             share a pool but do not use each other's servers. To move this agent, stop it, delete \
-             its data directory (on a client agent only the file cluster-id there), and start it \
-             again with retry_join"
-        ))
+        Err(JoinError::OtherCluster { name, own: own_cluster, other })
     }
 
     /// Exchanges states with servers whose tags are outdated. A server that restarts quickly and

@@ -26,7 +26,7 @@ use tribune_os::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start
 use tribune_replica::agents::{PRIMARY, PROMOTION, ROLE, ROLE_SERVER};
 use tribune_server::{Identity, Server, copies};
 
-use crate::joining::{join_one, keep_joining_agent};
+use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::{LanPool, keyring, self_registration, use_disk};
 
 /// This server's part in the pool.
@@ -188,9 +188,9 @@ impl WanPool {
     ///
     /// # Errors
     /// The reason, if it does not answer.
-    pub async fn join(&self, address: SocketAddr) -> Result<(), String> {
+    pub async fn join(&self, address: SocketAddr) -> Result<(), JoinError> {
         let gossip = self.gossip.as_ref();
-        join_one(gossip.ok_or("this agent has no pool between datacenters")?, address).await?;
+        join_one(gossip.ok_or(JoinError::NoWanPool)?, address).await?;
         Ok(())
     }
 

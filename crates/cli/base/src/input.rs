@@ -2,35 +2,45 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
 
 use tribune_client::io_text;
 
 use crate::Failure;
 use crate::console::{Console, read_limited};
 
-/// The bytes that `word` stands for. The error is a text without a prefix.
-pub fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, String> {
+/// Why the data cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum InputError {
+    #[error("Failed to read stdin: {}", io_text(.0))]
+    Stdin(io::Error),
+    #[error("Failed to read file: {verb} {}: {}", path.display(), io_text(error))]
+    File { verb: &'static str, path: PathBuf, error: io::Error },
+}
+
+/// The bytes that `word` stands for.
+pub fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, InputError> {
     if word == "-" {
         let read = console.read_input();
-        return read.map_err(|error| format!("Failed to read stdin: {}", io_text(&error)));
+        return read.map_err(InputError::Stdin);
     }
     let Some(path) = console.bytes_of(word).strip_prefix(b"@").map(OsStr::from_bytes) else {
         return Ok(console.bytes_of(word).to_vec());
     };
-    let failed = |verb: &str, error: &std::io::Error| {
-        format!("Failed to read file: {verb} {}: {}", path.display(), io_text(error))
-    };
-    let mut file = File::open(path).map_err(|error| failed("open", &error))?;
-    read_limited(&mut file).map_err(|error| failed("read", &error))
+    let failed = |verb, error| InputError::File { verb, path: path.into(), error };
+    let mut file = File::open(path).map_err(|error| failed("open", error))?;
+    read_limited(&mut file).map_err(|error| failed("read", error))
 }
 
 /// The same as text, without a byte-order mark. `what` names it in an error.
-pub fn load_text(console: &mut Console, word: &str, what: &str) -> Result<String, super::Failure> {
-    let text = load(console, word).and_then(|bytes| {
-        tribune_api::text::read(&bytes).map(|text| text.to_string()).map_err(|why| why.to_string())
-    });
-    text.map_err(|why| super::Failure::text(format!("Error loading {what}: {why}")))
+pub fn load_text(console: &mut Console, word: &str, what: &str) -> Result<String, Failure> {
+    let failed =
+        |why: &dyn std::fmt::Display| Failure::text(format!("Error loading {what}: {why}"));
+    let bytes = load(console, word).map_err(|why| failed(&why))?;
+    let text = tribune_api::text::read(&bytes).map_err(|why| failed(&why))?;
+    Ok(text.into_owned())
 }
 
 /// The only word of a command that takes one at most.

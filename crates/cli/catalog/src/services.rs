@@ -185,21 +185,32 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     Ok(Definition(members.into()))
 }
 
-/// An address as `host:port` or `[host]:port`. The texts of errors are those of Go.
-fn tagged_address(text: &str) -> Result<Value, String> {
+/// Why an address is invalid. The first two texts are those of Go.
+#[derive(Debug, thiserror::Error)]
+enum AddressError {
+    #[error("address {0}: too many colons in address")]
+    Colons(String),
+    #[error("address {0}: missing port in address")]
+    NoPort(String),
+    #[error("port {0:?} is not a number up to 65535")]
+    Port(String),
+}
+
+/// An address as `host:port` or `[host]:port`.
+fn tagged_address(text: &str) -> Result<Value, AddressError> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, after)) => (host, after.strip_prefix(':')),
         None => match text.split_once(':') {
             Some((_, port)) if port.contains(':') => {
-                return Err(format!("address {text}: too many colons in address"));
+                return Err(AddressError::Colons(text.to_owned()));
             }
             Some((host, port)) => (host, Some(port)),
             None => (text, None),
         },
     };
-    let port = port.ok_or_else(|| format!("address {text}: missing port in address"))?;
+    let port = port.ok_or_else(|| AddressError::NoPort(text.to_owned()))?;
     let number = port.parse::<u16>();
-    let number = number.map_err(|_| format!("port {port:?} is not a number up to 65535"))?;
+    let number = number.map_err(|_| AddressError::Port(port.to_owned()))?;
     Ok(json!({ "Address": host, "Port": number }))
 }
 
@@ -248,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_tagged_address_has_a_port() {
-        let refused = |text: &str| tagged_address(text).unwrap_err();
+        let refused = |text: &str| tagged_address(text).unwrap_err().to_string();
         assert_eq!(refused("1.2.3.4"), "address 1.2.3.4: missing port in address");
         assert_eq!(refused("::1"), "address ::1: too many colons in address");
         assert_eq!(refused("a:99999"), "port \"99999\" is not a number up to 65535");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tribune_client::io_text;
 use tribune_file_sync::folder::Files;
@@ -12,41 +12,64 @@ use tribune_file_sync::folder::Files;
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 100_000;
 
+/// A file or directory that cannot be read as keys.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {problem}", path.display())]
+pub(super) struct ReadError {
+    path: PathBuf,
+    problem: Problem,
+}
+
+/// What is wrong with it.
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error("{}", io_text(.0))]
+    Io(std::io::Error),
+    #[error("the name is not UTF-8")]
+    Name,
+    #[error("links are refused")]
+    Link,
+    #[error("it is not a regular file")]
+    NotRegular,
+    #[error("it has more than 64 MiB or 100,000 files")]
+    TooLarge,
+}
+
 /// True if a part of the name begins with a dot, and is a name of a file.
 pub(super) fn is_hidden(name: &str) -> bool {
     name.split('/').any(|part| part.starts_with('.') && part != "." && part != "..")
 }
 
 /// Also returns the hidden names, but for those of Git and Tribune: nobody expects keys of these.
-pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), String> {
+pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> {
     let mut hidden = BTreeSet::new();
     let (mut files, mut bytes, mut folders) = (Files::new(), 0, vec![String::new()]);
     while let Some(folder) = folders.pop() {
-        let failed = |name: &str, why: &str| format!("{}: {why}", root.join(name).display());
+        let failed = |name: &str, problem| ReadError { path: root.join(name), problem };
         let entries =
             fs::read_dir(root.join(&folder)).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        for entry in entries.map_err(|error| failed(&folder, &io_text(&error)))? {
+        for entry in entries.map_err(|error| failed(&folder, Problem::Io(error)))? {
             let name = format!("{folder}{}", entry.file_name().to_string_lossy());
             if is_hidden(&name) {
                 let is_own = |tool| name[folder.len()..].starts_with(tool);
                 hidden.extend((!is_own(".git") && !is_own(".tribune-")).then(|| name.clone()));
                 continue;
             }
-            let found = entry.metadata().map_err(|error| failed(&name, &io_text(&error)))?;
+            let found = entry.metadata().map_err(|error| failed(&name, Problem::Io(error)))?;
             bytes += if found.is_file() { found.len() } else { 0 };
             match found.file_type() {
                 _ if entry.file_name().to_str().is_none() => {
-                    return Err(failed(&name, "the name is not UTF-8"));
+                    return Err(failed(&name, Problem::Name));
                 }
                 kind if kind.is_dir() => folders.push(name + "/"),
-                kind if kind.is_symlink() => return Err(failed(&name, "links are refused")),
-                kind if !kind.is_file() => return Err(failed(&name, "it is not a regular file")),
+                kind if kind.is_symlink() => return Err(failed(&name, Problem::Link)),
+                kind if !kind.is_file() => return Err(failed(&name, Problem::NotRegular)),
                 _ if bytes > BYTES_MAX || files.len() >= FILES_MAX => {
-                    return Err(failed("", "it has more than 64 MiB or 100,000 files"));
+                    return Err(failed("", Problem::TooLarge));
                 }
                 _ => {
-                    let content =
-                        fs::read(entry.path()).map_err(|it| failed(&name, &io_text(&it)))?;
+                    let content = fs::read(entry.path())
+                        .map_err(|error| failed(&name, Problem::Io(error)))?;
                     files.insert(name, content.into());
                 }
             }

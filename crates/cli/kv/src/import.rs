@@ -200,18 +200,27 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The status of a body with too many bytes or operations.
 const TOO_LARGE: u16 = 413;
 
+/// Why a document cannot be imported.
+#[derive(Debug, thiserror::Error)]
+enum DocumentError {
+    #[error("unexpected end of JSON input")]
+    Truncated,
+    #[error("invalid character after top-level value")]
+    TrailingData,
+    #[error(transparent)]
+    Invalid(DecodeError),
+}
+
 /// A whole document: unlike a request's body it must end where its value ends, since a file that
 /// was cut or joined badly must not be imported in part. Errors are worded as Go words them.
-fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
+fn parse(bytes: &[u8]) -> Result<Vec<Entry>, DocumentError> {
     let entries = decode(bytes, Unknown::Ignore).map_err(|error| match error {
-        DecodeError::Syntax(ParseError::Empty | ParseError::Truncated) => {
-            "unexpected end of JSON input".to_string()
-        }
-        other => other.to_string(),
+        DecodeError::Syntax(ParseError::Empty | ParseError::Truncated) => DocumentError::Truncated,
+        other => DocumentError::Invalid(other),
     })?;
     match serde_json::from_slice::<IgnoredAny>(bytes) {
         Ok(_) => Ok(entries),
-        Err(_) => Err("invalid character after top-level value".to_string()),
+        Err(_) => Err(DocumentError::TrailingData),
     }
 }
 
@@ -250,7 +259,7 @@ mod tests {
         for text in ["", "[{\"key\":\"a\"", "[]x", "[{\"key\":\"a\"}][]"] {
             assert!(parse(text.as_bytes()).is_err(), "{text}");
         }
-        assert_eq!(parse(b"[]\n"), Ok(vec![]));
+        assert_eq!(parse(b"[]\n").unwrap(), []);
     }
 
     fn keys(count: usize) -> Vec<Key> {

@@ -111,9 +111,9 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (prefix, root) = arguments(flags)?;
     check_wait(flags)?;
     let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
-    let refused = |why| failure(format!("{why}\nNothing was written"));
-    let (files, hidden) = folder::read(root).map_err(refused)?;
-    let values = values(flags, root, files).map_err(refused)?;
+    let refused = |why: &dyn std::fmt::Display| failure(format!("{why}\nNothing was written"));
+    let (files, hidden) = folder::read(root).map_err(|why| refused(&why))?;
+    let values = values(flags, root, files).map_err(|why| refused(&why))?;
     let requests = Requests::new(console, flags)?;
     if flags.bool("all-datacenters") {
         datacenters::check(flags, &requests, &prefix)?;
@@ -245,8 +245,17 @@ fn require_values(
     Err(Failure { code: applied::EXIT_INCOMPLETE, ..failure(why) })
 }
 
+/// Why the files of a folder cannot become keys.
+#[derive(Debug, thiserror::Error)]
+enum ValuesError {
+    #[error("a push can contain at most 10,000 keys and 16 MiB")]
+    TooLarge,
+    #[error("{}\n{advice}", errors.join("\n"))]
+    InvalidFiles { errors: Vec<String>, advice: &'static str },
+}
+
 /// The values of a folder by their names.
-fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, String> {
+fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesError> {
     let checks = flags.text("check").is_none() || flags.bool("check");
     let (mut values, mut bytes, mut errors) = (Files::new(), 0, Vec::new());
     for (name, content) in files {
@@ -261,21 +270,21 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, String> {
         let added = found.and_then(|all| {
             all.into_iter().try_for_each(|(key, value)| {
                 match values.insert(key.clone(), value.into()) {
-                    Some(_) => Err(format!("the key {key:?} appears twice")),
+                    Some(_) => Err(formats::FormatError::RepeatedKey(key)),
                     None => Ok(()),
                 }
             })
         });
         errors.extend(added.err().map(|why| format!("{}: {why}", root.join(name).display())));
         if values.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
-            return Err("a push can contain at most 10,000 keys and 16 MiB".to_owned());
+            return Err(ValuesError::TooLarge);
         }
     }
     let advice = match flags.bool("spread") {
         true => "To push such a file whole, leave out -spread and pass -check=false",
         false => "If your program accepts such a file, pass -check=false",
     };
-    if errors.is_empty() { Ok(values) } else { Err(format!("{}\n{advice}", errors.join("\n"))) }
+    if errors.is_empty() { Ok(values) } else { Err(ValuesError::InvalidFiles { errors, advice }) }
 }
 
 fn edits(

@@ -217,7 +217,8 @@ impl Driver {
             Effect::OpenStream { id, to, request, time_max } => {
                 let from = self.own_ip;
                 self.exchanges.spawn(boxed(async move {
-                    Input::Reply(id, streams::exchange(from, to, &request, time_max).await)
+                    let reply = streams::exchange(from, to, &request, time_max).await;
+                    Input::Reply(id, reply.map_err(|why| why.to_string()))
                 }));
             }
             Effect::Member(event, member) => {

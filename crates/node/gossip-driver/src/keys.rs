@@ -139,21 +139,32 @@ pub(super) async fn serve(
 ) {
     while let Some((asker, request)) = requests.recv().await {
         let answer = answer(&pool.keyring, file.clone(), request).await;
-        let answer =
-            answer.unwrap_or_else(|why| KeyAnswer { failure: Some(why), ..KeyAnswer::default() });
+        let answer = answer.unwrap_or_else(|why| KeyAnswer {
+            failure: Some(why.to_string()),
+            ..KeyAnswer::default()
+        });
         let step = Request::Step(Input::AnswerKeys(asker, answer), oneshot::channel().0);
         // The pool ends together with this task.
         let _ = pool.requests.send(step).await;
     }
 }
 
+/// Why the keys of this agent stay as they are.
+#[derive(Debug, thiserror::Error)]
+enum KeyChangeError {
+    #[error(transparent)]
+    Refused(#[from] KeyError),
+    #[error(transparent)]
+    NotSaved(#[from] io::Error),
+}
+
 async fn answer(
     keyring: &watch::Sender<Keyring>,
     file: Option<PathBuf>,
     KeyRequest { action, key }: KeyRequest,
-) -> Result<KeyAnswer, String> {
+) -> Result<KeyAnswer, KeyChangeError> {
     let before = keyring.borrow().clone();
-    let keys = before.keys_after(action, &key).map_err(|why| why.to_string())?;
+    let keys = before.keys_after(action, &key)?;
     let texts: Vec<String> = keys.iter().map(|key| STANDARD.encode(key.bytes())).collect();
     if action == KeyAction::List {
         let primary_key = texts.first().cloned().unwrap_or_default();
@@ -162,8 +173,7 @@ async fn answer(
     if keys != before.keys {
         if let Some(file) = file {
             let save = move || private_file::write(&file, &serde_json::to_vec_pretty(&texts)?);
-            let saved = spawn_blocking(save).await.map_err(io::Error::from).flatten();
-            saved.map_err(|why| why.to_string())?;
+            spawn_blocking(save).await.map_err(io::Error::from)??;
         }
         tracing::info!(?action, keys = keys.len(), "the gossip keys have changed");
         keyring.send_modify(|keyring| keyring.keys = keys);

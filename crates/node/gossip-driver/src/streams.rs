@@ -95,14 +95,28 @@ async fn receive(
     Ok(())
 }
 
-/// Sends a request to another agent and returns its answer, or in words why there is none. `from`
-/// is the address of this agent, which the other one may compare with its allowed networks.
+/// Why another agent has not answered.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExchangeError {
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error(
+        "it closed the connection without an answer: it may be in a pool with a different label \
+         or key"
+    )]
+    Closed,
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+/// Sends a request to another agent and returns its answer. `from` is the address of this agent,
+/// which the other one may compare with its allowed networks.
 pub(super) async fn exchange(
     from: IpAddr,
     to: SocketAddr,
     request: &[u8],
     time_max: Duration,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, ExchangeError> {
     // This agent limits the number of its own exchanges, so each has its own limit of bytes.
     let inbox = Arc::new(Semaphore::new(2 * STREAM_BYTES_MAX));
     let work = async {
@@ -118,14 +132,10 @@ pub(super) async fn exchange(
         Ok(read_message(&mut stream, &inbox).await?.0)
     };
     let result: io::Result<Vec<u8>> =
-        timeout(time_max, work).await.map_err(|_| format!("no answer within {time_max:?}"))?;
+        timeout(time_max, work).await.map_err(|_| ExchangeError::Timeout(time_max))?;
     result.map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof => {
-            "it closed the connection without an answer: it may be in a pool with a different \
-             label or key"
-                .to_owned()
-        }
-        _ => error.to_string(),
+        ErrorKind::UnexpectedEof => ExchangeError::Closed,
+        _ => ExchangeError::Io(error),
     })
 }
 

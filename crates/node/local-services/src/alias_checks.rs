@@ -22,7 +22,7 @@ type NodeRead = (NodeName, SeenIndexes, Caller);
 /// The reads under way.
 #[derive(Debug, Default)]
 pub(super) struct NodeWatches {
-    tasks: JoinSet<(NodeRead, Result<FollowedNode, String>)>,
+    tasks: JoinSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
     /// The checks that wait for each read, with the numbers of their registrations.
     waiting: BTreeMap<NodeRead, Vec<(CheckId, u64)>>,
 }
@@ -37,7 +37,7 @@ impl NodeWatches {
             let cluster = cluster.clone();
             self.tasks.spawn(boxed(async move {
                 let found = read_node(cluster.as_ref(), &target).await;
-                (target, found.map_err(|error| error.to_string()))
+                (target, found)
             }));
         }
     }
@@ -59,6 +59,7 @@ impl NodeWatches {
             }
             None => return Vec::new(),
         };
+        let found = found.map_err(|error| error.to_string());
         let waiting = self.waiting.remove(&target).unwrap_or_default();
         let followed = |(check, generation)| {
             let found = found.clone();

@@ -109,6 +109,22 @@ pub fn renew_at_s(not_before_s: i64, not_after_s: i64) -> i64 {
     made_at_s(not_before_s).midpoint(not_after_s)
 }
 
+/// Why a client agent gets no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum SignError {
+    #[error("auto_encrypt has more than {NAMES_MAX} names and addresses")]
+    TooManyNames,
+    #[error(
+        "{0:?} is the name of a server, or is not a plain DNS name: remove it from \
+         auto_encrypt.dns_san"
+    )]
+    ForbiddenName(String),
+    #[error("the signing request is invalid: {0}")]
+    InvalidRequest(rcgen::Error),
+    #[error(transparent)]
+    Authority(AuthorityError),
+}
+
 /// The certificate for a request whose permissions are checked.
 ///
 /// # Errors
@@ -117,20 +133,16 @@ pub fn sign(
     root: &CaRoot,
     request: &CertificateRequest,
     valid_for: Duration,
-) -> Result<String, String> {
+) -> Result<String, SignError> {
     let CertificateRequest { node, datacenter, dns_names, addresses, .. } = request;
     if dns_names.len() + addresses.len() > NAMES_MAX {
-        return Err(format!("auto_encrypt has more than {NAMES_MAX} names and addresses"));
+        return Err(SignError::TooManyNames);
     }
     if let Some(name) = dns_names.iter().find(|name| !may_be_of_client(name)) {
-        return Err(format!(
-            "{name:?} is the name of a server, or is not a plain DNS name: remove it from \
-             auto_encrypt.dns_san"
-        ));
+        return Err(SignError::ForbiddenName(name.clone()));
     }
     let signed = CertificateSigningRequestParams::from_der(&request.signing_request[..].into());
-    let key =
-        signed.map_err(|error| format!("the signing request is invalid: {error}"))?.public_key;
+    let key = signed.map_err(SignError::InvalidRequest)?.public_key;
     let cluster = cluster_of(&root.root_cert).unwrap_or_default();
     let id = uri_part(node);
     let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
@@ -145,7 +157,7 @@ pub fn sign(
     };
     let authority =
         Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes());
-    authority.and_then(|ca| ca.sign(&spec, &key)).map_err(|error| error.to_string())
+    authority.and_then(|ca| ca.sign(&spec, &key)).map_err(SignError::Authority)
 }
 
 /// False for the certificate of a service.
@@ -249,7 +261,7 @@ mod tests {
         for name in
             ["server.dc1.consul", "SERVER.dc2.corp.", "n1.server.dc1.consul", "*.dc1.consul"]
         {
-            assert!(signed(name).unwrap_err().contains("name of a server"), "{name}");
+            assert!(signed(name).unwrap_err().to_string().contains("name of a server"), "{name}");
         }
     }
 }

@@ -11,11 +11,15 @@ use tribune_cli_base::Console;
 /// The name by which the image calls the program.
 pub(crate) const ENTRY_POINT: &str = "docker-entrypoint.sh";
 
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write CONSUL_LOCAL_CONFIG to a file: {0}")]
+pub(crate) struct LocalConfigError(std::io::Error);
+
 /// The words that the program runs with.
 ///
 /// # Errors
 /// If the configuration of `CONSUL_LOCAL_CONFIG` cannot be written.
-pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, String> {
+pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, LocalConfigError> {
     let rest = match given.split_first() {
         Some((first, rest)) if first == "agent" => rest,
         Some((first, rest)) if first == "consul" || first == "tribune" => return Ok(rest.to_vec()),
@@ -34,8 +38,7 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
         // The folder of the configuration is often read-only, and the root may be too.
         let path = write_config(&std::env::temp_dir(), &json);
         let path = path.or_else(|_| write_config(data.as_ref(), &json));
-        let path =
-            path.map_err(|why| format!("cannot write CONSUL_LOCAL_CONFIG to a file: {why}"))?;
+        let path = path.map_err(LocalConfigError)?;
         words.push(format!("-config-file={}", path.display()));
     }
     for (name, flag) in [("CONSUL_BIND_INTERFACE", "bind"), ("CONSUL_CLIENT_INTERFACE", "client")] {

@@ -82,7 +82,12 @@ impl LongWork {
 
 /// A request to reload the configuration. The answer is empty, or the reason why the old
 /// configuration is still active.
-pub type ReloadRequest = oneshot::Sender<Result<(), String>>;
+pub type ReloadRequest = oneshot::Sender<Result<(), ReloadError>>;
+
+/// Why a reload has failed. Any part of the agent may be the cause.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct ReloadError(#[from] tribune_os::Failure);
 
 /// The most reloads that wait. Each one reads the same files.
 pub const RELOADS_MAX: usize = 16;

@@ -36,7 +36,8 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     let stopping = || HttpError::internal("agent is stopping");
     let (answer, answered) = oneshot::channel();
     api.lifecycle.reload.send(answer).await.map_err(|_| stopping())?;
-    answered.await.map_err(|_| stopping())?.map_err(HttpError::internal)?;
+    let reloaded = answered.await.map_err(|_| stopping())?;
+    reloaded.map_err(|why| HttpError::internal(why.to_string()))?;
     Ok(Reply::done())
 }
 
@@ -49,22 +50,31 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let port = if call.params.has("wan") { SERF_WAN_PORT } else { SERF_PORT };
     let reached = api.long_work.run(async move { reach(&name, port).await }).await?;
     let failed = |why: String| HttpError::internal(messages::one_error(&why));
-    let address = reached.map_err(failed)?;
+    let address = reached.map_err(|why| failed(why.to_string()))?;
     let joined = match call.params.has("wan") {
         true => api.membership.wan.join(address).await,
         false => api.membership.lan.join(address).await,
     };
-    joined.map_err(|why| failed(messages::join_failed(&address.to_string(), &why)))?;
+    joined.map_err(|why| failed(messages::join_failed(&address.to_string(), &why.to_string())))?;
     Ok(Reply::done())
 }
 
-async fn reach(name: &str, port: u16) -> Result<SocketAddr, String> {
+/// Why an agent to join cannot be reached.
+#[derive(Debug, thiserror::Error)]
+enum ReachError {
+    #[error("{}", messages::join_unresolved(name, host))]
+    Unresolved { name: String, host: String },
+    #[error("{}", messages::join_failed(&address.to_string(), &format!("dial tcp {address}: {why}")))]
+    NoConnection { address: SocketAddr, why: String },
+}
+
+async fn reach(name: &str, port: u16) -> Result<SocketAddr, ReachError> {
     let with_port = match name.parse::<SocketAddr>().is_ok() || has_port(name) {
         true => name.to_owned(),
         false => format!("{name}:{port}"),
     };
     let host = with_port.rsplit_once(':').map_or("", |(host, _)| host);
-    let unresolved = || messages::join_unresolved(name, host);
+    let unresolved = || ReachError::Unresolved { name: name.to_owned(), host: host.to_owned() };
     if host.is_empty() {
         return Err(unresolved());
     }
@@ -78,7 +88,7 @@ async fn reach(name: &str, port: u16) -> Result<SocketAddr, String> {
         Ok(Err(error)) => format!("connect: {}", tribune_client::io_text(&error)),
         Err(_) => "i/o timeout".to_owned(),
     };
-    Err(messages::join_failed(&address.to_string(), &format!("dial tcp {address}: {why}")))
+    Err(ReachError::NoConnection { address, why })
 }
 
 fn has_port(name: &str) -> bool {
@@ -137,12 +147,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_join_returns_the_reason() {
-        assert_eq!(
-            reach("", SERF_PORT).await,
-            Err("Failed to resolve : lookup : no such host".to_owned())
-        );
+        let why = async |name| reach(name, SERF_PORT).await.unwrap_err().to_string();
+        assert_eq!(why("").await, "Failed to resolve : lookup : no such host");
         let refused = "dial tcp 127.0.0.1:1: connect: connection refused";
         let refused = messages::join_failed("127.0.0.1:1", refused);
-        assert_eq!(reach("127.0.0.1:1", SERF_PORT).await, Err(refused));
+        assert_eq!(why("127.0.0.1:1").await, refused);
     }
 }

@@ -41,14 +41,16 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let services = node.map(|(_, services)| services).unwrap_or_default();
         let has_service = |id: &ServiceId| services.iter().any(|row| row.id == *id);
         let checks = refuse_strange_checks(has_service, &command);
-        return Err(HttpError::internal(checks.err().map_or(meta, |why| why.to_string())));
+        let why = checks.err().map_or_else(|| meta.to_string(), |why| why.to_string());
+        return Err(HttpError::internal(why));
     }
     let command = CatalogCommand::Register(Box::new(command));
     propose(&api, (call.caller, call.transfer.client), command, layout).await
 }
 
 fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {
-    validation::check_node(&body.node, &body.id).map_err(HttpError::internal)?;
+    validation::check_node(&body.node, &body.id)
+        .map_err(|why| HttpError::internal(why.to_string()))?;
     if body.address.is_empty() && !body.skip_node_update {
         return Err(HttpError::internal(messages::MUST_PROVIDE_ADDRESS));
     }
@@ -57,7 +59,7 @@ fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, 
     let mut peers: Vec<&str> = checks.iter().map(|check| check.peer_name.as_str()).collect();
     peers.push(&body.peer_name);
     if let Some(service) = &body.service {
-        validation::check_service(service).map_err(HttpError::internal)?;
+        validation::check_service(service).map_err(|why| HttpError::internal(why.to_string()))?;
         peers.insert(0, &service.peer_name);
     }
     let tags = body.service.as_ref().and_then(|service| service.tags.as_deref());
@@ -65,7 +67,8 @@ fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, 
         return Err(HttpError::bad(complaint));
     }
     for peer in peers {
-        validation::check_tenancy("", &body.partition, peer).map_err(HttpError::bad)?;
+        validation::check_tenancy("", &body.partition, peer)
+            .map_err(|why| HttpError::bad(why.to_string()))?;
     }
     let to_row = |mut check: HealthCheck| {
         if check.kind.is_empty() {
@@ -106,7 +109,7 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
     }
     validation::check_tenancy("", &request.partition, &request.peer_name)
-        .map_err(HttpError::bad)?;
+        .map_err(|why| HttpError::bad(why.to_string()))?;
     let named = |text: String| (!text.is_empty()).then_some(text);
     let command = Deregister {
         node: request.node.into(),

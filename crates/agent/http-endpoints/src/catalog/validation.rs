@@ -1,4 +1,4 @@
-//! The rules for nodes and services in registrations and transactions. Each returns the error text.
+//! The rules for nodes and services in registrations and transactions.
 //! The state has the rules that depend on registered rows.
 //! Source: recordings catalog/basic, random/catalog*, random/txn*.
 
@@ -9,54 +9,85 @@ use tribune_api::{messages, metadata};
 /// The length of a UUID in the only accepted form.
 const UUID_BYTES: usize = 36;
 
+/// Why a node or a service is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum RegistrationError {
+    #[error("{}", messages::MUST_PROVIDE_NODE)]
+    NoNode,
+    #[error("{}", messages::BAD_NODE_ID_LENGTH)]
+    NodeIdLength,
+    #[error("{}", messages::BAD_NODE_ID_FORMAT)]
+    NodeIdFormat,
+    #[error("{}", messages::MUST_PROVIDE_SERVICE)]
+    NoService,
+    #[error("{}", messages::MUST_PROVIDE_SERVICE_NAME)]
+    NoServiceName,
+    #[error("{}", messages::INVALID_SERVICE_ADDRESS)]
+    ServiceAddress,
+    #[error("{}", messages::errors(.0))]
+    Fields(Vec<String>),
+    #[error("{}", messages::invalid_meta_of_service(node, service, complaint))]
+    Metadata { node: String, service: String, complaint: String },
+    #[error("Invalid Namespace: {}", messages::NAMESPACES_OTHER_EDITION)]
+    Namespace,
+    #[error("Invalid Partition: {}", messages::PARTITIONS_OTHER_EDITION)]
+    Partition,
+    #[error("Invalid PeerName: cluster peering is not implemented yet")]
+    Peer,
+}
+
 /// Checks the name and the id of a node.
-pub fn check_node(name: &str, id: &str) -> Result<(), String> {
-    let text = match id.parse::<uuid::Uuid>() {
-        _ if name.is_empty() => messages::MUST_PROVIDE_NODE,
+pub fn check_node(name: &str, id: &str) -> Result<(), RegistrationError> {
+    let error = match id.parse::<uuid::Uuid>() {
+        _ if name.is_empty() => RegistrationError::NoNode,
         _ if id.is_empty() => return Ok(()),
-        _ if id.len() != UUID_BYTES => messages::BAD_NODE_ID_LENGTH,
-        Err(_) => messages::BAD_NODE_ID_FORMAT,
+        _ if id.len() != UUID_BYTES => RegistrationError::NodeIdLength,
+        Err(_) => RegistrationError::NodeIdFormat,
         Ok(_) => return Ok(()),
     };
-    Err(text.to_owned())
+    Err(error)
 }
 
 /// Checks the fields of a service.
-pub fn check_service(service: &NodeService) -> Result<(), String> {
+pub fn check_service(service: &NodeService) -> Result<(), RegistrationError> {
     let mistakes = rules::mistakes(service);
     if !mistakes.is_empty() {
-        return Err(messages::errors(&mistakes));
+        return Err(RegistrationError::Fields(mistakes));
     }
-    let text = match (service.service.is_empty(), service.id.is_empty()) {
-        (true, true) => messages::MUST_PROVIDE_SERVICE,
-        (true, false) => messages::MUST_PROVIDE_SERVICE_NAME,
-        (false, _) if is_unspecified(&service.address) => messages::INVALID_SERVICE_ADDRESS,
+    let error = match (service.service.is_empty(), service.id.is_empty()) {
+        (true, true) => RegistrationError::NoService,
+        (true, false) => RegistrationError::NoServiceName,
+        (false, _) if is_unspecified(&service.address) => RegistrationError::ServiceAddress,
         (false, _) => return Ok(()),
     };
-    Err(text.to_owned())
+    Err(error)
 }
 
 /// Checks the metadata of a service of `node`.
-pub fn check_service_meta(node: &str, service: &NodeService) -> Result<(), String> {
+pub fn check_service_meta(node: &str, service: &NodeService) -> Result<(), RegistrationError> {
     let Some(complaint) = service.meta.as_ref().and_then(metadata::complaint) else {
         return Ok(());
     };
     let id = if service.id.is_empty() { &service.service } else { &service.id };
-    Err(messages::invalid_meta_of_service(node, id, &complaint))
+    Err(RegistrationError::Metadata { node: node.to_owned(), service: id.clone(), complaint })
 }
 
 /// Refuses namespaces, partitions and peers: the row would otherwise be written to the default
 /// partition.
-pub fn check_tenancy(namespace: &str, partition: &str, peer: &str) -> Result<(), String> {
+pub fn check_tenancy(
+    namespace: &str,
+    partition: &str,
+    peer: &str,
+) -> Result<(), RegistrationError> {
     let is_other = |name: &str| !name.is_empty() && name != "default";
     if is_other(namespace) {
-        return Err(format!("Invalid Namespace: {}", messages::NAMESPACES_OTHER_EDITION));
+        return Err(RegistrationError::Namespace);
     }
     if is_other(partition) {
-        return Err(format!("Invalid Partition: {}", messages::PARTITIONS_OTHER_EDITION));
+        return Err(RegistrationError::Partition);
     }
     if !peer.is_empty() {
-        return Err("Invalid PeerName: cluster peering is not implemented yet".to_owned());
+        return Err(RegistrationError::Peer);
     }
     Ok(())
 }
@@ -76,7 +107,8 @@ mod tests {
             ("n", "11111111-2222-3333-4444-555555555555", None),
             ("n", "", None),
         ] {
-            assert_eq!(check_node(name, id).err().as_deref(), expected, "{name:?} {id:?}");
+            let text = check_node(name, id).err().map(|error| error.to_string());
+            assert_eq!(text.as_deref(), expected, "{name:?} {id:?}");
         }
     }
 
@@ -98,7 +130,8 @@ mod tests {
             (r#"{"Service":"x","Kind":"odd","Port":-1}"#, ""),
         ] {
             let service = decode(body.as_bytes(), Unknown::Refuse).unwrap();
-            assert_eq!(check_service(&service).err().unwrap_or_default(), expected, "{body}");
+            let text = check_service(&service).err().map(|error| error.to_string());
+            assert_eq!(text.unwrap_or_default(), expected, "{body}");
         }
     }
 }

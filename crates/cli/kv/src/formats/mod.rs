@@ -2,6 +2,7 @@
 //! each value. Items of a list have their numbers as names. `1.10` keeps its digits: it may be a
 //! version.
 
+mod error;
 mod json;
 mod properties;
 mod yaml;
@@ -15,6 +16,8 @@ use toml::de::{DeTable, DeValue};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_config::value::{Data, Value};
 
+pub(super) use self::error::FormatError;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Json,
@@ -27,7 +30,6 @@ pub(super) enum Format {
 }
 
 const DEPTH_MAX: usize = 128;
-const SEVERAL_DOCUMENTS: &str = "it has several documents, which cannot be spread";
 
 /// The values of a file, each with the names on the way to it.
 #[derive(Clone, Debug, Default)]
@@ -37,11 +39,11 @@ struct Leaves {
 }
 
 impl Leaves {
-    fn add(&mut self, path: Vec<String>, value: String) -> Result<(), String> {
+    fn add(&mut self, path: Vec<String>, value: String) -> Result<(), FormatError> {
         self.bytes += value.len() + path.iter().map(String::len).sum::<usize>();
         self.all.push((path, value));
         match self.all.len() > PUSH_KEYS_MAX || self.bytes > 2 * PUSH_BYTES_MAX {
-            true => Err("it has more values than one push allows".to_owned()),
+            true => Err(FormatError::TooManyValues),
             false => Ok(()),
         }
     }
@@ -67,7 +69,7 @@ impl Format {
         Some((stem, format))
     }
 
-    pub fn check(self, content: &[u8]) -> Result<(), String> {
+    pub fn check(self, content: &[u8]) -> Result<(), FormatError> {
         let text = self.text(content)?;
         match self {
             // The second parser has the clearer errors, but limits numbers and depth.
@@ -82,7 +84,7 @@ impl Format {
     }
 
     /// The keys below `stem` with their values.
-    pub fn spread(self, stem: &str, content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
+    pub fn spread(self, stem: &str, content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, FormatError> {
         self.check(content)?;
         let (text, mut leaves) = (self.text(content)?, Leaves::default());
         match self {
@@ -100,7 +102,7 @@ impl Format {
                 )?;
             }
             Format::Properties if properties::has_several_documents(&text) => {
-                return Err(SEVERAL_DOCUMENTS.to_owned());
+                return Err(FormatError::SeveralDocuments);
             }
             Format::Properties => {
                 for (name, value) in properties::parse(&text)? {
@@ -111,7 +113,7 @@ impl Format {
         let key = |(path, value): (Vec<String>, String)| {
             let key = [vec![stem.to_owned()], path].concat().join("/");
             match key.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
-                true => Err(format!("{key:?} has a name that is empty or begins with a dot")),
+                true => Err(FormatError::InvalidKey(key)),
                 false => Ok((key, value.into_bytes())),
             }
         };
@@ -119,20 +121,20 @@ impl Format {
     }
 
     /// Without a byte-order mark, and with the line ends of Unix.
-    fn text(self, content: &[u8]) -> Result<String, String> {
+    fn text(self, content: &[u8]) -> Result<String, FormatError> {
         let text = match str::from_utf8(content) {
             _ if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") => {
                 // libyaml and .NET read UTF-16.
                 let is_read = matches!(self, Format::Json | Format::Settings | Format::Yaml);
                 let text = tribune_api::text::read(content).ok().filter(|_| is_read);
-                text.ok_or("it is UTF-16: save it as UTF-8")?.into_owned()
+                text.ok_or(FormatError::Utf16)?.into_owned()
             }
             Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
             // Java reads such a file as Latin-1.
             Err(_) if self == Format::Properties => {
                 content.iter().copied().map(char::from).collect()
             }
-            Err(error) => return Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
+            Err(error) => return Err(FormatError::NotUtf8 { byte: error.valid_up_to() + 1 }),
         };
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         Ok(match self {
@@ -142,13 +144,13 @@ impl Format {
     }
 }
 
-fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, String> {
-    serde_json::from_str(text).map_err(|error| error.to_string())
+fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, FormatError> {
+    serde_json::from_str(text).map_err(|error| FormatError::Json(error.to_string()))
 }
 
-fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
+fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), FormatError> {
     match raw.get() {
-        _ if path.len() > DEPTH_MAX => Err(format!("it is nested deeper than {DEPTH_MAX}")),
+        _ if path.len() > DEPTH_MAX => Err(FormatError::TooDeep(DEPTH_MAX)),
         text if text.starts_with('{') => parse_json::<BTreeMap<String, &RawValue>>(text)?
             .into_iter()
             .try_for_each(|(name, raw)| spread_json(raw, below(&path, name), leaves)),
@@ -161,14 +163,19 @@ fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result
     }
 }
 
-fn parse_toml(text: &str) -> Result<DeValue<'_>, String> {
+fn parse_toml(text: &str) -> Result<DeValue<'_>, FormatError> {
     DeTable::parse(text).map(|table| DeValue::Table(table.into_inner())).map_err(|error| {
         let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
-        format!("{} at line {}", error.message(), before.matches('\n').count() + 1)
+        let line = before.matches('\n').count() + 1;
+        FormatError::Syntax { message: error.message().to_owned(), line }
     })
 }
 
-fn spread_toml(value: &DeValue<'_>, path: Vec<String>, leaves: &mut Leaves) -> Result<(), String> {
+fn spread_toml(
+    value: &DeValue<'_>,
+    path: Vec<String>,
+    leaves: &mut Leaves,
+) -> Result<(), FormatError> {
     match value {
         DeValue::Table(all) => all.iter().try_for_each(|(name, it)| {
             spread_toml(it.get_ref(), below(&path, name.get_ref()), leaves)
@@ -187,9 +194,12 @@ fn spread_toml(value: &DeValue<'_>, path: Vec<String>, leaves: &mut Leaves) -> R
     }
 }
 
-fn parse_hcl(text: &str) -> Result<Value, String> {
+fn parse_hcl(text: &str) -> Result<Value, FormatError> {
     let parsed = tribune_config::hcl::parse(text);
-    parsed.map_err(|error| format!("{} at line {}", error.message, error.position.line))
+    parsed.map_err(|error| FormatError::Syntax {
+        message: error.message.to_string(),
+        line: error.position.line,
+    })
 }
 
 fn spread_hcl(
@@ -197,7 +207,7 @@ fn spread_hcl(
     lines: &[&str],
     path: Vec<String>,
     leaves: &mut Leaves,
-) -> Result<(), String> {
+) -> Result<(), FormatError> {
     match data {
         Data::Object(all) => all
             .iter()
@@ -221,7 +231,7 @@ fn spread_hcl(
 mod tests {
     use super::*;
 
-    fn spread(name: &str, text: &str) -> Result<String, String> {
+    fn spread(name: &str, text: &str) -> Result<String, FormatError> {
         let (stem, format) = Format::of(name).unwrap();
         let mut all = format.spread(stem, text.as_bytes())?;
         all.sort();
@@ -278,7 +288,7 @@ mod tests {
             ("a.properties", "a=1\nb=\\u12\n", "line 2"),
             ("a.json", "{\"..\": 1}", "begins with a dot"),
         ] {
-            let error = spread(name, text).unwrap_err();
+            let error = spread(name, text).unwrap_err().to_string();
             assert!(error.contains(expected), "{name} {text}: {error}");
         }
     }

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use super::FormatError;
+
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 /// Of a repeated name, the last one counts.
-pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, FormatError> {
     let mut all = BTreeMap::new();
     let mut lines = (1..).zip(text.split('\n').map(|line| line.trim_start_matches(BLANKS)));
     while let Some((number, first)) = lines.next() {
@@ -30,7 +32,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         let rest = rest.trim_start_matches(BLANKS);
         let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS);
         let (name, value) = (unescape(name).zip(unescape(value)))
-            .ok_or_else(|| format!("\\u needs four hexadecimal digits at line {number}"))?;
+            .ok_or(FormatError::UnicodeEscape { line: number })?;
         all.insert(name, value);
     }
     Ok(all)

@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use granit_parser::Event;
 
 use super::yaml_syntax::ValidYaml;
-use super::{Leaves, SEVERAL_DOCUMENTS};
+use super::{FormatError, Leaves};
 
 const DEPTH_MAX: usize = 64;
 /// The most bytes of all values that have an anchor.
 const ANCHORS_BYTES_MAX: usize = 32 << 20;
 
-pub(super) fn check(text: &str) -> Result<(), String> {
+pub(super) fn check(text: &str) -> Result<(), FormatError> {
     validate(text).map(drop)
 }
 
-pub(super) fn spread(text: &str) -> Result<Leaves, String> {
+pub(super) fn spread(text: &str) -> Result<Leaves, FormatError> {
     let yaml = validate(text)?;
     let mut reader = Reader { events: yaml.events(), anchors: BTreeMap::new(), anchors_bytes: 0 };
     let mut documents = Vec::new();
@@ -24,15 +24,17 @@ pub(super) fn spread(text: &str) -> Result<Leaves, String> {
         documents.extend(reader.node(event, 0)?);
         documents.retain(has_content);
         if documents.len() > 1 {
-            return Err(SEVERAL_DOCUMENTS.to_owned());
+            return Err(FormatError::SeveralDocuments);
         }
     }
     Ok(documents.pop().unwrap_or_default())
 }
 
-fn validate(text: &str) -> Result<ValidYaml<'_>, String> {
-    ValidYaml::new(text)
-        .map_err(|error| format!("{} at line {}", error.info(), error.marker().line()))
+fn validate(text: &str) -> Result<ValidYaml<'_>, FormatError> {
+    ValidYaml::new(text).map_err(|error| FormatError::Syntax {
+        message: error.info().to_string(),
+        line: error.marker().line(),
+    })
 }
 
 fn has_content(document: &Leaves) -> bool {
@@ -46,19 +48,19 @@ struct Reader<I> {
 }
 
 impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
-    fn next(&mut self, depth: usize) -> Result<Option<Leaves>, String> {
+    fn next(&mut self, depth: usize) -> Result<Option<Leaves>, FormatError> {
         let Some(event) = self.events.next() else { return Ok(None) };
         self.node(event, depth + 1)
     }
 
     /// The values of the node that begins with an event; none if it begins no node.
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Option<Leaves>, String> {
+    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Option<Leaves>, FormatError> {
         let mut leaves = Leaves::default();
         let anchor = match event {
-            _ if depth > DEPTH_MAX => return Err(format!("it is nested deeper than {DEPTH_MAX}")),
+            _ if depth > DEPTH_MAX => return Err(FormatError::TooDeep(DEPTH_MAX)),
             Event::Alias { anchor_id, .. } => {
                 return Ok(Some(
-                    self.anchors.get(&anchor_id).ok_or("an alias refers to itself")?.clone(),
+                    self.anchors.get(&anchor_id).ok_or(FormatError::RecursiveAlias)?.clone(),
                 ));
             }
             Event::Scalar { value, style, anchor_id, .. } => {
@@ -84,21 +86,21 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             self.anchors.insert(anchor, leaves.clone());
         }
         match self.anchors_bytes > ANCHORS_BYTES_MAX {
-            true => Err("its anchors have more values than one push allows".to_owned()),
+            true => Err(FormatError::AnchorsTooLarge),
             false => Ok(Some(leaves)),
         }
     }
 
     /// Source of `<<`: "Merge Key Language-Independent Type for YAML Version 1.1".
-    fn mapping(&mut self, depth: usize) -> Result<Leaves, String> {
+    fn mapping(&mut self, depth: usize) -> Result<Leaves, FormatError> {
         let (mut leaves, mut names, mut merged) = (Leaves::default(), BTreeSet::new(), Vec::new());
         while let Some(key) = self.next(depth)? {
             let name = match key.all.as_slice() {
                 [(path, name)] if path.is_empty() => name.clone(),
-                _ => return Err("a list or a map is used as a name".to_owned()),
+                _ => return Err(FormatError::ComplexName),
             };
             if !names.insert(name.clone()) {
-                return Err(format!("the name {name:?} appears twice"));
+                return Err(FormatError::RepeatedName(name));
             }
             let Some(first) = self.events.next() else { break };
             match first {
@@ -126,7 +128,7 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
     }
 }
 
-fn nest(leaves: &mut Leaves, name: &str, inner: Leaves) -> Result<(), String> {
+fn nest(leaves: &mut Leaves, name: &str, inner: Leaves) -> Result<(), FormatError> {
     let nested = |(path, value)| leaves.add([vec![name.to_owned()], path].concat(), value);
     inner.all.into_iter().try_for_each(nested)
 }

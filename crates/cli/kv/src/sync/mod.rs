@@ -56,7 +56,7 @@ directory or file; do not quote it.
 const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, pass -prefix=/";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let settings = settings(flags).map_err(Failure::with_usage)?;
+    let settings = settings(flags)?;
     let (client, is_once) = (console.client(flags)?, flags.bool("once"));
     let has_report = settings.prefix.is_some() && !is_once;
     runtime()?.block_on(async {
@@ -94,9 +94,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
-fn settings(flags: &Parsed) -> Result<SyncSettings, String> {
+fn settings(flags: &Parsed) -> Result<SyncSettings, Failure> {
     if let Some(word) = flags.words.first() {
-        return Err(format!("Unexpected argument: {word}"));
+        return Err(Failure::with_usage(format!("Unexpected argument: {word}")));
     }
     let mut block = Map::new();
     for Flag { name, .. } in COMMAND.flags.iter().filter(|flag| flag.name != "once") {
@@ -106,13 +106,14 @@ fn settings(flags: &Parsed) -> Result<SyncSettings, String> {
             "check" | "command" => {
                 json!(["/bin/sh", "-c", text.replace("{}", "\"$TRIBUNE_PATH\"")])
             }
-            "prefix" if text.trim().is_empty() => return Err(EMPTY_PREFIX.to_owned()),
+            "prefix" if text.trim().is_empty() => return Err(Failure::with_usage(EMPTY_PREFIX)),
             "file" | "folder" | "template" => {
-                json!(absolute(text).map_err(|error| format!("-{name}: {error}"))?)
+                let refused = |error| Failure::with_usage(format!("-{name}: {error}"));
+                json!(absolute(text).map_err(refused)?)
             }
             _ => json!(text),
         };
         block.insert(name.replace('-', "_"), value);
     }
-    SyncSettings::parse(&Value::Object(block))
+    SyncSettings::parse(&Value::Object(block)).map_err(Failure::with_usage)
 }

@@ -54,6 +54,21 @@ const VARIABLE_BYTES_MAX: usize = 128 << 10;
 const VARIABLES_BYTES_MAX: usize = 1 << 20;
 const ENDING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 
+/// Why the program cannot get the newest keys.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("cannot start {program}: {}", io_text(error))]
+    Start { program: String, error: std::io::Error },
+    #[error("{0:?} contains a NUL byte, or is larger than 128 KiB")]
+    InvalidValue(String),
+    #[error("{other:?} and {key:?} both map to the variable {name}")]
+    SameVariable { other: String, key: String, name: String },
+    #[error("the variables exceed 1 MiB")]
+    TooLarge,
+}
+
 struct Runner<'a> {
     flags: &'a Parsed,
     inputs: Inputs,
@@ -156,7 +171,7 @@ impl Runner<'_> {
                         Ok(true) => {}
                         Ok(false) => return (Ok(()), false),
                         Err(why) => {
-                            self.fail(&why, true);
+                            self.fail(&why.to_string(), true);
                             return (Err(Failure::text(format!("Error! {why}"))), true);
                         }
                     }
@@ -173,10 +188,10 @@ impl Runner<'_> {
         &mut self,
         console: &mut Console,
         signals: &mut Signals,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, RunError> {
         if let Some(error) = self.inputs.error(&BTreeSet::new()).cloned() {
             if error.is_refusal && self.program.is_none() {
-                return Err(error.text);
+                return Err(RunError::Refused(error.text));
             }
             console.error(&format!("Error! {}", error.text));
             for status in &mut self.statuses {
@@ -193,7 +208,7 @@ impl Runner<'_> {
             Err(why) if self.program.is_none() => return Err(why),
             Err(why) => {
                 console.error(&format!("Error! {why}. The program keeps its variables"));
-                self.fail(&why, false);
+                self.fail(&why.to_string(), false);
                 return Ok(true);
             }
         };
@@ -210,7 +225,7 @@ impl Runner<'_> {
                 self.is_on_trial = true;
                 let started = start(&self.flags.words, &variables);
                 let failed =
-                    |error| format!("cannot start {}: {}", self.flags.words[0], io_text(&error));
+                    |error| RunError::Start { program: self.flags.words[0].clone(), error };
                 self.program = Some(started.map_err(failed)?);
             }
         }
@@ -256,7 +271,7 @@ impl Runner<'_> {
         }
     }
 
-    fn wanted(&self, console: &mut Console) -> Result<Files, String> {
+    fn wanted(&self, console: &mut Console) -> Result<Files, RunError> {
         let mut variables = Files::new();
         for SyncStatus { prefix, .. } in &self.statuses {
             let mut keys = BTreeMap::new();
@@ -266,9 +281,9 @@ impl Runner<'_> {
                 if loads_code && !self.flags.list("allow").contains(&name) {
                     console.error(&format!("The key {key:?} is ignored without -allow={name}"));
                 } else if value.contains(&0) || name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
-                    return Err(format!("{key:?} contains a NUL byte, or is larger than 128 KiB"));
+                    return Err(RunError::InvalidValue(key));
                 } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
-                    return Err(format!("{other:?} and {key:?} both map to the variable {name}"));
+                    return Err(RunError::SameVariable { other, key, name });
                 } else {
                     variables.insert(name, value.slice_ref(without_file_marks(value)));
                 }
@@ -279,7 +294,7 @@ impl Runner<'_> {
         }
         let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
         match bytes > VARIABLES_BYTES_MAX {
-            true => Err("the variables exceed 1 MiB".to_owned()),
+            true => Err(RunError::TooLarge),
             false => Ok(variables),
         }
     }

@@ -43,6 +43,17 @@ pub(super) enum AgentRefusal {
     /// Usual in the first moment of a new agent.
     #[error("its node is not in the catalog yet")]
     NotRegistered,
+    #[error("{0:?} is the name of a server; give the agent another node_name")]
+    NameOfServer(String),
+    #[error("this server already serves {0} agents. Add servers")]
+    TooManyAgents(usize),
+    #[error("{0} agents of other datacenters use this server. Add servers")]
+    TooManyRemoteAgents(usize),
+    #[error(
+        "{0} agents with its address use this server. If many share one address, raise \
+         limits.rpc_max_conns_per_client on the servers"
+    )]
+    TooManyOfAddress(usize),
     #[error("{0}")]
     #[from(String, &str)]
     Other(String),
@@ -270,8 +281,8 @@ pub(super) async fn sign(
     let view = server.view();
     let root = view.connect().active().ok_or("the built-in CA has no root yet")?;
     // After a rotation, the chain lets clients that know only the old root reach the agent.
-    Ok(built_in::sign(root, request, server.profile.calls.lifetimes.leaf)?
-        + &view.trust().chain.concat())
+    let signed = built_in::sign(root, request, server.profile.calls.lifetimes.leaf);
+    Ok(signed.map_err(|why| why.to_string())? + &view.trust().chain.concat())
 }
 
 /// Where the agent records the last hour.
@@ -279,9 +290,9 @@ pub fn trends_of(server: &Server) -> &Arc<Trends> {
     &server.profile.calls.trends
 }
 
-fn check_is_no_server(server: &Server, node: &str) -> Result<(), String> {
+fn check_is_no_server(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     if server.view().servers().any(|row| row.name.folded() == NodeName::from(node).folded()) {
-        return Err(format!("{node:?} is the name of a server; give the agent another node_name"));
+        return Err(AgentRefusal::NameOfServer(node.to_owned()));
     }
     Ok(())
 }

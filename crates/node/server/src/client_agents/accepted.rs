@@ -44,9 +44,7 @@ impl ClientConnections {
             let place = CountedConnection::of(&open, &connection.first, address, &server);
             let place = place.and_then(|place| match agents.len() < AGENTS_MAX {
                 true => Ok(place),
-                false => {
-                    Err(format!("this server already serves {AGENTS_MAX} agents. Add servers"))
-                }
+                false => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
             });
             let (server, memory, reports) = (server.clone(), memory.clone(), reports.clone());
             let visit = Visit { server, memory, reports, address };
@@ -58,7 +56,7 @@ impl ClientConnections {
                     drop(place);
                 }))),
                 // A new connection takes these few bytes at once.
-                Err(why) => drop(visit.refuse(connection, why.into()).now_or_never()),
+                Err(why) => drop(visit.refuse(connection, why).now_or_never()),
             }
         }
     }
@@ -170,20 +168,14 @@ impl CountedConnection {
         first: &FirstMessage,
         address: IpAddr,
         server: &Server,
-    ) -> Result<CountedConnection, String> {
+    ) -> Result<CountedConnection, AgentRefusal> {
         if matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer))) {
             let (all, limit) = (Ipv4Addr::UNSPECIFIED.into(), REMOTE_AGENTS_MAX);
-            return CountedConnection::new(open, all, limit).ok_or_else(|| {
-                format!("{limit} agents of other datacenters use this server. Add servers")
-            });
+            return CountedConnection::new(open, all, limit)
+                .ok_or(AgentRefusal::TooManyRemoteAgents(limit));
         }
         let limit = server.agents_per_address_max();
-        CountedConnection::new(open, address, limit).ok_or_else(|| {
-            format!(
-                "{limit} agents with its address use this server. If many share one address, \
-                 raise limits.rpc_max_conns_per_client on the servers"
-            )
-        })
+        CountedConnection::new(open, address, limit).ok_or(AgentRefusal::TooManyOfAddress(limit))
     }
 
     /// None if the address has this number of connections.

@@ -134,8 +134,8 @@ async fn promote(
                     arrange::catch_up(server, previous, caller).await;
                 }
             }
-            Err(why) if !options.is_forced => return Err(why.into()),
-            Err(why) => tracing::warn!(why, "the promotion is forced, so it goes on"),
+            Err(why) if !options.is_forced => return Err(why.to_string().into()),
+            Err(why) => tracing::warn!(%why, "the promotion is forced, so it goes on"),
         }
     }
     for _ in 0..ATTEMPTS_MAX {
@@ -178,12 +178,19 @@ async fn check(server: &Server, (caller, rights): (&Caller, &Rights), peers: &[P
     report
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{primary} has not handed over: {why}")]
+struct HandOverError {
+    primary: String,
+    why: String,
+}
+
 async fn hand_over(
     server: &Server,
     primary: &str,
     claim: &Claim,
     caller: &Caller,
-) -> Result<(), String> {
+) -> Result<(), HandOverError> {
     let call = ServerCall::Copies(Box::new(CopyCall::HandOver(claim.clone())));
     let ask = async {
         let there: Arc<dyn Cluster> = link(server, primary).await?;
@@ -196,7 +203,7 @@ async fn hand_over(
         Err(why @ ClusterError::Denied(_)) => why.to_string(),
         Err(why) => format!("{why}. If it has done so after all, the promotion ends by itself"),
     };
-    Err(format!("{primary} has not handed over: {why}"))
+    Err(HandOverError { primary: primary.to_owned(), why })
 }
 
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
