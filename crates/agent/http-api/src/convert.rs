@@ -1,5 +1,5 @@
 //! Conversions between rows of the state and JSON types that depend on the endpoint. All others are
-//! in `state/src/catalog/api.rs`.
+//! in `core/state/src/catalog/api.rs`.
 
 use tribune_api::catalog::{NodeService, TextMap};
 use tribune_api::connect as wire_connect;

@@ -1,5 +1,5 @@
 //! The agent's metrics as clients see them: names with their prefix, filters, and output formats.
-//! The registry of `runtime` does the counting.
+//! The registry of `metrics` does the counting.
 //!
 //! Source: Consul 2.1 documentation, "Agent telemetry" and "Telemetry parameters";
 //! transcripts/agent/node.txt, transcripts/agent/metrics.txt.

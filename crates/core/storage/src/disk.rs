@@ -1,7 +1,7 @@
 //! The interface to the disk: one flat directory of named files, with synchronous calls.
 //!
-//! `runtime` implements it with real files, and the simulator with a disk that can fail. In both,
-//! bytes are durable only after `sync`, and names only after `sync_dir`.
+//! The crate `disk` implements it with real files, and the simulator with a disk that can fail. In
+//! both, bytes are durable only after `sync`, and names only after `sync_dir`.
 
 /// A flat directory of named files. Cloned handles share the directory, so that another thread can
 /// write a snapshot while the log goes on.

@@ -2,7 +2,7 @@
 //! and faults, and checks rules that must always hold. The same seed produces the same events.
 //!
 //! It runs production code: of a server the replica, the log with its recovery, snapshots, the
-//! state and the blocking queries; of an agent its core. Where `runtime` uses threads and tasks, it
+//! state and the blocking queries; of an agent its core. Where the shell uses threads and tasks, it
 //! uses events. [`server`], [`pool`], [`feed`], [`push`], [`federation`] and [`agent`] contain
 //! the kinds of world, the other modules serve all. See docs/simulation.md.
 

@@ -2,7 +2,7 @@
 //! it from the first entry would take ever longer. So a server starts from a snapshot, and needs
 //! only the entries after it.
 //!
-//! `runtime` and the simulator share this code, so that both restart a server in the same way. The
+//! `server` and the simulator share this code, so that both restart a server in the same way. The
 //! caller opens the log.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Clients find the servers in the catalog, but they can also remove those rows. So the leader
 //! registers itself, and regularly restores what is missing: its node, the `consul` service, and
-//! the check `serfHealth`. `pool` has the state of that check.
+//! the check `serfHealth`. `node_reconciliation` has the state of that check.
 //!
 //! Source: transcripts catalog/basic, health/basic.
 

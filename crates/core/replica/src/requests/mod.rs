@@ -29,7 +29,7 @@ use crate::effect::{RemoteQuery, Role, StateUpdate};
 use crate::message::{ANSWER_BYTES_MAX, MessageBody, QueryRequest, QueryResponse, ServerMessage};
 pub use crate::request_types::{ClusterError, Consistency, Priority, Read, Wait, Write, WriteNote};
 
-/// The data of a server that requests use. `runtime` implements it with locks for many threads, the
+/// The data of a server that requests use. `server` implements it with locks for many threads, the
 /// simulator for one.
 pub trait ServerAccess {
     /// The form in which requests share an answer.

@@ -135,6 +135,7 @@ const LAYERS: &[(&str, Layer)] = &[
     ("mesh/model", Layer::Core),
     ("mesh/rules", Layer::Core),
     ("mesh/xds", Layer::Core),
+    ("mesh/control-core", Layer::Core),
     ("mesh/control", Layer::Agent),
     ("mesh/", Layer::Node),
     ("node/", Layer::Node),
@@ -149,7 +150,9 @@ const LAYERS: &[(&str, Layer)] = &[
 const NEVER: &[(&str, &str)] = &[
     ("mesh/sidecar", "core/replica"),
     ("mesh/control", "agent/http-api"),
+    ("platform/cloud", "mesh/model"),
     ("platform/cloud", "mesh/rules"),
+    ("platform/kubernetes", "mesh/model"),
     ("platform/kubernetes", "mesh/rules"),
 ];
 
@@ -199,6 +202,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         "mesh/rules",
         &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
     ),
+    ("mesh/control-core", &["serde", "thiserror"]),
     ("core/federation", &["serde", "thiserror"]),
     ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde_json", "sha2", "thiserror"]),
     ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),
