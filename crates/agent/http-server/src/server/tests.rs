@@ -40,7 +40,21 @@ impl Service for Echo {
         self.connections_per_client_max
     }
 
-    async fn serve(
+    fn serve(
+        self: Arc<Self>,
+        transfer: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
+        // As the API does for a blocking query, before the future is polled.
+        if request.uri().query() == Some("index=7") {
+            transfer.set_awaits_answer(false);
+        }
+        self.answer(transfer, request)
+    }
+}
+
+impl Echo {
+    async fn answer(
         self: Arc<Self>,
         transfer: Arc<Transfer>,
         request: Request<Incoming>,
