@@ -64,7 +64,10 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 enum ReachError {
     #[error("{}", messages::join_unresolved(name, host))]
     Unresolved { name: String, host: String },
-    #[error("{}", messages::join_failed(&address.to_string(), &format!("dial tcp {address}: {why}")))]
+    #[error(
+        "{}",
+        messages::join_failed(&address.to_string(), &format!("dial tcp {address}: {why}"))
+    )]
     NoConnection { address: SocketAddr, why: String },
 }
 
