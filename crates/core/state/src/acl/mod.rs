@@ -10,6 +10,7 @@ mod admit_read;
 mod api;
 mod authorizer;
 mod caller;
+mod error;
 mod read;
 mod resolver;
 mod rights;

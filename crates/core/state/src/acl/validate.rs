@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 
 use tribune_api::duration::GoDuration;
 
+use super::error::{AclWriteError, IdError};
 use super::templates::{MANAGEMENT_ID, READ_ONLY_ID, Template};
 use super::{AclKind, AclRow, AclTables, Details, Grant, TokenDetails};
 
 /// Ids that begin with this are for built-in rows.
-const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
-const TOKEN_TTL_MIN: GoDuration = GoDuration::from_secs(60);
+pub(super) const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
+pub(super) const TOKEN_TTL_MIN: GoDuration = GoDuration::from_secs(60);
 const NS_PER_MS: i64 = 1_000_000;
 
 /// A UUID with hyphens.
@@ -34,8 +35,8 @@ pub fn is_identity_name(name: &str) -> bool {
     is_name(AclKind::Role, name) && name == name.trim_matches(['-', '_']).to_lowercase()
 }
 
-fn check(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise.into()) }
+fn check<E>(holds: bool, otherwise: E) -> Result<(), E> {
+    if holds { Ok(()) } else { Err(otherwise) }
 }
 
 /// The row to store.
@@ -44,7 +45,7 @@ pub(super) fn completed(
     mut row: AclRow,
     is_new: bool,
     now_ms: u64,
-) -> Result<AclRow, String> {
+) -> Result<AclRow, AclWriteError> {
     let kind = row.kind();
     let old = tables.get(kind, &row.id);
     if kind != AclKind::Method {
@@ -52,10 +53,10 @@ pub(super) fn completed(
         check_id(&row.id, field, is_new)?;
         let is_secret = tables.token(&row.id.as_str().into()).is_some();
         let is_taken = old.is_some() || is_secret;
-        check(!is_new || !is_taken, format!("Invalid Token: {field} is already in use"))?;
-        check(!is_secret, format!("Cannot find {}: use its {field}, not a secret", kind.noun()))?;
+        check(!is_new || !is_taken, AclWriteError::IdInUse { field })?;
+        check(!is_secret, AclWriteError::SecretAsId { kind, field })?;
         let exists = old.is_some_and(|old| !old.has_expired(now_ms));
-        check(is_new || exists, format!("Cannot find {} {:?}", kind.noun(), row.id))?;
+        check(is_new || exists, AclWriteError::NotFound { kind, id: row.id.clone() })?;
     }
     check_name(tables, &row)?;
     if let Some(old) = old {
@@ -68,26 +69,20 @@ pub(super) fn completed(
             if [MANAGEMENT_ID, READ_ONLY_ID].contains(&row.id.as_str()) =>
         {
             let is_same = policy.text == old.text && policy.datacenters.is_empty();
-            check(
-                is_same,
-                "Changing the Rules or Datacenters of a builtin policy is not permitted",
-            )?;
+            check(is_same, AclWriteError::BuiltInPolicyChanged)?;
             *policy = old.clone();
         }
         (Details::Method(method), _) => {
             let is_known = ["", "local", "global"].contains(&method.token_locality.as_str());
-            check(is_known, "Invalid Auth Method: TokenLocality should be 'local' or 'global'")?;
+            check(is_known, AclWriteError::UnknownLocality)?;
             let ttl = GoDuration(method.token_ttl_ns);
-            check(
-                ttl.0 == 0 || ttl >= TOKEN_TTL_MIN,
-                format!("MaxTokenTTL {ttl} cannot be less than {TOKEN_TTL_MIN}"),
-            )?;
+            check(ttl.0 == 0 || ttl >= TOKEN_TTL_MIN, AclWriteError::MethodTtlTooShort(ttl))?;
         }
         _ => {}
     }
     let method = row.method();
     let has_method = method.is_empty() || tables.get(AclKind::Method, method).is_some();
-    check(has_method, format!("cannot find auth method with name {method:?}"))?;
+    check(has_method, AclWriteError::UnknownMethod(method.to_owned()))?;
     if let Some(grants) = row.grants_mut() {
         grants.iter_mut().try_for_each(|grant| complete_grant(tables, grant))?;
         let mut seen = BTreeSet::new();
@@ -96,34 +91,30 @@ pub(super) fn completed(
     Ok(row)
 }
 
-fn check_id(id: &str, field: &str, is_new: bool) -> Result<(), String> {
-    check(is_uuid(id), format!("{field} is not a valid UUID"))?;
-    check(
-        !is_new || !id.starts_with(RESERVED),
-        format!("UUIDs with the prefix {RESERVED:?} are reserved"),
-    )
+fn check_id(id: &str, field: &'static str, is_new: bool) -> Result<(), IdError> {
+    check(is_uuid(id), IdError::NotUuid { field })?;
+    check(!is_new || !id.starts_with(RESERVED), IdError::Reserved)
 }
 
-fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), String> {
-    let (noun, slash) = match row.kind() {
-        AclKind::Policy => ("Policy", " a single '/',"),
-        AclKind::Role => ("Role", ""),
-        AclKind::Method => ("Auth Method", ""),
+fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), AclWriteError> {
+    let noun = match row.kind() {
+        AclKind::Policy => "Policy",
+        AclKind::Role => "Role",
+        AclKind::Method => "Auth Method",
         AclKind::BindingRule | AclKind::Token => return Ok(()),
     };
     let name = &row.name;
-    let why = if name.is_empty() {
-        "no Name is set".to_owned()
+    if name.is_empty() {
+        Err(AclWriteError::NameMissing { noun })
     } else if !is_name(row.kind(), name) {
-        format!("invalid Name. Only alphanumeric characters,{slash} '-' and '_' are allowed")
+        Err(AclWriteError::NameInvalid { noun, allows_slash: row.kind() == AclKind::Policy })
     } else if name.to_lowercase().starts_with("builtin/") && !row.id.starts_with(RESERVED) {
-        "names that begin with 'builtin/' are reserved".to_owned()
+        Err(AclWriteError::NameReserved { noun })
     } else if tables.rival(row).is_some() {
-        format!("A {noun} with Name {name:?} already exists")
+        Err(AclWriteError::NameInUse { noun, name: name.clone() })
     } else {
-        return Ok(());
-    };
-    Err(format!("Invalid {noun}: {why}"))
+        Ok(())
+    }
 }
 
 fn new_token(
@@ -131,29 +122,26 @@ fn new_token(
     accessor: &str,
     token: &mut TokenDetails,
     now_ms: u64,
-) -> Result<(), String> {
+) -> Result<(), AclWriteError> {
     let secret = token.secret.expose();
-    check_id(secret, "SecretID", true).map_err(|why| format!("Invalid Token: {why}"))?;
+    check_id(secret, "SecretID", true).map_err(AclWriteError::Secret)?;
     // Accessors are public.
     let holder = tables.token(&token.secret).or(tables.get(AclKind::Token, secret));
     let is_free = holder.is_none() && !secret.eq_ignore_ascii_case(accessor);
-    check(is_free, "Invalid Token: SecretID is already in use")?;
+    check(is_free, AclWriteError::IdInUse { field: "SecretID" })?;
     let ttl = GoDuration(match (std::mem::take(&mut token.ttl_ns), token.expires_ms) {
         (0, None) => return Ok(()),
         (0, Some(at_ms)) => at_ms.wrapping_sub(now_ms).cast_signed().saturating_mul(NS_PER_MS),
         (ttl_ns, None) => ttl_ns,
-        _ => return Err("ExpirationTTL and ExpirationTime cannot both be set".to_owned()),
+        _ => return Err(AclWriteError::TwoExpirations),
     });
-    check(
-        ttl >= TOKEN_TTL_MIN,
-        format!("ExpirationTime cannot be less than {TOKEN_TTL_MIN} in the future (was {ttl})"),
-    )?;
+    check(ttl >= TOKEN_TTL_MIN, AclWriteError::TokenTtlTooShort(ttl))?;
     token.expires_ms.get_or_insert(now_ms.saturating_add((ttl.0 / NS_PER_MS).cast_unsigned()));
     Ok(())
 }
 
 /// An update changes only what a token may do.
-fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), String> {
+fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), AclWriteError> {
     let fields = [
         ("SecretID", token.secret.is_empty() || token.secret == old.secret),
         ("Local field", token.is_local == old.is_local),
@@ -164,33 +152,32 @@ fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), String
         ),
     ];
     for (field, is_same) in fields {
-        check(is_same, format!("Cannot change the {field} of a token"))?;
+        check(is_same, AclWriteError::TokenFieldChanged { field })?;
     }
     *token = TokenDetails { grants: std::mem::take(&mut token.grants), ..old.clone() };
     Ok(())
 }
 
-fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), String> {
+fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteError> {
     if let Grant::Link { kind, id, name } = grant {
-        let (noun, name) = (kind.noun(), std::mem::take(name));
+        let (kind, name) = (*kind, std::mem::take(name));
         let row = match id.is_empty() {
-            true => {
-                tables.named(*kind, &name).ok_or(format!("No such ACL {noun} with name {name:?}"))
+            true => tables.named(kind, &name).ok_or(AclWriteError::UnknownLinkName { kind, name }),
+            false => {
+                tables.get(kind, id).ok_or(AclWriteError::UnknownLinkId { kind, id: id.clone() })
             }
-            false => tables.get(*kind, id).ok_or(format!("No such ACL {noun} with ID {id:?}")),
         };
         id.clone_from(&row?.id);
     }
     let Some((template, name, datacenters)) = grant.template() else { return Ok(()) };
-    let found =
-        Template::named(template).ok_or(format!("No such templated policy {template:?}"))?;
-    let rule = "Only lowercase alphanumeric characters, '-' and '_' are allowed";
+    let found = Template::named(template)
+        .ok_or_else(|| AclWriteError::UnknownTemplate(template.to_owned()))?;
     check(
         !found.needs_name || is_identity_name(name),
-        format!("The identity {name:?} has an invalid name. {rule}"),
+        AclWriteError::IdentityNameInvalid(name.to_owned()),
     )?;
     check(
         !datacenters.contains(&String::new()),
-        format!("The identity {name:?} lacks its datacenter"),
+        AclWriteError::IdentityWithoutDatacenter(name.to_owned()),
     )
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::AclWriteError;
 use super::templates::{self, MANAGEMENT_ID, READ_ONLY_ID};
 use super::{
     ANONYMOUS_ID, AclKind, AclRow, AclSettings, AclTables, Caller, Credential, Details, Grant,
@@ -90,10 +91,10 @@ pub enum CopyChange {
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &AclCommand) -> Outcome {
-    try_apply(writer, command).unwrap_or_else(|why| Outcome::Refused(Refusal::Acl(why)))
+    try_apply(writer, command).unwrap_or_else(|why| Outcome::Refused(Refusal::Acl(why.to_string())))
 }
 
-fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, String> {
+fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, AclWriteError> {
     let (tables, now_ms) = (&mut writer.tables.acl, writer.tables.system.stamp_ms);
     Ok(match command {
         AclCommand::Create(row) | AclCommand::Update(row) => {
@@ -195,7 +196,7 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
     Outcome::Acl(Box::new(shown))
 }
 
-fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, String> {
+fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclWriteError> {
     let Some(row) = writer.tables.acl.get(kind, id) else {
         // Another datacenter may have the row, if a restore has removed it here.
         let is_copied =
@@ -205,13 +206,10 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, Stri
     };
     match (kind, id) {
         (AclKind::Policy, MANAGEMENT_ID | READ_ONLY_ID) => {
-            return Err(format!(
-                "Delete operation not permitted on the builtin {} policy",
-                row.name
-            ));
+            return Err(AclWriteError::BuiltInPolicyDeleted { name: row.name.clone() });
         }
         (AclKind::Token, ANONYMOUS_ID) => {
-            return Err("Delete operation not permitted on the anonymous token".to_owned());
+            return Err(AclWriteError::AnonymousTokenDeleted);
         }
         (AclKind::Method, _) => {
             let before = writer.tables.acl.clone();

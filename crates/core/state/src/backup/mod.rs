@@ -4,6 +4,7 @@
 //!
 //! Invariant: each command may be repeated, so that a restore outlives a change of the leader.
 
+mod error;
 mod finish;
 mod rows;
 mod size;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::error::RestoreError;
+pub use self::error::RowError;
 pub use self::rows::{INDEX_MAX, RESTORE_BYTES_MAX, ROW_BYTES_MAX, Row, RowDecoder};
 pub(crate) use self::rows::{bytes, rows};
 pub(crate) use self::size::BackupBytes;
@@ -59,11 +62,11 @@ pub enum RestoreScope {
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Outcome {
     match try_apply(writer, command) {
         Ok(()) => Outcome::Done,
-        Err(why) => Outcome::Refused(Refusal::Restore(why)),
+        Err(why) => Outcome::Refused(Refusal::Restore(why.to_string())),
     }
 }
 
-fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), String> {
+fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), RestoreError> {
     let backup = &mut writer.tables.backup;
     match command {
         BackupCommand::Schedule(schedule) => backup.history.schedule.clone_from(schedule),
@@ -72,17 +75,17 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
             if backup.history.finished == Some(*id) => {}
         BackupCommand::Part { id, offset, bytes } => {
             let begin = || (*offset == 0).then(|| StagedRestore::new(*id));
-            let mut staged = backup.take(*id).or_else(begin).ok_or(CANCELLED)?;
+            let mut staged = backup.take(*id).or_else(begin).ok_or(RestoreError::Cancelled)?;
             staged.add(*offset, bytes)?;
             backup.staged = Some(Arc::new(staged));
         }
         BackupCommand::Finish { id, bytes, scope } => {
             let empty = || (*bytes == 0).then(StagedRestore::default);
             let (tables, highest) =
-                backup.take(*id).or_else(empty).ok_or(CANCELLED)?.end(*bytes)?;
+                backup.take(*id).or_else(empty).ok_or(RestoreError::Cancelled)?.end(*bytes)?;
             match scope {
                 RestoreScope::All(index) | RestoreScope::Acl(index) if index.0 > INDEX_MAX => {
-                    return Err(format!("its index is above {INDEX_MAX}"));
+                    return Err(RestoreError::IndexTooHigh { index_max: INDEX_MAX });
                 }
                 RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
                     let (lineage, has_tokens) =
@@ -101,8 +104,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
                     }
                 }
                 RestoreScope::Keys(prefix) => {
-                    push::rules::allow_push(writer.tables, prefix, None)
-                        .map_err(|why| why.to_string())?;
+                    push::rules::allow_push(writer.tables, prefix, None)?;
                     finish::keys(writer, &tables.kv, prefix)
                 }
             }
@@ -111,5 +113,3 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Str
     }
     Ok(())
 }
-
-const CANCELLED: &str = "another restore has begun, or this one made no progress for too long";

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::RowError;
 use crate::acl::{AclKind, AclRow};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::codec::{append, encoded_bytes};
@@ -139,8 +140,8 @@ impl Row {
     /// Refuses numbers that no cluster writes, and that servers could not compute with.
     ///
     /// # Errors
-    /// A string that names the table.
-    pub fn check(&self) -> Result<(), String> {
+    /// If a number is out of range.
+    pub fn check(&self) -> Result<(), RowError> {
         let is_valid = match self {
             Row::Key(row) => row.lock().lock_index <= INDEX_MAX,
             Row::Coordinate(row) => row.coordinate.is_finite(),
@@ -153,7 +154,7 @@ impl Row {
         if is_valid && self.index().0 <= INDEX_MAX {
             return Ok(());
         }
-        Err(format!("one of the {} has a number that is out of range", self.table()))
+        Err(RowError::OutOfRange { table: self.table() })
     }
 }
 
@@ -174,17 +175,17 @@ impl RowDecoder {
         &mut self,
         part: &[u8],
         mut visit: impl FnMut(Row) -> Result<(), E>,
-    ) -> Result<Result<(), E>, String> {
+    ) -> Result<Result<(), E>, RowError> {
         self.rest.extend_from_slice(part);
         let (mut rest, mut visited) = (self.rest.as_slice(), Ok(()));
         while let Some((length, after)) = rest.split_first_chunk() {
             let length = u32::from_le_bytes(*length) as usize;
             if length > ROW_BYTES_MAX {
-                return Err(format!("a row has {length} bytes, the limit is {ROW_BYTES_MAX}"));
+                return Err(RowError::TooLong { bytes: length, bytes_max: ROW_BYTES_MAX });
             }
             let Some((bytes, after)) = after.split_at_checked(length) else { break };
             let Ok((row, [])) = postcard::take_from_bytes::<Row>(bytes) else {
-                return Err("a row is damaged, or a later version wrote it".to_owned());
+                return Err(RowError::Damaged);
             };
             row.check()?;
             visited = visited.and_then(|()| visit(row));
@@ -198,8 +199,8 @@ impl RowDecoder {
     ///
     /// # Errors
     /// If a row is incomplete.
-    pub fn finish(&self) -> Result<(), String> {
-        if self.rest.is_empty() { Ok(()) } else { Err("the last row is incomplete".to_owned()) }
+    pub fn finish(&self) -> Result<(), RowError> {
+        if self.rest.is_empty() { Ok(()) } else { Err(RowError::Incomplete) }
     }
 }
 

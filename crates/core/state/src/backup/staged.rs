@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::RestoreError;
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
 use crate::catalog::{CatalogTables, ServiceRow};
 use crate::ids::{Index, ServiceName};
@@ -14,8 +15,6 @@ use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
 use crate::{config_entry, copies};
-
-const UNORDERED: &str = "the history of its keys is out of order";
 
 /// How far a restore is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,14 +54,14 @@ impl StagedRestore {
     }
 
     /// Loads a part, unless it has arrived before.
-    pub fn add(&mut self, offset: u64, part: &[u8]) -> Result<(), String> {
+    pub fn add(&mut self, offset: u64, part: &[u8]) -> Result<(), RestoreError> {
         if offset < self.progress.bytes {
             return Ok(());
         }
         self.check_has(offset)?;
         self.progress.bytes += part.len() as u64;
         if self.progress.bytes > RESTORE_BYTES_MAX {
-            return Err(format!("it has more than {RESTORE_BYTES_MAX} bytes"));
+            return Err(RestoreError::TooLarge { bytes_max: RESTORE_BYTES_MAX });
         }
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let loaded = decoder.decode(part, |row| self.load(row));
@@ -71,19 +70,23 @@ impl StagedRestore {
     }
 
     /// The tables with their highest index, if all bytes have arrived.
-    pub fn end(self, bytes: u64) -> Result<(Tables, Index), String> {
+    pub fn end(self, bytes: u64) -> Result<(Tables, Index), RestoreError> {
         self.check_has(bytes)?;
         self.progress.decoder.finish()?;
         Ok((self.tables, self.progress.highest))
     }
 
-    fn check_has(&self, bytes: u64) -> Result<(), String> {
-        let have = self.progress.bytes;
-        if have == bytes { Ok(()) } else { Err(format!("{have} of {bytes} bytes have arrived")) }
+    fn check_has(&self, expected: u64) -> Result<(), RestoreError> {
+        let arrived = self.progress.bytes;
+        if arrived == expected {
+            Ok(())
+        } else {
+            Err(RestoreError::PartMissing { arrived, expected })
+        }
     }
 
     /// Adds a row. A session without its node has ended, and so has a lock without its session.
-    pub fn load(&mut self, row: Row) -> Result<(), String> {
+    pub fn load(&mut self, row: Row) -> Result<(), RestoreError> {
         self.progress.highest = self.progress.highest.max(row.index());
         let Tables { catalog, sessions, .. } = &mut self.tables;
         // Each answer has at least the index of the restore.
@@ -91,7 +94,7 @@ impl StagedRestore {
         match row {
             Row::Node(row) => {
                 if catalog.node(&row.node).or(catalog.node_by_id(&row.id)).is_some() {
-                    return Err(format!("the name or id of node {:?} is in it twice", row.node));
+                    return Err(RestoreError::DuplicateNode(row.node.clone()));
                 }
                 catalog.indexes.set_node(&row.node, index);
                 catalog.load_node(row);
@@ -100,7 +103,7 @@ impl StagedRestore {
                 if catalog.node(&row.node).is_none()
                     || catalog.service(&row.node, &row.id).is_some()
                 {
-                    return Err(format!("service {:?} lacks its node, or is in it twice", row.id));
+                    return Err(RestoreError::MisplacedService(row.id.clone()));
                 }
                 let like = self.examples.get(&row.service).map(Arc::as_ref);
                 let row = catalog.load_service_like(Arc::unwrap_or_clone(row), like);
@@ -118,10 +121,7 @@ impl StagedRestore {
                     false => catalog.service(&row.node, &row.service_id).is_some(),
                 };
                 if !has_owner || catalog.check(&row.node, &row.id).is_some() {
-                    let id = &row.id;
-                    return Err(format!(
-                        "check {id:?} lacks its node or service, or is in it twice"
-                    ));
+                    return Err(RestoreError::MisplacedCheck(row.id.clone()));
                 }
                 catalog.load_check(Arc::unwrap_or_clone(row));
             }
@@ -134,11 +134,13 @@ impl StagedRestore {
             }
             Row::Key(row) => self.load_key(row),
             Row::Acl(row) if self.tables.acl.rival(&row).is_some() => {
-                return Err(format!("two of its rows have the name or secret of {:?}", row.id));
+                return Err(RestoreError::DuplicateAcl { id: row.id.clone() });
             }
             Row::Acl(row) => self.tables.acl.put(row),
             Row::History(row) => {
-                self.tables.history.load(&self.tables.kv, *row).then_some(()).ok_or(UNORDERED)?
+                if !self.tables.history.load(&self.tables.kv, *row) {
+                    return Err(RestoreError::UnorderedHistory);
+                }
             }
             Row::Entry(row) => config_entry::load(&mut self.tables, Arc::unwrap_or_clone(row)),
             Row::MeshCa(ca) => Arc::make_mut(&mut self.tables.connect.mesh).ca = *ca,
@@ -162,9 +164,9 @@ impl StagedRestore {
     }
 
     /// A query has ended with its session.
-    fn load_prepared(&mut self, row: Arc<PreparedRow>) -> Result<(), String> {
+    fn load_prepared(&mut self, row: Arc<PreparedRow>) -> Result<(), RestoreError> {
         if self.tables.prepared.rival(&row).is_some() {
-            return Err(format!("two of its prepared queries have the name {:?}", row.name));
+            return Err(RestoreError::DuplicateQuery { name: row.name.clone() });
         }
         if row.session.is_empty() || self.tables.sessions.parse(&row.session).is_some() {
             Arc::make_mut(&mut self.tables.prepared).put(row);

@@ -141,7 +141,7 @@ fn a_damaged_row_is_reported_before_a_refused_one_of_the_same_part() {
     let mut part = Vec::new();
     Row::Check(Arc::default()).put(&mut part);
     part.extend([1, 0, 0, 0, u8::MAX]);
-    assert!(StagedRestore::new(1).add(0, &part).unwrap_err().contains("damaged"));
+    assert!(StagedRestore::new(1).add(0, &part).unwrap_err().to_string().contains("damaged"));
 }
 
 #[test]

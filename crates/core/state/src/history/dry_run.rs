@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::error::DryRunError;
 use super::{KeyDiff, KeyOrPrefix};
 use crate::kv::{self, KvCommand};
 use crate::level::LEVEL_SAFETY;
@@ -52,21 +53,21 @@ pub(super) fn dry_run(
     tables: &Tables,
     now: Index,
     command: &KvCommand,
-) -> Result<Vec<KeyDiff>, String> {
+) -> Result<Vec<KeyDiff>, DryRunError> {
     let row = tables.kv.get(command.key());
     let mut copy = tables.clone();
     let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
     match (kv::apply(&mut writer, command), command) {
-        (Outcome::Refused(why), _) => return Err(why.to_string()),
+        (Outcome::Refused(why), _) => return Err(DryRunError::Refused(why)),
         (Outcome::Flag(false), KvCommand::Lock(..)) => {
-            return Err("another session holds the lock".to_owned());
+            return Err(DryRunError::LockHeld);
         }
         (Outcome::Flag(false), KvCommand::Unlock(..)) => {
-            return Err("the session does not hold the lock".to_owned());
+            return Err(DryRunError::LockNotHeld);
         }
         (Outcome::Flag(false), _) => {
-            let index = row.map_or(0, |row| row.modify_index.0);
-            return Err(format!("cas does not match: the index of the key is {index}"));
+            let current = row.map_or(Index(0), |row| row.modify_index);
+            return Err(DryRunError::StaleIndex { current });
         }
         _ => {}
     }

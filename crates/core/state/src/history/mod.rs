@@ -6,6 +6,7 @@
 
 mod cas;
 mod dry_run;
+mod error;
 mod group;
 mod point_in_time;
 mod query;

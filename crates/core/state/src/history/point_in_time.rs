@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::error::HistoryError;
 use super::rows::{Before, Change, KeyDiff, KeyOrPrefix};
 use super::tables::{HistoryTables, is_same};
 use crate::ids::{Index, Key};
@@ -19,7 +20,7 @@ pub(super) fn rows_at(
     target: &KeyOrPrefix,
     index: Index,
     is_visible: Visible<'_>,
-) -> Result<Vec<Arc<KvRow>>, String> {
+) -> Result<Vec<Arc<KvRow>>, HistoryError> {
     let changed = changed_after(tables, target, index, is_visible)?;
     let is_unchanged = |row: &&Arc<KvRow>| {
         let has_history = tables.history.rule_of(row.key()).limits.changes > 0;
@@ -39,7 +40,7 @@ pub(super) fn diff(
     target: &KeyOrPrefix,
     (from, to): (Index, Option<Index>),
     is_visible: Visible<'_>,
-) -> Result<Vec<KeyDiff>, String> {
+) -> Result<Vec<KeyDiff>, HistoryError> {
     let earlier = changed_after(tables, target, from, is_visible)?;
     let later =
         to.map(|to| changed_after(tables, target, to, is_visible)).transpose()?.unwrap_or_default();
@@ -60,11 +61,11 @@ pub(super) fn last_change(
     tables: &Tables,
     target: &KeyOrPrefix,
     is_visible: Visible<'_>,
-) -> Result<Change, String> {
+) -> Result<Change, HistoryError> {
     let all = tables.history.of(&tables.kv, target).filter(|history| is_visible(history.key));
     let last =
         all.filter_map(|history| history.changes.last().cloned()).max_by_key(|change| change.index);
-    last.ok_or_else(|| format!("the history has no change of {:?}", target.key.to_string()))
+    last.ok_or_else(|| HistoryError::NoChange { target: target.key.clone() })
 }
 
 /// The keys that have changed after an index, each with its row at that index.
@@ -73,20 +74,18 @@ fn changed_after<'a>(
     target: &'a KeyOrPrefix,
     index: Index,
     is_visible: Visible<'_>,
-) -> Result<BTreeMap<&'a [u8], Option<Arc<KvRow>>>, String> {
-    let name = target.key.to_string();
+) -> Result<BTreeMap<&'a [u8], Option<Arc<KvRow>>>, HistoryError> {
     if history.rule_of(&target.key.0).limits.changes == 0 {
-        return Err(format!("the history of {name:?} is off"));
+        return Err(HistoryError::Off { target: target.key.clone() });
     }
     if let Some((_, to)) = history.restores.iter().find(|(from, to)| *from < index && index < *to) {
-        return Err(format!("a restore at index {} has replaced the keys of {}", to.0, index.0));
+        return Err(HistoryError::Restored { index, restored_at: *to });
     }
     let floor = floor_of(history, target);
-    let too_old = || format!("the history of {name:?} reaches back only to index {}", floor.0);
+    let too_old = || HistoryError::TooOld { target: target.key.clone(), floor };
     let mut changed = BTreeMap::new();
     let mut is_proven = false;
     for found in history.of(kv, target).filter(|found| is_visible(found.key)) {
-        let key = String::from_utf8_lossy(found.key);
         let next = found.changes.iter().find(|change| change.index > index);
         let Some(next) = next else {
             is_proven = true;
@@ -95,12 +94,12 @@ fn changed_after<'a>(
         let row = match &next.before {
             Before::Row(row) if row.modify_index <= index => Some(row.clone()),
             _ if next.previous > index => {
-                return Err(format!("the value of {key:?} at {} has left the history", index.0));
+                return Err(HistoryError::ValueDropped { key: found.key.into(), index });
             }
             _ if next.previous.0 == 0 && index < floor => return Err(too_old()),
             Before::Row(row) => Some(row.clone()),
             Before::Absent => None,
-            Before::Purged => return Err(format!("the old values of {key:?} were purged")),
+            Before::Purged => return Err(HistoryError::Purged { key: found.key.into() }),
         };
         is_proven = true;
         changed.insert(found.key, row);

@@ -1,6 +1,7 @@
 //! Queries of the history, and dry runs. None of them waits for a change.
 
 use super::dry_run::dry_run;
+use super::error::HistoryError;
 use super::point_in_time;
 use super::query::{HistoryBody, HistoryQuery};
 use super::rows::Rule;
@@ -34,7 +35,7 @@ pub(crate) fn answer(
         HistoryBody::Versions(search.versions(journal, now, has_values))
     };
     let past = |index: Index| match index > now {
-        true => Err(format!("index {} is in the future: the newest is {}", index.0, now.0)),
+        true => Err(HistoryError::InFuture { index, newest: now }),
         false => Ok(index),
     };
     match query {
@@ -46,14 +47,16 @@ pub(crate) fn answer(
         }
         HistoryQuery::At(target, index) => HistoryBody::Rows(
             past(*index)
-                .and_then(|index| point_in_time::rows_at(tables, target, index, is_visible)),
+                .and_then(|index| point_in_time::rows_at(tables, target, index, is_visible))
+                .map_err(|why| why.to_string()),
         ),
         HistoryQuery::Diff { target, from, to } => {
             let before_last =
                 || Ok(point_in_time::last_change(tables, target, is_visible)?.index_before());
-            HistoryBody::Diff(from.map_or_else(before_last, past).and_then(|from| {
+            let differences = from.map_or_else(before_last, past).and_then(|from| {
                 point_in_time::diff(tables, target, (from, to.map(past).transpose()?), is_visible)
-            }))
+            });
+            HistoryBody::Diff(differences.map_err(|why| why.to_string()))
         }
         HistoryQuery::Trial(trial) => HistoryBody::Trial(trial.run(tables, now)),
         HistoryQuery::Rules => {
@@ -65,6 +68,8 @@ pub(crate) fn answer(
             let rules = groups.map(|group| (group.rule.clone(), used(&group.rule, group.bytes)));
             HistoryBody::Rules(rules.collect())
         }
-        HistoryQuery::DryRun(command) => HistoryBody::Diff(dry_run(tables, now, command)),
+        HistoryQuery::DryRun(command) => {
+            HistoryBody::Diff(dry_run(tables, now, command).map_err(|why| why.to_string()))
+        }
     }
 }

@@ -82,13 +82,12 @@ pub(super) fn undo(
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
     let last = index.is_none().then(|| point_in_time::last_change(tables, target, &|_| true));
-    let last = last.transpose().map_err(Refusal::Invalid)?;
+    let last = last.transpose()?;
     let index = last.as_ref().map(Change::index_before).or(index).unwrap_or_default();
     if index >= writer.index {
         return Err(Refusal::Invalid(format!("index {} is in the future", index.0)));
     }
-    let mut differences =
-        point_in_time::diff(tables, target, (index, None), &|_| true).map_err(Refusal::Invalid)?;
+    let mut differences = point_in_time::diff(tables, target, (index, None), &|_| true)?;
     // A lock must not end, and the key of an ended session must not return.
     differences.retain(|KeyDiff { before, after, .. }| {
         !target.is_prefix || before.iter().chain(after).all(|row| row.session().is_none())

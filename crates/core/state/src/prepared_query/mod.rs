@@ -4,6 +4,7 @@
 //! Source: Consul 2.1 documentation, "Prepared Query HTTP API"; recordings query/, random/query*.
 
 mod admit;
+mod error;
 pub mod execute;
 mod read;
 mod rows;

@@ -68,7 +68,8 @@ pub(crate) fn answer(
                 let why = "a template needs a name to fill in: use one in place of its id";
                 return Err(PreparedError::Invalid(why.to_owned()));
             }
-            template::render(&row.query(), name).map_err(PreparedError::Invalid)?.into()
+            let query = template::render(&row.query(), name);
+            query.map_err(|why| PreparedError::Invalid(why.to_string()))?.into()
         }
         _ => PreparedRow::clone(row),
     })])

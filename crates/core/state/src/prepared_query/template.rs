@@ -3,37 +3,69 @@
 //!
 //! Invariant: a value is never searched for variables, so a name cannot add one.
 
-use serde_json::Value;
-use tribune_api::prepared_query::PreparedQuery;
+use tribune_api::prepared_query::{FailoverTarget, PreparedQuery, QueryFailover, ServiceQuery};
 
+use super::error::TemplateError;
 use crate::filter::{FilterError, Pattern};
 
 const PREFIX_MATCH: &str = "name_prefix_match";
 
 /// The query that a template gives for a name. An error does not depend on the name.
-pub(super) fn render(template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
+pub(super) fn render(template: &PreparedQuery, name: &str) -> Result<PreparedQuery, TemplateError> {
     let options = &template.template;
     if options.kind != PREFIX_MATCH {
-        return Err(format!("Bad Template.Type '{}'", options.kind));
+        return Err(TemplateError::UnknownType(options.kind.clone()));
     }
     let groups = match options.regexp.as_str() {
         "" => Vec::new(),
         text => Pattern::new(text).map_err(bad_regexp)?.groups(name),
     };
-    let mut fields = serde_json::to_value(&template.service).map_err(|why| why.to_string())?;
-    Variables { name, prefix: &template.name, groups }.fill_all(&mut fields)?;
-    let service = serde_json::from_value(fields).map_err(|why| why.to_string())?;
-    let mut query = PreparedQuery { service, ..template.clone() };
+    let variables = Variables { name, prefix: &template.name, groups };
+    let mut query = template.clone();
+    for text in strings_of(&mut query.service) {
+        *text = variables.fill(text)?;
+    }
     if options.remove_empty_tags {
         query.service.tags.iter_mut().for_each(|tags| tags.retain(|tag| !tag.is_empty()));
     }
     Ok(query)
 }
 
-fn bad_regexp(error: FilterError) -> String {
+/// The strings that may have variables, in the order of their fields. The keys of maps have none.
+fn strings_of(query: &mut ServiceQuery) -> Vec<&mut String> {
+    // The patterns name every field, so that a new one cannot be forgotten.
+    let ServiceQuery {
+        service,
+        sameness_group,
+        failover: QueryFailover { nearest_n: _, datacenters, targets },
+        only_passing: _,
+        ignore_check_ids,
+        near,
+        tags,
+        node_meta,
+        service_meta,
+        connect: _,
+        peer,
+    } = query;
+    let mut strings = vec![service, sameness_group];
+    strings.extend(datacenters.iter_mut().flatten());
+    for FailoverTarget { peer, datacenter, service } in targets.iter_mut().flatten() {
+        strings.extend([peer, datacenter, service]);
+    }
+    strings.extend(ignore_check_ids.iter_mut().flatten());
+    strings.push(near);
+    strings.extend(tags.iter_mut().flatten());
+    for meta in [node_meta, service_meta].into_iter().flatten() {
+        strings.extend(meta.values_mut());
+    }
+    strings.push(peer);
+    strings
+}
+
+fn bad_regexp(error: FilterError) -> TemplateError {
     match error {
-        FilterError::Regex { why, .. } => format!("Bad Regexp: {why}"),
-        _ => "Bad Regexp: it is too large".to_owned(),
+        FilterError::Regex { why, .. } => TemplateError::InvalidRegexp { why },
+        _ => TemplateError::RegexpTooLarge,
     }
 }
 
@@ -44,26 +76,12 @@ struct Variables<'a> {
 }
 
 impl Variables<'_> {
-    fn fill_all(&self, value: &mut Value) -> Result<(), String> {
-        match value {
-            Value::String(text) => self.fill(text).map(|filled| *text = filled),
-            Value::Array(items) => items.iter_mut().try_for_each(|item| self.fill_all(item)),
-            Value::Object(fields) => fields.values_mut().try_for_each(|item| self.fill_all(item)),
-            Value::Null | Value::Bool(_) | Value::Number(_) => Ok(()),
-        }
-    }
-
-    fn fill(&self, text: &str) -> Result<String, String> {
+    fn fill(&self, text: &str) -> Result<String, TemplateError> {
         let (mut filled, mut rest) = (String::new(), text);
         while let Some((before, after)) = rest.split_once("${") {
-            let unclosed = || format!("{text:?} has a ${{ without a }}");
+            let unclosed = || TemplateError::Unclosed(text.to_owned());
             let (variable, after) = after.split_once('}').ok_or_else(unclosed)?;
-            let unknown = || {
-                format!(
-                    "unknown variable {variable:?}: use name.full, name.prefix, name.suffix or \
-                     match(N)"
-                )
-            };
+            let unknown = || TemplateError::UnknownVariable(variable.to_owned());
             filled.extend([before, self.value(variable.trim()).ok_or_else(unknown)?]);
             rest = after;
         }
@@ -81,5 +99,64 @@ impl Variables<'_> {
                 self.groups.get(number.trim().parse::<usize>().ok()?).copied().unwrap_or_default()
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use tribune_api::prepared_query::{QueryDns, QueryTemplate};
+
+    use super::*;
+
+    const VARIABLE: &str = "${name.suffix}";
+
+    /// A template with `value` in every string of its service, and a variable in other strings.
+    fn template_with(value: &str) -> PreparedQuery {
+        let text = |field: &str| format!("{field}-{value}");
+        let list = |field: &str| Some(vec![text(field), value.to_owned()]);
+        let map = |field: &str| Some(BTreeMap::from([(VARIABLE.to_owned(), text(field))]));
+        let target = FailoverTarget {
+            peer: text("target-peer"),
+            datacenter: text("target-datacenter"),
+            service: text("target-service"),
+        };
+        let service = ServiceQuery {
+            service: text("service"),
+            sameness_group: text("group"),
+            failover: QueryFailover {
+                nearest_n: 2,
+                datacenters: list("datacenter"),
+                targets: Some(vec![target.clone(), target]),
+            },
+            only_passing: true,
+            ignore_check_ids: list("check"),
+            near: text("near"),
+            tags: list("tag"),
+            node_meta: map("node"),
+            service_meta: map("meta"),
+            connect: true,
+            peer: text("peer"),
+        };
+        PreparedQuery {
+            name: "geo-".to_owned(),
+            session: VARIABLE.to_owned(),
+            template: QueryTemplate { kind: PREFIX_MATCH.to_owned(), ..QueryTemplate::default() },
+            service,
+            dns: QueryDns { ttl: VARIABLE.to_owned() },
+            ..PreparedQuery::default()
+        }
+    }
+
+    #[test]
+    fn every_string_of_the_service_is_filled_in_and_nothing_else() {
+        assert_eq!(render(&template_with(VARIABLE), "geo-web"), Ok(template_with("web")));
+    }
+
+    #[test]
+    fn the_first_field_with_a_mistake_is_reported() {
+        let error = render(&template_with("${name"), "geo-web").unwrap_err();
+        assert_eq!(error.to_string(), r#""service-${name" has a ${ without a }"#);
     }
 }

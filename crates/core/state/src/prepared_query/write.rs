@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::QueryWriteError;
 use super::rows::{PreparedRow, PreparedTables};
 use crate::acl::is_uuid;
 use crate::event::Event;
 use crate::ids::SessionId;
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::store::{Tables, Writer};
 
 /// The most prepared queries of a datacenter: far more than one for each service.
-const PREPARED_QUERIES_MAX: usize = 65_536;
+pub(super) const PREPARED_QUERIES_MAX: usize = 65_536;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,11 +30,11 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Outco
             touch(writer);
             Outcome::Done
         }
-        Err(why) => Outcome::Refused(Refusal::Invalid(why)),
+        Err(why) => why.into(),
     }
 }
 
-fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), String> {
+fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), QueryWriteError> {
     let old = replaced(&writer.tables.prepared, command)?;
     let (create_index, modify_index) =
         (old.map_or(writer.index, |old| old.create_index), writer.index);
@@ -53,13 +54,13 @@ fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), S
 pub(super) fn replaced<'a>(
     tables: &'a PreparedTables,
     command: &PreparedCommand,
-) -> Result<Option<&'a Arc<PreparedRow>>, String> {
+) -> Result<Option<&'a Arc<PreparedRow>>, QueryWriteError> {
     let id = match command {
         PreparedCommand::Create(row) if tables.get(&row.id).is_some() => {
-            return Err(format!("prepared query {:?} already exists", row.id));
+            return Err(QueryWriteError::Exists { id: row.id.clone() });
         }
         PreparedCommand::Create(_) if tables.count() >= PREPARED_QUERIES_MAX => {
-            return Err(format!("there are {PREPARED_QUERIES_MAX} prepared queries: delete some"));
+            return Err(QueryWriteError::TooMany);
         }
         PreparedCommand::Create(_) => return Ok(None),
         PreparedCommand::Update(row) => &row.id,
@@ -67,8 +68,8 @@ pub(super) fn replaced<'a>(
     };
     match tables.get(id) {
         Some(row) => Ok(Some(row)),
-        None if is_uuid(id) => Err(format!("Cannot modify non-existent prepared query: '{id}'")),
-        None => Err(format!("Prepared Query lookup failed: {NOT_AN_ID}")),
+        None if is_uuid(id) => Err(QueryWriteError::NotFound { id: id.clone() }),
+        None => Err(QueryWriteError::NotAnId),
     }
 }
 
@@ -76,21 +77,18 @@ pub(super) const NOT_AN_ID: &str =
     "failed prepared query lookup: index error: UUID must be 36 characters";
 
 /// Checks a row against the other rows.
-pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), String> {
+pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), QueryWriteError> {
     let PreparedRow { name, session, .. } = row;
     let is_live = |id: SessionId| id.to_string().eq_ignore_ascii_case(session);
-    let why = match tables.prepared.rival(row) {
-        Some(_) if name.is_empty() => "there is already a template with an empty name".to_owned(),
-        Some(_) => format!("name '{name}' aliases an existing query name"),
-        None if tables.prepared.get(name).is_some() => {
-            format!("name '{name}' aliases an existing query ID")
-        }
+    Err(match tables.prepared.rival(row) {
+        Some(_) if name.is_empty() => QueryWriteError::SecondCatchAll,
+        Some(_) => QueryWriteError::NameInUse(name.clone()),
+        None if tables.prepared.get(name).is_some() => QueryWriteError::NameIsId(name.clone()),
         None if session.is_empty() || tables.sessions.parse(session).is_some_and(is_live) => {
             return Ok(());
         }
-        None => format!("invalid session {session:?}"),
-    };
-    Err(format!("raft apply failed: {why}"))
+        None => QueryWriteError::InvalidSession(session.clone()),
+    })
 }
 
 /// Deletes the queries of a session that has ended.

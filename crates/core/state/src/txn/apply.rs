@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::error::OpError;
 use super::results::{Answers, Results};
 use super::{KvOp, TxnOp, TxnOutcome, TxnResult, catalog};
 use crate::ids::{Index, Key};
@@ -44,7 +45,7 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
             _ => catalog::apply(writer, op, &mut results),
         };
         if let Err(why) = result {
-            outcome.errors.push((n, why));
+            outcome.errors.push((n, why.to_string()));
         }
         if results.is_too_long() {
             break;
@@ -56,66 +57,66 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     if outcome.errors.is_empty() { results.into_outcome() } else { outcome }
 }
 
-fn kv(writer: &mut Writer<'_>, op: &KvOp, results: &mut Results) -> Result<(), String> {
+fn kv(writer: &mut Writer<'_>, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
     let KvOp::Write(command) = op else { return read_kv(&writer.tables.kv, op, results) };
     match kv::apply(writer, command) {
-        Outcome::Refused(refusal) => Err(refusal.to_string()),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         Outcome::Flag(false) => Err(unmet(command)),
         _ if command.only_deletes() => Ok(()),
         _ => {
-            let row = found(&writer.tables.kv, command.key(), "")?;
+            let row = found(&writer.tables.kv, command.key(), OpError::KeyMissing)?;
             results.push(TxnResult::Kv(row.without_value().into()))
         }
     }
 }
 
 /// The error of a write whose condition did not hold.
-fn unmet(command: &KvCommand) -> String {
-    let (verb, why) = match command {
-        KvCommand::Lock(..) => ("lock", "lock is already held"),
-        KvCommand::Unlock(..) => ("unlock", "lock isn't held, or is held by another session"),
-        _ if command.only_deletes() => ("delete", "index is stale"),
-        _ => ("set", "index is stale"),
-    };
-    format!("failed to {verb} key {}, {why}", quoted(command.key()))
+fn unmet(command: &KvCommand) -> OpError {
+    let key = command.key().clone();
+    match command {
+        KvCommand::Lock(..) => OpError::LockHeld(key),
+        KvCommand::Unlock(..) => OpError::LockNotHeld(key),
+        _ if command.only_deletes() => OpError::StaleKeyDelete(key),
+        _ => OpError::StaleKeySet(key),
+    }
 }
 
 /// The operations that write nothing. Source: transcript txn/more.
-fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), String> {
+fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
     let row = match op {
         KvOp::Write(_) => return Ok(()),
         KvOp::GetTree(prefix) => return results.push_tree(kv, prefix),
-        KvOp::Get(key) => found(kv, key, "")?.clone(),
+        KvOp::Get(key) => found(kv, key, OpError::KeyMissing)?.clone(),
         KvOp::GetOr(missing) => match kv.get(&missing.key) {
             Some(row) => row.clone(),
             None => return results.push(TxnResult::NoKv(missing.clone())),
         },
         KvOp::CheckIndex(key, expected) => {
-            let row = found(kv, key, "failed to check index, ")?;
+            let row = found(kv, key, OpError::IndexOfMissingKey)?;
             if row.modify_index != *expected {
-                return Err(format!(
-                    "failed index check for key {}, current modify index {} != {}",
-                    quoted(key),
-                    row.modify_index.0,
-                    expected.0
-                ));
+                return Err(OpError::IndexDiffers {
+                    key: key.clone(),
+                    current: row.modify_index,
+                    expected: *expected,
+                });
             }
             row.without_value().into()
         }
         KvOp::CheckSession(key, session) => {
-            let row = found(kv, key, "failed to check session, ")?;
+            let row = found(kv, key, OpError::SessionOfMissingKey)?;
             let holder = row.session().map(|id| id.to_string()).unwrap_or_default();
             if holder != *session {
-                return Err(format!(
-                    "failed session check for key {}, current session {holder:?} != {session:?}",
-                    quoted(key)
-                ));
+                return Err(OpError::SessionDiffers {
+                    key: key.clone(),
+                    current: holder,
+                    expected: session.clone(),
+                });
             }
             row.without_value().into()
         }
         KvOp::CheckNotExists(key) => {
             return match kv.get(key) {
-                Some(_) => Err(format!("key {} exists", quoted(key))),
+                Some(_) => Err(OpError::KeyExists(key.clone())),
                 None => Ok(()),
             };
         }
@@ -123,11 +124,11 @@ fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), String
     results.push(TxnResult::Kv(row))
 }
 
-/// The row of a key; the error of an absent one begins with `failed`.
-fn found<'a>(kv: &'a KvTables, key: &Key, failed: &str) -> Result<&'a Arc<KvRow>, String> {
-    kv.get(key).ok_or_else(|| format!("{failed}key {} doesn't exist", quoted(key)))
-}
-
-fn quoted(key: &Key) -> String {
-    format!("{:?}", key.to_string())
+/// The row of a key; `missing` makes the error for an absent one.
+fn found<'a>(
+    kv: &'a KvTables,
+    key: &Key,
+    missing: fn(Key) -> OpError,
+) -> Result<&'a Arc<KvRow>, OpError> {
+    kv.get(key).ok_or_else(|| missing(key.clone()))
 }

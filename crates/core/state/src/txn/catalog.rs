@@ -4,6 +4,7 @@
 
 use tribune_api::messages::{MUST_PROVIDE_NODE, MUST_PROVIDE_SERVICE_NAME};
 
+use super::error::OpError;
 use super::results::Results;
 use super::{TxnOp, TxnResult, Verb};
 use crate::catalog::{
@@ -13,10 +14,6 @@ use crate::catalog::{
 use crate::ids::{Index, NodeName};
 use crate::outcome::Refusal;
 use crate::store::Writer;
-
-/// Source: recording random/txn2.
-const NO_CHECK_ID: &str =
-    "failed check lookup: index error: object is missing a value for this index";
 
 /// The mistake of an operation that is invalid in any state: then no operation is tried.
 pub(super) fn preflight(op: &TxnOp) -> Option<String> {
@@ -36,7 +33,7 @@ pub(super) fn apply(
     writer: &mut Writer<'_>,
     op: &TxnOp,
     results: &mut Results,
-) -> Result<(), String> {
+) -> Result<(), OpError> {
     let result = match op {
         TxnOp::Node(verb, row) => node(writer, *verb, row)?,
         TxnOp::Service(verb, node, row) => service(writer, *verb, node, row)?,
@@ -50,7 +47,7 @@ fn node(
     writer: &mut Writer<'_>,
     verb: Verb,
     desired: &NodeRow,
-) -> Result<Option<TxnResult>, String> {
+) -> Result<Option<TxnResult>, OpError> {
     let operation = Operation {
         verb,
         name: format!("node {:?}", desired.node),
@@ -72,7 +69,7 @@ fn service(
     verb: Verb,
     node: &NodeName,
     desired: &ServiceRow,
-) -> Result<Option<TxnResult>, String> {
+) -> Result<Option<TxnResult>, OpError> {
     // Only writes use the name of an instance without an id.
     let id = if verb == Verb::Get { desired.id.clone() } else { service_id_of(desired) };
     let operation = Operation {
@@ -92,10 +89,10 @@ fn check(
     writer: &mut Writer<'_>,
     verb: Verb,
     desired: &CheckRow,
-) -> Result<Option<TxnResult>, String> {
+) -> Result<Option<TxnResult>, OpError> {
     let node = &desired.node;
     if verb == Verb::Get && desired.id.is_empty() {
-        return Err(NO_CHECK_ID.to_owned());
+        return Err(OpError::NoCheckId);
     }
     let id = check_id_of(desired);
     let operation = Operation {
@@ -136,20 +133,20 @@ impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
         writer: &mut Writer<'_>,
         put: impl FnOnce(&mut Writer<'_>) -> Result<(), Refusal>,
         remove: impl FnOnce(&mut Writer<'_>),
-    ) -> Result<Option<TxnResult>, String> {
+    ) -> Result<Option<TxnResult>, OpError> {
         let Operation { verb, name, index, find } = self;
         let found = find(&writer.tables.catalog);
         let found_index = found.as_ref().map(|(index, _)| *index);
         match verb {
-            Verb::Get if found.is_none() => return Err(format!("{name} doesn't exist")),
+            Verb::Get if found.is_none() => return Err(OpError::RowMissing { row: name }),
             Verb::Get => return Ok(found.map(|(_, row)| row)),
             Verb::Cas if found_index.unwrap_or_default() != index => {
-                return Err(format!("failed to set {name}, index is stale"));
+                return Err(OpError::StaleRowSet { row: name });
             }
             Verb::DeleteCas if found_index != Some(index) => {
-                return Err(format!("failed to delete {name}, index is stale"));
+                return Err(OpError::StaleRowDelete { row: name });
             }
-            Verb::Set | Verb::Cas => put(writer).map_err(|refusal| refusal.to_string())?,
+            Verb::Set | Verb::Cas => put(writer)?,
             Verb::Delete | Verb::DeleteCas => {
                 remove(writer);
                 return Ok(None);

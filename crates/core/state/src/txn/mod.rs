@@ -4,6 +4,7 @@
 
 mod apply;
 mod catalog;
+mod error;
 mod outcome;
 mod results;
 

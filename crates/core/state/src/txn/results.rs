@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::error::OpError;
 use super::{KvOp, MissingKv, TxnOp, TxnOutcome, TxnResult};
 use crate::codec::encoded_bytes;
 use crate::ids::Key;
@@ -47,7 +48,7 @@ impl Results {
     ///
     /// # Errors
     /// If the answer becomes too long: no further operation is to be tried.
-    pub fn push(&mut self, result: TxnResult) -> Result<(), String> {
+    pub fn push(&mut self, result: TxnResult) -> Result<(), OpError> {
         self.add(1, result_bytes(&result))?;
         if self.answers == Answers::Kept {
             self.rows.push(result);
@@ -59,7 +60,7 @@ impl Results {
     ///
     /// # Errors
     /// As [`Results::push`].
-    pub fn push_tree(&mut self, kv: &KvTables, prefix: &Key) -> Result<(), String> {
+    pub fn push_tree(&mut self, kv: &KvTables, prefix: &Key) -> Result<(), OpError> {
         if self.answers == Answers::Kept {
             let rows = kv.under(prefix).cloned();
             return rows.map(TxnResult::Kv).try_for_each(|r| self.push(r));
@@ -77,13 +78,11 @@ impl Results {
         self.trees.clear();
     }
 
-    fn add(&mut self, count: usize, bytes: usize) -> Result<(), String> {
+    fn add(&mut self, count: usize, bytes: usize) -> Result<(), OpError> {
         self.count += count;
         self.bytes = self.bytes.saturating_add(bytes);
         if self.is_too_long() {
-            return Err(format!(
-                "the answer would be longer than {ANSWER_BYTES_MAX} bytes: read less at a time"
-            ));
+            return Err(OpError::AnswerTooLong);
         }
         Ok(())
     }

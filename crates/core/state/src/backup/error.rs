@@ -1,0 +1,49 @@
+//! Why the rows of a backup cannot be read or restored. In the messages, "it" is the backup.
+//!
+//! Invariant: the messages are never reworded, since servers compare the hashes of refusals.
+
+use crate::ids::{CheckId, NodeName, ServiceId};
+use crate::outcome::Refusal;
+
+/// What is wrong with one row, whatever the others are.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RowError {
+    #[error("a row has {bytes} bytes, the limit is {bytes_max}")]
+    TooLong { bytes: usize, bytes_max: usize },
+    #[error("a row is damaged, or a later version wrote it")]
+    Damaged,
+    #[error("the last row is incomplete")]
+    Incomplete,
+    #[error("one of the {table} has a number that is out of range")]
+    OutOfRange { table: &'static str },
+}
+
+/// Why a restore stops.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error(transparent)]
+    Row(#[from] RowError),
+    /// The keys to restore may not be replaced now.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("another restore has begun, or this one made no progress for too long")]
+    Cancelled,
+    #[error("{arrived} of {expected} bytes have arrived")]
+    PartMissing { arrived: u64, expected: u64 },
+    #[error("it has more than {bytes_max} bytes")]
+    TooLarge { bytes_max: u64 },
+    #[error("its index is above {index_max}")]
+    IndexTooHigh { index_max: u64 },
+    #[error("the name or id of node {0:?} is in it twice")]
+    DuplicateNode(NodeName),
+    #[error("service {0:?} lacks its node, or is in it twice")]
+    MisplacedService(ServiceId),
+    #[error("check {0:?} lacks its node or service, or is in it twice")]
+    MisplacedCheck(CheckId),
+    #[error("two of its rows have the name or secret of {id:?}")]
+    DuplicateAcl { id: String },
+    #[error("two of its prepared queries have the name {name:?}")]
+    DuplicateQuery { name: String },
+    #[error("the history of its keys is out of order")]
+    UnorderedHistory,
+}

@@ -1,0 +1,43 @@
+//! Why the history cannot answer, and why a dry run would not write. Answers carry the message.
+//!
+//! Invariant: the messages that refuse an undo are never reworded, since servers compare the hashes
+//! of refusals.
+
+use crate::ids::{Index, Key};
+use crate::outcome::Refusal;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HistoryError {
+    #[error("index {} is in the future: the newest is {}", .index.0, .newest.0)]
+    InFuture { index: Index, newest: Index },
+    #[error("the history has no change of {:?}", .target.to_string())]
+    NoChange { target: Key },
+    #[error("the history of {:?} is off", .target.to_string())]
+    Off { target: Key },
+    #[error("a restore at index {} has replaced the keys of {}", .restored_at.0, .index.0)]
+    Restored { index: Index, restored_at: Index },
+    #[error("the history of {:?} reaches back only to index {}", .target.to_string(), .floor.0)]
+    TooOld { target: Key, floor: Index },
+    #[error("the value of {:?} at {} has left the history", .key.to_string(), .index.0)]
+    ValueDropped { key: Key, index: Index },
+    #[error("the old values of {:?} were purged", .key.to_string())]
+    Purged { key: Key },
+}
+
+impl From<HistoryError> for Refusal {
+    fn from(error: HistoryError) -> Refusal {
+        Refusal::Invalid(error.to_string())
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DryRunError {
+    #[error(transparent)]
+    Refused(Refusal),
+    #[error("another session holds the lock")]
+    LockHeld,
+    #[error("the session does not hold the lock")]
+    LockNotHeld,
+    #[error("cas does not match: the index of the key is {}", .current.0)]
+    StaleIndex { current: Index },
+}

@@ -1,0 +1,85 @@
+//! Why a write of a prepared query is refused.
+//!
+//! Invariant: the messages of applying a write are never reworded, since servers compare the hashes
+//! of refusals.
+//! Source: recordings query/, random/query*.
+
+use tribune_api::duration::ParseDurationError;
+
+use super::admit::FAILOVER_TARGETS_MAX;
+use super::rows::QUERY_NAME_BYTES_MAX;
+use super::write::{NOT_AN_ID, PREPARED_QUERIES_MAX};
+use crate::outcome::{Outcome, Refusal};
+use crate::secret::HIDDEN;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QueryWriteError {
+    #[error("Invalid prepared query: {0}")]
+    Definition(#[from] DefinitionError),
+    #[error("raft apply failed: failed compiling template: {0}")]
+    Template(#[from] TemplateError),
+    #[error("prepared query {id:?} already exists")]
+    Exists { id: String },
+    #[error("there are {PREPARED_QUERIES_MAX} prepared queries: delete some")]
+    TooMany,
+    #[error("Cannot modify non-existent prepared query: '{id}'")]
+    NotFound { id: String },
+    #[error("Prepared Query lookup failed: {NOT_AN_ID}")]
+    NotAnId,
+    #[error("raft apply failed: there is already a template with an empty name")]
+    SecondCatchAll,
+    #[error("raft apply failed: name '{0}' aliases an existing query name")]
+    NameInUse(String),
+    #[error("raft apply failed: name '{0}' aliases an existing query ID")]
+    NameIsId(String),
+    #[error("raft apply failed: invalid session {0:?}")]
+    InvalidSession(String),
+}
+
+impl From<QueryWriteError> for Outcome {
+    fn from(error: QueryWriteError) -> Outcome {
+        Outcome::Refused(Refusal::Invalid(error.to_string()))
+    }
+}
+
+/// What is wrong with a query, whatever the others are.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DefinitionError {
+    #[error("Must be bound to a session")]
+    NoSession,
+    #[error("its Name is longer than {QUERY_NAME_BYTES_MAX} bytes")]
+    NameTooLong,
+    #[error("its Token is {HIDDEN}: send the token itself, or an empty string")]
+    HiddenToken,
+    #[error("DNS TTL '{nanos}', must be >=0")]
+    NegativeTtl { nanos: i64 },
+    #[error("Bad DNS TTL '{ttl}': {why}")]
+    InvalidTtl { ttl: String, why: ParseDurationError },
+    #[error("Must provide a Service name to query")]
+    NoService,
+    #[error("Bad NearestN '{0}', must be >= 0")]
+    NegativeNearest(i64),
+    #[error("Failover has either Targets, or NearestN and Datacenters")]
+    MixedFailover,
+    #[error("Failover has more than {FAILOVER_TARGETS_MAX} Targets")]
+    TooManyTargets,
+    #[error("Tribune has no cluster peering: name a Datacenter in place of a Peer")]
+    Peering,
+    #[error("sameness groups belong to Consul Enterprise")]
+    SamenessGroup,
+}
+
+/// Why a template cannot be filled in.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TemplateError {
+    #[error("Bad Template.Type '{0}'")]
+    UnknownType(String),
+    #[error("Bad Regexp: {why}")]
+    InvalidRegexp { why: String },
+    #[error("Bad Regexp: it is too large")]
+    RegexpTooLarge,
+    #[error("{0:?} has a ${{ without a }}")]
+    Unclosed(String),
+    #[error("unknown variable {0:?}: use name.full, name.prefix, name.suffix or match(N)")]
+    UnknownVariable(String),
+}
