@@ -21,17 +21,19 @@ const SIGNALS: [(&str, Signal); 7] = [
     ("WINCH", Signal::WINCH),
 ];
 
+/// A name that is not one of the signals that a program can be sent.
+#[derive(Debug, thiserror::Error)]
+#[error("signal {0:?} is not one of {known}", known = SIGNALS.map(|(name, _)| name).join(", "))]
+pub struct UnknownSignal(String);
+
 /// The signal with a name such as `HUP` or `SIGHUP`.
 ///
 /// # Errors
 /// If there is none.
-pub fn signal_named(name: &str) -> Result<Signal, String> {
+pub fn signal_named(name: &str) -> Result<Signal, UnknownSignal> {
     let upper = name.to_ascii_uppercase();
     let found = SIGNALS.iter().find(|(known, _)| *known == upper.trim_start_matches("SIG"));
-    let all = || SIGNALS.map(|(known, _)| known).join(", ");
-    found
-        .map(|(_, signal)| *signal)
-        .ok_or_else(|| format!("signal {name:?} is not one of {}", all()))
+    found.map(|(_, signal)| *signal).ok_or_else(|| UnknownSignal(name.to_owned()))
 }
 
 pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), UpdateError> {
@@ -48,9 +50,10 @@ pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
 }
 
 /// A program that does not run needs no signal: it reads the files at its start.
-async fn signal(pid_file: &Path, signal: Signal) -> Result<(), String> {
-    let failed =
-        |why: String| format!("cannot signal the process of {}: {why}", pid_file.display());
+async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
+    let failed = |why: String| {
+        UpdateError::from(format!("cannot signal the process of {}: {why}", pid_file.display()))
+    };
     let text = match tokio::fs::read_to_string(pid_file).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         text => text.map_err(|error| failed(io_text(&error)))?,

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
+use crate::commands::UnknownSignal;
 use crate::folder::FolderError;
+use crate::owner::UnknownOwner;
+use crate::settings::SettingsError;
 
 #[derive(Debug, Default)]
 pub(crate) struct UpdateError {
@@ -35,5 +38,23 @@ impl From<String> for UpdateError {
 impl From<FolderError> for UpdateError {
     fn from(error: FolderError) -> UpdateError {
         error.0.into()
+    }
+}
+
+impl From<SettingsError> for UpdateError {
+    fn from(error: SettingsError) -> UpdateError {
+        error.to_string().into()
+    }
+}
+
+impl From<UnknownOwner> for UpdateError {
+    fn from(error: UnknownOwner) -> UpdateError {
+        error.to_string().into()
+    }
+}
+
+impl From<UnknownSignal> for UpdateError {
+    fn from(error: UnknownSignal) -> UpdateError {
+        error.to_string().into()
     }
 }

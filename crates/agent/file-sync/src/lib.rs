@@ -19,6 +19,6 @@ mod template;
 pub use tribune_agent_core::sync::{HeldKeys, LostKey, shortened};
 
 pub use self::block::{Block, hash};
-pub use self::commands::signal_named;
-pub use self::settings::{SyncSettings, folder_prefix};
+pub use self::commands::{UnknownSignal, signal_named};
+pub use self::settings::{SettingsError, SyncSettings, folder_prefix};
 pub use crate::render_process::{RENDER_ARGUMENT, render_main};

@@ -13,14 +13,22 @@ pub struct Owner {
 
 impl Owner {
     /// Of `user`, `user:group` or `:group`.
-    pub(crate) fn find(text: &str) -> Result<Owner, String> {
+    pub(crate) fn find(text: &str) -> Result<Owner, UnknownOwner> {
         let (user, group) = text.split_once(':').unwrap_or((text, ""));
         let (user, group) = (id_in("/etc/passwd", user)?, id_in("/etc/group", group)?);
         Ok(Owner { user: user.map(Uid::from_raw), group: group.map(Gid::from_raw) })
     }
 }
 
-fn id_in(file: &str, name: &str) -> Result<Option<u32>, String> {
+/// A user or a group that the system's file does not list.
+#[derive(Debug, thiserror::Error)]
+#[error("the owner {name:?} is not in {file}: use its numeric id")]
+pub(crate) struct UnknownOwner {
+    name: String,
+    file: &'static str,
+}
+
+fn id_in(file: &'static str, name: &str) -> Result<Option<u32>, UnknownOwner> {
     if name.is_empty() {
         return Ok(None);
     }
@@ -30,5 +38,5 @@ fn id_in(file: &str, name: &str) -> Result<Option<u32>, String> {
         line.split(':').nth(2)?.parse().ok()
     };
     let id = name.parse().ok().or_else(listed).filter(|id| *id != u32::MAX);
-    id.map(Some).ok_or_else(|| format!("the owner {name:?} is not in {file}: use its numeric id"))
+    id.map(Some).ok_or_else(|| UnknownOwner { name: name.to_owned(), file })
 }

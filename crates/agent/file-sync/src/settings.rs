@@ -8,7 +8,7 @@ use serde_json::Value;
 use tribune_api::duration::GoDuration;
 use tribune_state::Secret;
 
-use crate::commands::signal_named;
+use crate::commands::{UnknownSignal, signal_named};
 
 /// The longest name of a folder or file, and the longest prefix. Reports have both.
 const NAME_BYTES_MAX: usize = 1024;
@@ -60,43 +60,37 @@ impl Default for SyncSettings {
 impl SyncSettings {
     /// # Errors
     /// The first mistake.
-    pub fn parse(block: &Value) -> Result<SyncSettings, String> {
+    pub fn parse(block: &Value) -> Result<SyncSettings, SettingsError> {
         if block.get("mode").is_some_and(Value::is_number) {
-            return Err("mode needs quotes, such as \"0640\"".to_owned());
+            return Err(SettingsError::UnquotedMode);
         }
-        let mut settings = SyncSettings::deserialize(block).map_err(|error| error.to_string())?;
+        let mut settings = SyncSettings::deserialize(block)?;
         settings.prefix = settings.prefix.as_deref().map(folder_prefix);
         settings.mode_bits()?;
         if !settings.signal.is_empty() {
             signal_named(&settings.signal)?;
         }
-        settings.mistake().map_or(Ok(()), |why| Err(why.to_owned()))?;
+        settings.mistake().map_or(Ok(()), Err)?;
         Ok(settings)
     }
 
-    fn mistake(&self) -> Option<&'static str> {
+    fn mistake(&self) -> Option<SettingsError> {
         let lengths = [self.destination().as_os_str().len(), self.prefix_text().len()];
         Some(match (&self.folder, &self.template, &self.file) {
-            (Some(_), None, None) if self.prefix.is_none() => "a folder needs a prefix",
+            (Some(_), None, None) if self.prefix.is_none() => SettingsError::NoPrefix,
             (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
-                "specify a prefix and a folder, or a template and a file"
+                SettingsError::NotOneDestination
             }
-            (_, Some(template), Some(file)) if template == file => {
-                "the template and the output are the same file"
-            }
+            (_, Some(template), Some(file)) if template == file => SettingsError::TemplateIsOutput,
             (_, _, Some(file)) if file.file_name().and_then(|name| name.to_str()).is_none() => {
-                "file must name a file"
+                SettingsError::NoFileName
             }
-            _ if self.destination().as_os_str().is_empty() => "folder is empty",
-            _ if lengths.iter().any(|bytes| *bytes > NAME_BYTES_MAX) => {
-                "the path or the prefix is longer than 1024 bytes"
-            }
+            _ if self.destination().as_os_str().is_empty() => SettingsError::EmptyFolder,
+            _ if lengths.iter().any(|bytes| *bytes > NAME_BYTES_MAX) => SettingsError::NameTooLong,
             _ if self.signal.is_empty() != self.pid_file.is_none() => {
-                "signal and pid_file must be set together"
+                SettingsError::SignalWithoutProcess
             }
-            _ if self.timeout.0 <= 0 || self.interval.0 < 0 => {
-                "timeout must be positive, and interval must not be negative"
-            }
+            _ if self.timeout.0 <= 0 || self.interval.0 < 0 => SettingsError::InvalidDuration,
             _ => return None,
         })
     }
@@ -110,11 +104,41 @@ impl SyncSettings {
         self.prefix.as_deref().unwrap_or_default()
     }
 
-    pub(crate) fn mode_bits(&self) -> Result<Option<u32>, String> {
+    pub(crate) fn mode_bits(&self) -> Result<Option<u32>, SettingsError> {
         let Some(mode) = &self.mode else { return Ok(None) };
         let bits = u32::from_str_radix(mode, 8).ok().filter(|bits| *bits <= 0o777);
-        bits.map(Some).ok_or_else(|| format!("mode {mode:?} is not an octal mode such as \"0640\""))
+        bits.map(Some).ok_or_else(|| SettingsError::InvalidMode(mode.clone()))
     }
+}
+
+/// A mistake in a `sync` block, or in the flags of `tribune sync`.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// An unknown key, or a value of the wrong type.
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
+    #[error("mode needs quotes, such as \"0640\"")]
+    UnquotedMode,
+    #[error("mode {0:?} is not an octal mode such as \"0640\"")]
+    InvalidMode(String),
+    #[error(transparent)]
+    Signal(#[from] UnknownSignal),
+    #[error("signal and pid_file must be set together")]
+    SignalWithoutProcess,
+    #[error("a folder needs a prefix")]
+    NoPrefix,
+    #[error("specify a prefix and a folder, or a template and a file")]
+    NotOneDestination,
+    #[error("the template and the output are the same file")]
+    TemplateIsOutput,
+    #[error("file must name a file")]
+    NoFileName,
+    #[error("folder is empty")]
+    EmptyFolder,
+    #[error("the path or the prefix is longer than {NAME_BYTES_MAX} bytes")]
+    NameTooLong,
+    #[error("timeout must be positive, and interval must not be negative")]
+    InvalidDuration,
 }
 
 /// A prefix that ends with a slash, or the empty one. Without the slash, `app` has `apple` too.
@@ -144,7 +168,7 @@ mod tests {
             (json!({ "prefix": "a", "folder": "a", "signal": "HOP" }), "\"HOP\""),
             (json!({ "prefix": "a", "foldr": "a" }), "unknown field `foldr`"),
         ] {
-            let error = SyncSettings::parse(&block).unwrap_err();
+            let error = SyncSettings::parse(&block).unwrap_err().to_string();
             assert!(error.contains(expected), "{block}: {error}");
         }
         let settings = SyncSettings::parse(&json!({ "prefix": "/app", "folder": "a" })).unwrap();

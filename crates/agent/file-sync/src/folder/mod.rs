@@ -40,7 +40,7 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The first such name.
-pub fn check_names(files: &Files) -> Result<(), String> {
+pub fn check_names(files: &Files) -> Result<(), FolderError> {
     for name in files.keys() {
         let why = match () {
             () if name.split('/').any(|part| matches!(part, "" | "." | "..")) => {
@@ -59,7 +59,7 @@ pub fn check_names(files: &Files) -> Result<(), String> {
             }
             () => continue,
         };
-        return Err(format!("{name:?} cannot be a file: {why}"));
+        return Err(FolderError(format!("{name:?} cannot be a file: {why}")));
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ impl Folder {
     /// # Errors
     /// If a name is refused, or a file cannot be read.
     pub fn compare(&self, files: &Files, old: &BTreeSet<String>) -> Result<Changes, FolderError> {
-        check_names(files).map_err(FolderError)?;
+        check_names(files)?;
         let deleted: BTreeSet<_> =
             old.iter().filter(|name| !files.contains_key(*name)).cloned().collect();
         let mut written = Files::new();

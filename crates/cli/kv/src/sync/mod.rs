@@ -115,5 +115,5 @@ fn settings(flags: &Parsed) -> Result<SyncSettings, Failure> {
         };
         block.insert(name.replace('-', "_"), value);
     }
-    SyncSettings::parse(&Value::Object(block)).map_err(Failure::with_usage)
+    SyncSettings::parse(&Value::Object(block)).map_err(|why| Failure::with_usage(why.to_string()))
 }

@@ -93,7 +93,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
         return Err(Failure::with_usage("Specify -prefix and a program"));
     };
-    let signal = flags.text("signal").map(signal_named).transpose().map_err(Failure::with_usage)?;
+    let signal = flags.text("signal").map(signal_named).transpose();
+    let signal = signal.map_err(|why| Failure::with_usage(why.to_string()))?;
     let interval = flags.duration("interval")?.unwrap_or(Duration::from_secs(1));
     let stop_time = flags.duration("timeout")?.unwrap_or(Duration::from_secs(30));
     let (client, name) = (console.client(flags)?, format!("{program} ({})", std::process::id()));

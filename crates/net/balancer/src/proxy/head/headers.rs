@@ -39,6 +39,31 @@ static NOT_IN_TRAILERS: [HeaderName; 13] = [
     header::TRAILER,
 ];
 
+/// Why a request cannot be passed on to an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadRequest {
+    #[error("CONNECT is not supported: tunnels need the protocol \"tcp\"")]
+    Connect,
+    #[error("the request has no Host header")]
+    NoHost,
+    #[error("the request has more than one Host header")]
+    SeveralHosts,
+    #[error("the host of the request is invalid")]
+    InvalidHost,
+    #[error("the path of the request is invalid")]
+    InvalidPath,
+    #[error("the cookies of the request are invalid")]
+    InvalidCookies,
+    #[error("the request has a transfer coding other than chunked")]
+    TransferCoding,
+}
+
+impl From<BadRequest> for Refusal {
+    fn from(error: BadRequest) -> Refusal {
+        Refusal::new(StatusCode::BAD_REQUEST, error.to_string())
+    }
+}
+
 /// Prepares a request for an instance. Returns true if the client wants another protocol on its
 /// connection, such as WebSocket.
 ///
@@ -47,12 +72,12 @@ static NOT_IN_TRAILERS: [HeaderName; 13] = [
 pub fn prepare_request(
     parts: &mut Parts,
     client: Option<&ClientInfo<'_>>,
-) -> Result<bool, &'static str> {
+) -> Result<bool, BadRequest> {
     take_target(parts)?;
     let has_connection_headers =
         parts.headers.keys().any(|name| HOP_BY_HOP.contains(name) || name == HTTP2_SETTINGS);
     if has_connection_headers && has_other_coding(&parts.headers, &["chunked"]) {
-        return Err("the request has a transfer coding other than chunked");
+        return Err(BadRequest::TransferCoding);
     }
     join_cookies(&mut parts.headers)?;
     let is_upgrade =
@@ -66,38 +91,40 @@ pub fn prepare_request(
 /// Leaves one valid host in `Host`, and only the path and the query in the target.
 ///
 /// Source: RFC 9112, section 3.2; RFC 9113, section 8.3.1.
-fn take_target(parts: &mut Parts) -> Result<(), &'static str> {
-    const INVALID_HOST: &str = "the host of the request is invalid";
-    const INVALID_PATH: &str = "the path of the request is invalid";
+fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
     if parts.method == Method::CONNECT {
-        return Err("CONNECT is not supported: tunnels need the protocol \"tcp\"");
+        return Err(BadRequest::Connect);
     }
     let mut hosts = parts.headers.get_all(HOST).iter();
     let (sent, authority) = (hosts.next(), parts.uri.authority());
     if hosts.next().is_some() {
-        return Err("the request has more than one Host header");
+        return Err(BadRequest::SeveralHosts);
     }
     let names = [sent.map(HeaderValue::as_bytes), authority.map(|name| name.as_str().as_bytes())];
     if !names.into_iter().flatten().all(host::is_valid) {
-        return Err(INVALID_HOST);
+        return Err(BadRequest::InvalidHost);
     }
     match (authority, sent) {
         // HTTP/2, or an absolute URI, which replaces the header.
         (Some(authority), _) => {
-            parts.uri.scheme().ok_or(INVALID_PATH)?;
-            parts.headers.insert(HOST, authority.as_str().parse().map_err(|_| INVALID_HOST)?);
+            parts.uri.scheme().ok_or(BadRequest::InvalidPath)?;
+            parts
+                .headers
+                .insert(HOST, authority.as_str().parse().map_err(|_| BadRequest::InvalidHost)?);
             let path = parts.uri.path_and_query().map_or("/".to_owned(), ToString::to_string);
-            parts.uri = path.parse::<Uri>().map_err(|_| INVALID_PATH)?;
+            parts.uri = path.parse::<Uri>().map_err(|_| BadRequest::InvalidPath)?;
         }
         (None, Some(_)) => {}
         (None, None) if parts.version == Version::HTTP_10 => {
             parts.headers.insert(HOST, HeaderValue::from_static(""));
         }
-        (None, None) => return Err("the request has no Host header"),
+        (None, None) => return Err(BadRequest::NoHost),
     }
     let path = parts.uri.path();
     let is_path = path.starts_with('/') && parts.uri.authority().is_none();
-    (is_path || path == "*" && parts.method == Method::OPTIONS).then_some(()).ok_or(INVALID_PATH)
+    (is_path || path == "*" && parts.method == Method::OPTIONS)
+        .then_some(())
+        .ok_or(BadRequest::InvalidPath)
 }
 
 /// Replaces the path of a request, and keeps its query.
@@ -106,7 +133,7 @@ fn take_target(parts: &mut Parts) -> Result<(), &'static str> {
 /// If the new one is not valid.
 pub fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
     path.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
-    let invalid = |_| Refusal::new(StatusCode::BAD_REQUEST, "the path of the request is invalid");
+    let invalid = |_| BadRequest::InvalidPath;
     head.uri = path.parse().map_err(invalid)?;
     Ok(())
 }
@@ -177,13 +204,13 @@ pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// HTTP/2 may send each cookie in a header of its own.
 ///
 /// Source: RFC 9113, section 8.2.3.
-fn join_cookies(headers: &mut HeaderMap) -> Result<(), &'static str> {
+fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
     if headers.get_all(COOKIE).iter().nth(1).is_none() {
         return Ok(());
     }
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     let joined = HeaderValue::from_bytes(&cookies.join(&b"; "[..]));
-    headers.insert(COOKIE, joined.map_err(|_| "the cookies of the request are invalid")?);
+    headers.insert(COOKIE, joined.map_err(|_| BadRequest::InvalidCookies)?);
     Ok(())
 }
 
@@ -239,7 +266,7 @@ mod tests {
     fn prepare(
         headers: &[(&str, &str)],
         is_trusted: bool,
-    ) -> Result<(bool, HeaderMap), &'static str> {
+    ) -> Result<(bool, HeaderMap), BadRequest> {
         let request = headers
             .iter()
             .fold(Request::get("/a?b"), |request, (name, value)| request.header(*name, *value));

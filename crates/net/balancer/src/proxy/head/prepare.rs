@@ -70,8 +70,7 @@ pub fn prepare_head(
     parts: &mut Parts,
     client: Option<&ClientInfo<'_>>,
 ) -> Result<Option<OnUpgrade>, Refusal> {
-    let upgrades = prepare_request(parts, client)
-        .map_err(|reason| Refusal::new(StatusCode::BAD_REQUEST, reason))?;
+    let upgrades = prepare_request(parts, client)?;
     Ok(upgrades.then(|| {
         let mut request = Request::new(());
         *request.extensions_mut() = std::mem::take(&mut parts.extensions);
