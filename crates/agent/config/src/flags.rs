@@ -110,7 +110,7 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
                 }
                 Ok(None) => {}
                 Err(_) if row.kind == KeyType::Bool => return Err(FlagError::Bool { flag, value }),
-                Err(why) => return Err(FlagError::Value { flag, value, why }),
+                Err(why) => return Err(FlagError::Value { flag, value, why: why.to_string() }),
             }
         }
     }

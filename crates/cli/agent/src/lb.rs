@@ -187,6 +187,6 @@ fn settings(flags: &Parsed) -> Result<LoadBalancer, Failure> {
     }
     let settings = LoadBalancer::parse(&block.into());
     let settings = settings.map_err(|error| Failure::with_usage(error.to_string()))?;
-    check_filter(&settings).map_err(Failure::text)?;
+    check_filter(&settings).map_err(|why| Failure::text(why.to_string()))?;
     Ok(settings)
 }

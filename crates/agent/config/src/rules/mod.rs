@@ -23,7 +23,7 @@ use tribune_api::{duration, metadata};
 use tribune_balancer::LoadBalancer;
 use tribune_state::acl::SECRET_BYTES_MAX;
 use tribune_state::copies::KEY_ORIGINS;
-use tribune_state::filter::{Filter, INSTANCE};
+use tribune_state::filter::{Filter, FilterError, INSTANCE};
 use tribune_watch::Watching;
 
 use super::error::Findings;
@@ -422,16 +422,21 @@ pub fn load_balancers(settings: &Settings, findings: &mut Findings) -> Vec<LoadB
     parsed.collect()
 }
 
+/// The filter of a load balancer has a mistake.
+#[derive(Debug, thiserror::Error)]
+#[error("filter: {0}")]
+pub struct InvalidFilter(FilterError);
+
 /// Checks the filter of a load balancer.
 ///
 /// # Errors
 /// The mistake in it.
-pub fn check_filter(settings: &LoadBalancer) -> Result<(), String> {
+pub fn check_filter(settings: &LoadBalancer) -> Result<(), InvalidFilter> {
     if settings.filter.is_empty() {
         return Ok(());
     }
     let filter = Filter::new(&settings.filter, &INSTANCE);
-    filter.map(drop).map_err(|error| format!("filter: {error}"))
+    filter.map(drop).map_err(InvalidFilter)
 }
 
 fn watches(watches: &[Json], findings: &mut Findings) {

@@ -216,16 +216,16 @@ pub(super) use settings;
 ///
 /// # Errors
 /// The text is not a value of that kind. The error is that of Go's flags.
-pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, String> {
+pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
     Ok(Some(match kind {
-        KeyType::Bool => parse_bool(text).ok_or(PARSE_ERROR)?.into(),
+        KeyType::Bool => parse_bool(text).ok_or(ValueError::Malformed)?.into(),
         KeyType::Int | KeyType::Count | KeyType::Bytes => {
-            text.parse::<i64>().map_err(|_| PARSE_ERROR)?.into()
+            text.parse::<i64>().map_err(|_| ValueError::Malformed)?.into()
         }
-        KeyType::Float => text.parse::<f64>().map_err(|_| PARSE_ERROR)?.into(),
+        KeyType::Float => text.parse::<f64>().map_err(|_| ValueError::Malformed)?.into(),
         _ if text.is_empty() => return Ok(None),
         KeyType::Duration => {
-            duration::parse(text).map_err(|error| error.to_string())?;
+            duration::parse(text)?;
             text.into()
         }
         KeyType::Text | KeyType::Path | KeyType::Level | KeyType::Secret => text.into(),
@@ -235,9 +235,19 @@ pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, String> {
             json!({ name: value })
         }
         KeyType::Object | KeyType::Objects | KeyType::Services | KeyType::Checks => {
-            return Err("cannot be given as a string".to_owned());
+            return Err(ValueError::NeedsBlock);
         }
     }))
 }
 
-const PARSE_ERROR: &str = "parse error";
+/// Why a text is not a value of a key's type.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    /// It is not a boolean or a number.
+    #[error("parse error")]
+    Malformed,
+    #[error(transparent)]
+    Duration(#[from] duration::ParseDurationError),
+    #[error("cannot be given as a string")]
+    NeedsBlock,
+}

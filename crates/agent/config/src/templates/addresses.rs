@@ -3,7 +3,8 @@
 //! on the same interfaces.
 
 use super::blocks::{is_forwardable, is_private};
-use super::evaluate::{VALUE_BYTES_MAX, too_large};
+use super::error::{AddressError, EvaluationError};
+use super::evaluate::VALUE_BYTES_MAX;
 use super::functions::Machine;
 use super::order::sorted;
 use super::properties::property;
@@ -18,12 +19,15 @@ pub fn call(
     name: &str,
     arguments: &[Value],
     machine: Machine<'_>,
-) -> Option<Result<Value, String>> {
+) -> Option<Result<Value, EvaluationError>> {
     use Value::{Address, Addresses, Integer, Text};
-    let list = |result: Result<super::addresses::Addresses, String>| Some(result.map(Addresses));
-    let text = |result: Result<String, String>| Some(result.map(Text));
+    let returned =
+        |result: Result<Value, AddressError>| Some(result.map_err(EvaluationError::from));
+    let list =
+        |result: Result<Vec<InterfaceAddress>, AddressError>| returned(result.map(Addresses));
+    let text = |result: Result<String, AddressError>| returned(result.map(Text));
     match (name, arguments) {
-        (_, []) => source(name, machine),
+        (_, []) => source(name, machine).and_then(returned),
         ("GetInterfaceIP", [Text(pattern)]) => {
             let found = select("name", pattern, machine, true).and_then(|mut found| {
                 found.retain(is_forwardable);
@@ -41,7 +45,7 @@ pub fn call(
         ("sort", [Text(keys), Addresses(addresses)]) => list(sorted(addresses.clone(), keys)),
         ("unique", [Text(property), Addresses(addresses)]) => list(unique(property, addresses)),
         ("limit", [Integer(most), Addresses(addresses)]) => {
-            let most = usize::try_from(*most).map_err(|_| format!("\"limit\" cannot be {most}"));
+            let most = usize::try_from(*most).map_err(|_| AddressError::InvalidLimit(*most));
             list(most.map(|most| addresses.iter().take(most).cloned().collect()))
         }
         ("offset", [Integer(offset), Addresses(addresses)]) => list(after(*offset, addresses)),
@@ -55,18 +59,22 @@ pub fn call(
         ("join", [Text(_), Text(separator), Addresses(addresses)])
             if separator.len().saturating_mul(addresses.len()) > VALUE_BYTES_MAX =>
         {
-            Some(Err(too_large()))
+            Some(Err(EvaluationError::ValuesTooLarge { bytes_max: VALUE_BYTES_MAX }))
         }
         ("join", [Text(name), Text(separator), Addresses(addresses)]) => {
             let texts = addresses.iter().map(|address| property(address, name));
-            text(texts.collect::<Result<Vec<String>, String>>().map(|texts| texts.join(separator)))
+            text(
+                texts
+                    .collect::<Result<Vec<String>, AddressError>>()
+                    .map(|texts| texts.join(separator)),
+            )
         }
         _ => None,
     }
 }
 
 /// The functions without arguments.
-fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, String>> {
+fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError>> {
     // One address is that of a network in use, if possible of the one with the default route. A
     // list has every address.
     let of = |wants_private: bool, for_one: bool| {
@@ -109,51 +117,48 @@ fn all(found: &[InterfaceAddress]) -> String {
 }
 
 /// Without addresses whose property equals that of the one before.
-fn unique(property: &str, addresses: &[InterfaceAddress]) -> Result<Addresses, String> {
+fn unique(property: &str, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
     let mut addresses = addresses.to_vec();
     match property.to_lowercase().as_str() {
         "address" => addresses.dedup_by(|a, b| a.with_prefix() == b.with_prefix()),
         "name" => addresses.dedup_by(|a, b| a.interface.name == b.interface.name),
-        _ => return Err(format!("{property:?} is not \"address\" or \"name\"")),
+        _ => return Err(AddressError::UnknownUniqueKey(property.to_owned())),
     }
     Ok(addresses)
 }
 
 /// Without the first addresses; a negative offset counts from the end.
-fn after(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, String> {
+fn after(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
     let count =
         usize::try_from(offset.unsigned_abs()).ok().filter(|count| *count <= addresses.len());
-    let count = count.ok_or_else(|| {
-        format!("the offset {offset} is beyond the list, which has {} addresses", addresses.len())
-    })?;
+    let count = count.ok_or(AddressError::OffsetOutOfRange { offset, length: addresses.len() })?;
     let skipped = if offset < 0 { addresses.len() - count } else { count };
     Ok(addresses.iter().skip(skipped).cloned().collect())
 }
 
 /// An address with another one computed from it: `address` adds to it; `network` counts within its
 /// network, from the beginning (`+`) or the end (`-`); `mask` keeps the first bits.
-fn math(property: &str, value: &str, entry: &InterfaceAddress) -> Result<InterfaceAddress, String> {
+fn math(
+    property: &str,
+    value: &str,
+    entry: &InterfaceAddress,
+) -> Result<InterfaceAddress, AddressError> {
     let lower = property.to_lowercase();
     let mut result = entry.clone();
     if lower == "mask" {
         let bits = value.parse::<u8>().ok().filter(|bits| *bits <= entry.prefix_bits_max());
-        let bits =
-            bits.ok_or_else(|| format!("{value:?} is not the length of a prefix, such as 24"))?;
+        let bits = bits.ok_or_else(|| AddressError::InvalidPrefixLength(value.to_owned()))?;
         result.address = entry.with_bits(to_bits(entry.address) & !entry.host_mask(bits));
         result.prefix_bits = entry.prefix_bits.min(bits);
         return Ok(result);
     }
     if !matches!(lower.as_str(), "address" | "network") {
-        return Err(format!(
-            "\"math\" does not support {property:?}; use address, network or mask"
-        ));
+        return Err(AddressError::UnknownMathProperty(property.to_owned()));
     }
     let number = value.parse::<i64>().ok().filter(|_| value.starts_with(['+', '-']));
     let number =
         number.filter(|number| entry.address.is_ipv6() || (-(1 << 32)..1 << 32).contains(number));
-    let number = number.ok_or_else(|| {
-        format!("\"math\" needs a number that begins with \"+\" or \"-\", not {value:?}")
-    })?;
+    let number = number.ok_or_else(|| AddressError::InvalidMathOperand(value.to_owned()))?;
     // What overflows wraps round.
     let added = i128::from(number).cast_unsigned();
     let (bits, hosts) = (to_bits(entry.address), entry.host_mask(entry.prefix_bits));

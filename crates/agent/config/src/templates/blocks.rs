@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::error::AddressError;
 use crate::environment::InterfaceAddress;
 
 const BLOCKS: &[(u32, &[&str])] = &[
@@ -103,13 +104,13 @@ const NOT_FORWARDABLE: &[&str] = &[
 
 /// # Errors
 /// No blocks are known for the RFC.
-pub fn of_rfc(number: &str) -> Result<&'static [&'static str], String> {
+pub fn of_rfc(number: &str) -> Result<&'static [&'static str], AddressError> {
     let wanted = number.parse::<u32>();
     let found = BLOCKS.iter().find(|(known, _)| wanted.as_ref() == Ok(known));
     found.map(|(_, blocks)| *blocks).ok_or_else(|| {
         let known = BLOCKS.iter().map(|(known, _)| known).filter(|known| **known != u32::MAX);
-        let known: Vec<String> = known.map(ToString::to_string).collect();
-        format!("{number:?} is not the number of a known RFC; choose from {}", known.join(", "))
+        let known = known.map(ToString::to_string).collect();
+        AddressError::UnknownRfc { number: number.to_owned(), known }
     })
 }
 

@@ -2,6 +2,7 @@
 //! themselves.
 
 use super::NOTHING;
+use super::error::EvaluationError;
 use super::functions::{self, Machine};
 use super::parser::{Base, Branch, BranchKind, Command, Node, Operand, Pipeline, Template};
 use super::value::Value;
@@ -10,7 +11,7 @@ use super::value::Value;
 ///
 /// # Errors
 /// A function refuses its arguments, or the limits are reached.
-pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, String> {
+pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, EvaluationError> {
     // `.` and `$` are all addresses at the beginning.
     let all = Value::Addresses(machine.to_vec());
     let mut run = Run {
@@ -34,11 +35,6 @@ pub(super) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Blocks and parts within each other.
 const DEPTH_MAX: usize = 100;
 
-/// Says that texts and lists take more than [`VALUE_BYTES_MAX`].
-pub(super) fn too_large() -> String {
-    format!("its strings and lists exceed {VALUE_BYTES_MAX} bytes: make it simpler")
-}
-
 struct Run<'a> {
     template: &'a Template,
     machine: Machine<'a>,
@@ -60,9 +56,9 @@ enum Flow {
 }
 
 impl Run<'_> {
-    fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, String> {
+    fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, EvaluationError> {
         if self.depth == DEPTH_MAX {
-            return Err(format!("more than {DEPTH_MAX} blocks are nested"));
+            return Err(EvaluationError::BlocksTooDeep { depth_max: DEPTH_MAX });
         }
         self.depth += 1;
         let outer = self.variables.len();
@@ -92,15 +88,15 @@ impl Run<'_> {
         Ok(flow)
     }
 
-    fn print(&mut self, text: &str) -> Result<Flow, String> {
+    fn print(&mut self, text: &str) -> Result<Flow, EvaluationError> {
         if self.output.len() + text.len() > OUTPUT_BYTES_MAX {
-            return Err(format!("it prints more than {OUTPUT_BYTES_MAX} bytes"));
+            return Err(EvaluationError::OutputTooLong { bytes_max: OUTPUT_BYTES_MAX });
         }
         self.output.push_str(text);
         Ok(Flow::Next)
     }
 
-    fn branch(&mut self, branch: &Branch, dot: &Value) -> Result<Flow, String> {
+    fn branch(&mut self, branch: &Branch, dot: &Value) -> Result<Flow, EvaluationError> {
         let outer = self.variables.len();
         let value = self.pipeline(&branch.condition, dot)?;
         let flow = match branch.kind {
@@ -113,9 +109,14 @@ impl Run<'_> {
         Ok(flow)
     }
 
-    fn range(&mut self, branch: &Branch, value: Value, dot: &Value) -> Result<Flow, String> {
+    fn range(
+        &mut self,
+        branch: &Branch,
+        value: Value,
+        dot: &Value,
+    ) -> Result<Flow, EvaluationError> {
         let Value::Addresses(addresses) = value else {
-            return Err(format!("\"range\" needs addresses, not {:?}", value.to_string()));
+            return Err(EvaluationError::RangeWithoutAddresses(value.to_string()));
         };
         if addresses.is_empty() {
             return self.nodes(&branch.otherwise, dot);
@@ -139,18 +140,23 @@ impl Run<'_> {
         Ok(Flow::Next)
     }
 
-    fn part(&mut self, name: &str, at: Option<&Pipeline>, dot: &Value) -> Result<Flow, String> {
+    fn part(
+        &mut self,
+        name: &str,
+        at: Option<&Pipeline>,
+        dot: &Value,
+    ) -> Result<Flow, EvaluationError> {
         let value = at.map_or(Ok(Value::Nil), |pipeline| self.pipeline(pipeline, dot))?;
         let template = self.template;
         let nodes = template.named.get(name);
-        let nodes = nodes.ok_or_else(|| format!("the part {name:?} is not defined"))?;
+        let nodes = nodes.ok_or_else(|| EvaluationError::UndefinedPart(name.to_owned()))?;
         let outer = std::mem::replace(&mut self.variables, vec![("$".to_owned(), value.clone())]);
         self.nodes(nodes, &value)?;
         self.variables = outer;
         Ok(Flow::Next)
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<Value, String> {
+    fn pipeline(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<Value, EvaluationError> {
         let mut result = None;
         for command in &pipeline.commands {
             self.step()?;
@@ -166,26 +172,26 @@ impl Run<'_> {
         Ok(result)
     }
 
-    fn step(&mut self) -> Result<(), String> {
+    fn step(&mut self) -> Result<(), EvaluationError> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
-            return Err(format!("it takes more than {STEPS_MAX} steps"));
+            return Err(EvaluationError::TooManySteps { steps_max: STEPS_MAX });
         }
         Ok(())
     }
 
     /// Counts a new value, or a copy of one.
-    fn counted(&mut self, value: Value) -> Result<Value, String> {
+    fn counted(&mut self, value: Value) -> Result<Value, EvaluationError> {
         self.value_bytes = self.value_bytes.saturating_add(value.bytes());
         if self.value_bytes > VALUE_BYTES_MAX {
-            return Err(too_large());
+            return Err(EvaluationError::ValuesTooLarge { bytes_max: VALUE_BYTES_MAX });
         }
         Ok(value)
     }
 
-    fn assign(&mut self, name: &str, value: Value) -> Result<(), String> {
+    fn assign(&mut self, name: &str, value: Value) -> Result<(), EvaluationError> {
         let found = self.variables.iter_mut().rev().find(|(variable, _)| variable == name);
-        found.ok_or_else(|| format!("{name:?} has no value yet: set it with \":=\""))?.1 = value;
+        found.ok_or_else(|| EvaluationError::UndeclaredAssignment(name.to_owned()))?.1 = value;
         Ok(())
     }
 
@@ -195,7 +201,7 @@ impl Run<'_> {
         command: &Command,
         dot: &Value,
         last: Option<Value>,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, EvaluationError> {
         let Command { first, arguments } = command;
         let function = match &first.base {
             Base::Function(name) if first.fields.is_empty() => Some(name.as_str()),
@@ -221,13 +227,13 @@ impl Run<'_> {
         operand: &Operand,
         dot: &Value,
         arguments: Vec<Value>,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, EvaluationError> {
         let mut value = match &operand.base {
             Base::Literal(value) => value.clone(),
             Base::Dot => dot.clone(),
             Base::Variable(name) => {
                 let found = self.variables.iter().rev().find(|(variable, _)| variable == name);
-                found.ok_or_else(|| format!("the variable {name:?} has no value"))?.1.clone()
+                found.ok_or_else(|| EvaluationError::UndefinedVariable(name.clone()))?.1.clone()
             }
             Base::Function(name) => functions::call(name, Vec::new(), self.machine)?,
             Base::Pipeline(pipeline) => {
@@ -239,8 +245,11 @@ impl Run<'_> {
         };
         value = self.counted(value)?;
         let Some((method, fields)) = operand.fields.split_last() else {
-            let misuse = |text| format!("{text:?} is not a function: it takes no arguments");
-            return if arguments.is_empty() { Ok(value) } else { Err(misuse(value.to_string())) };
+            return if arguments.is_empty() {
+                Ok(value)
+            } else {
+                Err(EvaluationError::NotAFunction(value.to_string()))
+            };
         };
         for field in fields {
             value = functions::field(&value, field, &[])?;

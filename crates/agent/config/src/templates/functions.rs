@@ -4,6 +4,7 @@
 
 use std::cmp::Ordering;
 
+use super::error::{EvaluationError, SyntaxError};
 use super::value::Value;
 use super::{addresses, printf, properties};
 use crate::environment::InterfaceAddress;
@@ -55,22 +56,25 @@ pub fn is_known(name: &str) -> bool {
     FUNCTIONS.iter().any(|(known, _)| *known == name)
 }
 
-pub fn unknown(name: &str) -> String {
-    let similar = FUNCTIONS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+pub fn unknown(name: String) -> SyntaxError {
+    let similar = FUNCTIONS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name));
     if let Some((known, _)) = similar {
-        return format!("the function {name:?} is not known: write {known:?}");
+        return SyntaxError::MisspelledFunction { name, known };
     }
     // Those that find addresses have capitals.
     let is_source = name.starts_with(char::is_uppercase);
     let known = FUNCTIONS.iter().map(|(known, _)| *known);
     let known = known.filter(|known| known.starts_with("Get") == is_source);
-    let known: Vec<&str> = known.collect();
-    format!("the function {name:?} is not known; choose from {}", known.join(", "))
+    SyntaxError::UnknownFunction { name, known: known.collect() }
 }
 
 /// # Errors
 /// The arguments do not fit.
-pub fn call(name: &str, arguments: Vec<Value>, machine: Machine<'_>) -> Result<Value, String> {
+pub fn call(
+    name: &str,
+    arguments: Vec<Value>,
+    machine: Machine<'_>,
+) -> Result<Value, EvaluationError> {
     if let Some(result) = addresses::call(name, &arguments, machine) {
         return result;
     }
@@ -79,7 +83,7 @@ pub fn call(name: &str, arguments: Vec<Value>, machine: Machine<'_>) -> Result<V
         ("not", [value]) => Value::Bool(!value.is_true()),
         ("eq", [first, others @ ..]) if !others.is_empty() => {
             let equals = others.iter().map(|other| Ok(compare(first, other)?.is_eq()));
-            Value::Bool(equals.collect::<Result<Vec<bool>, String>>()?.contains(&true))
+            Value::Bool(equals.collect::<Result<Vec<bool>, EvaluationError>>()?.contains(&true))
         }
         ("ne", [a, b]) => Value::Bool(compare(a, b)?.is_ne()),
         ("lt", [a, b]) => Value::Bool(compare(a, b)?.is_lt()),
@@ -90,7 +94,8 @@ pub fn call(name: &str, arguments: Vec<Value>, machine: Machine<'_>) -> Result<V
         ("len", [Value::Text(text)]) => count(text.len()),
         ("index", [Value::Addresses(all), Value::Integer(at)]) => {
             let address = usize::try_from(*at).ok().and_then(|at| all.get(at));
-            let address = address.ok_or_else(|| beyond(*at, all.len()))?;
+            let address = address
+                .ok_or(EvaluationError::IndexOutOfRange { index: *at, length: all.len() })?;
             Value::Address(Box::new(address.clone()))
         }
         ("slice", [Value::Addresses(all), bounds @ ..]) => {
@@ -99,7 +104,7 @@ pub fn call(name: &str, arguments: Vec<Value>, machine: Machine<'_>) -> Result<V
         }
         ("slice", [Value::Text(text), bounds @ ..]) => {
             let part = text.get(slice(bounds, text.len())?);
-            Value::Text(part.ok_or("\"slice\" would cut a character in two")?.to_owned())
+            Value::Text(part.ok_or(EvaluationError::SliceInsideCharacter)?.to_owned())
         }
         ("print", values) => Value::Text(printf::print(values)),
         ("println", values) => {
@@ -122,7 +127,7 @@ pub fn call(name: &str, arguments: Vec<Value>, machine: Machine<'_>) -> Result<V
 }
 
 /// The arguments of a function do not fit: names them, and shows how to use it.
-fn misuse(name: &str, arguments: &[Value]) -> String {
+fn misuse(name: &str, arguments: &[Value]) -> EvaluationError {
     let example = FUNCTIONS.iter().find(|(known, _)| *known == name);
     let example = example.map_or("", |(_, example)| example);
     let given: Vec<String> = arguments
@@ -134,14 +139,14 @@ fn misuse(name: &str, arguments: &[Value]) -> String {
         })
         .collect();
     let given = if given.is_empty() { "nothing".to_owned() } else { given.join(", ") };
-    format!("{name:?} does not take {given}; use it as in \"{{{{ {example} }}}}\"")
+    EvaluationError::WrongArguments { function: name.to_owned(), given, example }
 }
 
 /// A field or method of a value.
 ///
 /// # Errors
 /// The value has no such field.
-pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
+pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, EvaluationError> {
     Ok(match (value, name, arguments) {
         (Value::Addresses(all), "Len", []) => count(all.len()),
         (Value::Address(address), "Name", []) => Value::Text(address.interface.name.clone()),
@@ -158,24 +163,28 @@ pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, St
         (Value::Address(address), "Attr", [Value::Text(property)]) => {
             Value::Text(properties::property(address, property)?)
         }
-        _ => return Err(format!("{:?} has no field \".{name}\"", value.type_name())),
+        _ => {
+            return Err(EvaluationError::UnknownField {
+                type_name: value.type_name(),
+                field: name.to_owned(),
+            });
+        }
     })
 }
 
 /// Only values of one type have an order.
-fn compare(a: &Value, b: &Value) -> Result<Ordering, String> {
+fn compare(a: &Value, b: &Value) -> Result<Ordering, EvaluationError> {
     match (a, b) {
         (Value::Integer(a), Value::Integer(b)) => Ok(a.cmp(b)),
         (Value::Text(a), Value::Text(b)) => Ok(a.cmp(b)),
         (Value::Bool(a), Value::Bool(b)) => Ok(a.cmp(b)),
         (Value::Nil, Value::Nil) => Ok(Ordering::Equal),
-        _ => Err(format!(
-            "{:?} and {:?} cannot be compared: one is {}, the other {}",
-            a.to_string(),
-            b.to_string(),
-            a.type_name(),
-            b.type_name()
-        )),
+        _ => Err(EvaluationError::Incomparable {
+            left: a.to_string(),
+            right: b.to_string(),
+            left_type: a.type_name(),
+            right_type: b.type_name(),
+        }),
     }
 }
 
@@ -184,24 +193,20 @@ fn count(length: usize) -> Value {
 }
 
 /// The bounds that the arguments of `slice` give.
-fn slice(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, String> {
+fn slice(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, EvaluationError> {
     let bound = |value: Option<&Value>, default: usize| match value {
         None => Ok(default),
         Some(Value::Integer(at)) => {
             let bound = usize::try_from(*at).ok().filter(|at| *at <= length);
-            bound.ok_or_else(|| beyond(*at, length))
+            bound.ok_or(EvaluationError::IndexOutOfRange { index: *at, length })
         }
-        Some(other) => Err(format!("\"slice\" needs numbers, not {:?}", other.to_string())),
+        Some(other) => Err(EvaluationError::SliceWithoutNumbers(other.to_string())),
     };
     let (start, end) = (bound(bounds.first(), 0)?, bound(bounds.get(1), length)?);
     if start > end {
-        return Err(format!("\"slice\" cannot begin at {start} and end at {end}"));
+        return Err(EvaluationError::SliceReversed { start, end });
     }
     Ok(start..end)
-}
-
-fn beyond(at: i64, length: usize) -> String {
-    format!("there is no element {at}: the list has {length}, counted from 0")
 }
 
 /// As in the query of a URL.

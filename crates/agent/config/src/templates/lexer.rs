@@ -2,6 +2,7 @@
 //! text/template.
 //! Source: Go 1.22 documentation, package text/template.
 
+use super::error::SyntaxError;
 use super::value::Value;
 use crate::value::unescape;
 
@@ -39,7 +40,7 @@ const SIGNS: [&str; 6] = ["(", ")", "|", ",", ":=", "="];
 ///
 /// # Errors
 /// An action that does not end, or has a character or a number that is not valid there.
-pub fn split(template: &str) -> Result<Vec<Piece>, String> {
+pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
     let mut pieces = Vec::new();
     let (mut rest, mut trims) = (template, false);
     loop {
@@ -62,22 +63,22 @@ pub fn split(template: &str) -> Result<Vec<Piece>, String> {
         (tokens, rest, trims) = tokens_of(action)?;
         match (tokens.is_empty(), is_comment) {
             (true, true) => {}
-            (true, false) => return Err("\"{{ }}\" is empty".to_owned()),
-            (false, true) => return Err("nothing may follow a comment in its braces".to_owned()),
+            (true, false) => return Err(SyntaxError::EmptyAction),
+            (false, true) => return Err(SyntaxError::TokenAfterComment),
             (false, false) => pieces.push(Piece::Action(tokens)),
         }
     }
 }
 
 /// An action after its comment, and whether it has one.
-fn without_comment(action: &str) -> Result<(&str, bool), String> {
+fn without_comment(action: &str) -> Result<(&str, bool), SyntaxError> {
     let Some(comment) = action.trim_start().strip_prefix("/*") else { return Ok((action, false)) };
-    let (_, after) = comment.split_once("*/").ok_or("a comment has no \"*/\"")?;
+    let (_, after) = comment.split_once("*/").ok_or(SyntaxError::UnclosedComment)?;
     Ok((after, true))
 }
 
 /// The tokens of an action, the text after it, and whether white space there is trimmed.
-fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), String> {
+fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), SyntaxError> {
     let (mut tokens, mut rest) = (Vec::new(), action);
     loop {
         let next = rest.trim_start();
@@ -95,18 +96,18 @@ fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), String> {
 }
 
 /// The first token of a string, and the text after it.
-fn token(text: &str) -> Result<(TokenKind, &str), String> {
+fn token(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     let sign = |sign| Some((TokenKind::Sign(sign), text.strip_prefix(sign)?));
     if let Some(found) = SIGNS.into_iter().find_map(sign) {
         return Ok(found);
     }
     let mut after = text.chars();
-    let first = after.next().ok_or("\"{{\" has no \"}}\"")?;
+    let first = after.next().ok_or(SyntaxError::UnclosedAction)?;
     let after = after.as_str();
     Ok(match first {
         '"' => quoted(after)?,
         '`' => {
-            let (raw, after) = after.split_once('`').ok_or("a \"`\" is not closed")?;
+            let (raw, after) = after.split_once('`').ok_or(SyntaxError::UnclosedBacktick)?;
             (TokenKind::Literal(Value::Text(raw.to_owned())), after)
         }
         '$' => {
@@ -127,8 +128,8 @@ fn token(text: &str) -> Result<(TokenKind, &str), String> {
             };
             (kind, after)
         }
-        '\'' => return Err("a string needs double quotes or \"`\", not \"'\"".to_owned()),
-        other => return Err(format!("{:?} has no meaning here", other.to_string())),
+        '\'' => return Err(SyntaxError::SingleQuote),
+        other => return Err(SyntaxError::UnexpectedCharacter(other)),
     })
 }
 
@@ -142,7 +143,7 @@ pub fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
 }
 
 /// A whole number, as Go writes it: `12`, `-3`, `0x1f`, `0o17`, `017`, `0b11`, `1_000`.
-fn number(text: &str) -> Result<(TokenKind, &str), String> {
+fn number(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     let (digits, after) =
         split_while(text, |character| is_of_word(character) || "+-.".contains(character));
     let unsigned = digits.strip_prefix(['+', '-']).unwrap_or(digits);
@@ -155,27 +156,27 @@ fn number(text: &str) -> Result<(TokenKind, &str), String> {
     let (unsigned, base) = based.unwrap_or((&unsigned, 10));
     let sign = if digits.starts_with('-') { "-" } else { "+" };
     let number = i64::from_str_radix(&format!("{sign}{unsigned}"), base);
-    let number = number.map_err(|_| format!("{digits:?} is not a whole number"))?;
+    let number = number.map_err(|_| SyntaxError::InvalidNumber(digits.to_owned()))?;
     Ok((TokenKind::Literal(Value::Integer(number)), after))
 }
 
 /// Text after its opening quote, and what follows its closing one.
-fn quoted(text: &str) -> Result<(TokenKind, &str), String> {
+fn quoted(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     let (mut bytes, mut rest) = (Vec::new(), text.chars());
     loop {
         match rest.next() {
-            None | Some('\n') => return Err("a quote is not closed".to_owned()),
+            None | Some('\n') => return Err(SyntaxError::UnclosedQuote),
             Some('"') => break,
             Some('\\') => escaped(&mut rest, &mut bytes)?,
             Some(other) => bytes.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    let text = String::from_utf8(bytes).map_err(|_| "a quoted string is not UTF-8")?;
+    let text = String::from_utf8(bytes).map_err(|_| SyntaxError::NotUtf8)?;
     Ok((TokenKind::Literal(Value::Text(text)), rest.as_str()))
 }
 
 /// Adds the character that an escape stands for; the backslash has been read.
-fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), String> {
+fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), SyntaxError> {
     let kind = rest.next().unwrap_or(' ');
     let (length, base) = match kind {
         'x' => (2, 16),
@@ -184,7 +185,7 @@ fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), St
         '0'..='7' => (2, 8),
         _ => (0, 0),
     };
-    let unknown = || format!("\"\\{kind}\" is not a known escape; write a backslash as \"\\\\\"");
+    let unknown = || SyntaxError::UnknownEscape(kind);
     if length == 0 {
         bytes.push(if kind == '\'' { b'\'' } else { unescape(kind).ok_or_else(unknown)? });
         return Ok(());

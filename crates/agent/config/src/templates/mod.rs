@@ -6,6 +6,7 @@
 
 mod addresses;
 pub mod blocks;
+mod error;
 mod evaluate;
 mod functions;
 mod lexer;
@@ -16,6 +17,7 @@ mod properties;
 mod select;
 mod value;
 
+use self::error::{SyntaxError, TemplateError};
 use super::environment::{InterfaceAddress, InterfaceFlags};
 
 /// The longest text with a template.
@@ -39,12 +41,12 @@ pub struct Expanded {
 ///
 /// # Errors
 /// The template is not valid, or does not fit the machine.
-pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, String> {
+pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, TemplateError> {
     if !is_template(text) {
         return Ok(Expanded { text: text.to_owned(), lacks_word: false });
     }
     if text.len() > TEMPLATE_BYTES_MAX {
-        return Err(format!("a template may have at most {TEMPLATE_BYTES_MAX} bytes"));
+        return Err(SyntaxError::TooLong { bytes_max: TEMPLATE_BYTES_MAX }.into());
     }
     let printed = evaluate::evaluate(&parser::parse(text)?, machine)?;
     let is_nothing = |word: &str| word.chars().all(|symbol| symbol == NOTHING);

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use super::blocks::is_private;
+use super::error::AddressError;
 use crate::environment::InterfaceAddress;
 
 /// The addresses in the order of some keys with commas between; `-` before a key turns it round.
@@ -15,7 +16,7 @@ use crate::environment::InterfaceAddress;
 pub fn sorted(
     mut addresses: Vec<InterfaceAddress>,
     keys: &str,
-) -> Result<Vec<InterfaceAddress>, String> {
+) -> Result<Vec<InterfaceAddress>, AddressError> {
     let keys = keys.split(',').map(|key| {
         let key = key.trim().to_lowercase();
         let (key, is_reversed) = match key.strip_prefix('-') {
@@ -24,7 +25,7 @@ pub fn sorted(
         };
         Ok((order(key)?, is_reversed))
     });
-    let keys = keys.collect::<Result<Vec<(Order, bool)>, String>>()?;
+    let keys = keys.collect::<Result<Vec<(Order, bool)>, AddressError>>()?;
     let compare = |a: &InterfaceAddress, b: &InterfaceAddress| {
         let orders = keys.iter().map(|(order, is_reversed)| {
             let order = order(a, b);
@@ -47,7 +48,7 @@ pub fn sorted(
 
 type Order = fn(&InterfaceAddress, &InterfaceAddress) -> Ordering;
 
-fn order(key: &str) -> Result<Order, String> {
+fn order(key: &str) -> Result<Order, AddressError> {
     Ok(match key {
         "address" => {
             |a, b| if is_same_type(a, b) { a.address.cmp(&b.address) } else { Ordering::Equal }
@@ -63,12 +64,7 @@ fn order(key: &str) -> Result<Order, String> {
         "private" => |a, b| (is_private(b) && is_same_type(a, b)).cmp(&is_private(a)),
         // An interface's address has none.
         "port" => |_, _| Ordering::Equal,
-        _ => {
-            return Err(format!(
-                "addresses cannot be sorted by {key:?}; use address, default, name, port, \
-                 private, size or type"
-            ));
-        }
+        _ => return Err(AddressError::UnknownSortKey(key.to_owned())),
     })
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::vec::IntoIter;
 
+use super::error::SyntaxError;
 use super::functions;
 use super::lexer::{Piece, Token, TokenKind, split};
 use super::value::Value;
@@ -79,13 +80,13 @@ pub enum Base {
 
 /// # Errors
 /// The template is not valid, or deeper than any that people write.
-pub fn parse(template: &str) -> Result<Template, String> {
+pub fn parse(template: &str) -> Result<Template, SyntaxError> {
     let mut parser =
         Parser { pieces: split(template)?.into_iter(), named: BTreeMap::new(), depth: 0 };
     match parser.nodes()? {
         (nodes, Ending::Text) => Ok(Template { nodes, named: parser.named }),
-        (_, Ending::End) => Err("\"end\" has no matching block".to_owned()),
-        (_, Ending::Else(_)) => Err("\"else\" has no matching block".to_owned()),
+        (_, Ending::End) => Err(SyntaxError::UnmatchedEnd),
+        (_, Ending::Else(_)) => Err(SyntaxError::UnmatchedElse),
     }
 }
 
@@ -107,10 +108,10 @@ enum Ending {
 }
 
 impl Parser {
-    fn nodes(&mut self) -> Result<(Vec<Node>, Ending), String> {
+    fn nodes(&mut self) -> Result<(Vec<Node>, Ending), SyntaxError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(format!("more than {DEPTH_MAX} blocks are nested"));
+            return Err(SyntaxError::BlocksTooDeep { depth_max: DEPTH_MAX });
         }
         let mut nodes = Vec::new();
         let ending = loop {
@@ -151,7 +152,7 @@ impl Parser {
         Ok((nodes, ending))
     }
 
-    fn branch(&mut self, keyword: &str, tokens: Tokens) -> Result<Node, String> {
+    fn branch(&mut self, keyword: &str, tokens: Tokens) -> Result<Node, SyntaxError> {
         let kind = match keyword {
             "if" => BranchKind::If,
             "with" => BranchKind::With,
@@ -170,29 +171,27 @@ impl Parser {
                     self.depth -= 1;
                     vec![within]
                 }
-                _ => return Err("only \"if\" and \"with\" may follow \"else\"".to_owned()),
+                _ => return Err(SyntaxError::TokenAfterElse),
             },
-            Ending::Text => return Err(NO_END.to_owned()),
+            Ending::Text => return Err(SyntaxError::UnclosedBlock),
         };
         Ok(Node::Branch(Branch { kind, condition, nodes, otherwise }))
     }
 
-    fn define(&mut self, name: String) -> Result<(), String> {
+    fn define(&mut self, name: String) -> Result<(), SyntaxError> {
         let nodes = self.until_end()?;
         self.named.insert(name, nodes);
         Ok(())
     }
 
-    fn until_end(&mut self) -> Result<Vec<Node>, String> {
+    fn until_end(&mut self) -> Result<Vec<Node>, SyntaxError> {
         match self.nodes()? {
             (nodes, Ending::End) => Ok(nodes),
-            (_, Ending::Else(_)) => Err("there is one \"else\" too many".to_owned()),
-            (_, Ending::Text) => Err(NO_END.to_owned()),
+            (_, Ending::Else(_)) => Err(SyntaxError::SecondElse),
+            (_, Ending::Text) => Err(SyntaxError::UnclosedBlock),
         }
     }
 }
-
-const NO_END: &str = "a block has no \"{{ end }}\"";
 
 const KEYWORDS: [&str; 10] =
     ["end", "else", "if", "with", "range", "define", "block", "template", "break", "continue"];
@@ -214,33 +213,33 @@ impl Tokens {
     }
 
     /// The name of a part.
-    fn name(&mut self) -> Result<String, String> {
+    fn name(&mut self) -> Result<String, SyntaxError> {
         match self.rest.next().map(|token| token.kind) {
             Some(TokenKind::Literal(Value::Text(name))) => Ok(name),
-            _ => Err("a part of a template needs a name in quotes".to_owned()),
+            _ => Err(SyntaxError::UnnamedPart),
         }
     }
 
-    fn end(&mut self) -> Result<(), String> {
+    fn end(&mut self) -> Result<(), SyntaxError> {
         match self.rest.next() {
             None => Ok(()),
-            Some(token) => Err(format!("{} is not expected here", shown(&token.kind))),
+            Some(token) => Err(SyntaxError::UnexpectedToken(written(token.kind))),
         }
     }
 
-    fn whole_pipeline(mut self) -> Result<Pipeline, String> {
+    fn whole_pipeline(mut self) -> Result<Pipeline, SyntaxError> {
         let pipeline = self.pipeline()?;
         self.end()?;
         Ok(pipeline)
     }
 
     /// A pipeline up to the end or a closing parenthesis.
-    fn pipeline(&mut self) -> Result<Pipeline, String> {
+    fn pipeline(&mut self) -> Result<Pipeline, SyntaxError> {
         let (variables, declares) = self.variables();
         let mut commands = Vec::new();
         loop {
             let first = self.operand()?;
-            let first = first.ok_or("a value or a function is missing")?;
+            let first = first.ok_or(SyntaxError::MissingOperand)?;
             let mut arguments = Vec::new();
             while let Some(argument) = self.operand()? {
                 arguments.push(argument);
@@ -271,7 +270,7 @@ impl Tokens {
     }
 
     /// None if something else follows.
-    fn operand(&mut self) -> Result<Option<Operand>, String> {
+    fn operand(&mut self) -> Result<Option<Operand>, SyntaxError> {
         let is_operand =
             |token: &Token| !matches!(token.kind, TokenKind::Sign(")" | "|" | "," | ":=" | "="));
         let Some(token) = self.rest.next_if(is_operand) else { return Ok(None) };
@@ -284,15 +283,15 @@ impl Tokens {
                 Base::Dot
             }
             TokenKind::Word(name) if functions::is_known(&name) => Base::Function(name),
-            TokenKind::Word(name) => return Err(functions::unknown(&name)),
+            TokenKind::Word(name) => return Err(functions::unknown(name)),
             TokenKind::Sign("(") => {
                 self.depth += 1;
                 if self.depth > DEPTH_MAX {
-                    return Err(format!("more than {DEPTH_MAX} parentheses are open"));
+                    return Err(SyntaxError::ParenthesesTooDeep { depth_max: DEPTH_MAX });
                 }
                 let pipeline = self.pipeline()?;
                 let closing = self.rest.next_if(|token| token.kind == TokenKind::Sign(")"));
-                closing.ok_or("a parenthesis is not closed")?;
+                closing.ok_or(SyntaxError::UnclosedParenthesis)?;
                 self.depth -= 1;
                 Base::Pipeline(Box::new(pipeline))
             }
@@ -307,11 +306,12 @@ impl Tokens {
     }
 }
 
-fn shown(token: &TokenKind) -> String {
+/// A token as a template has it, without quotes.
+fn written(token: TokenKind) -> String {
     match token {
-        TokenKind::Word(text) | TokenKind::Variable(text) => format!("{text:?}"),
-        TokenKind::Field(name) => format!("\".{name}\""),
-        TokenKind::Sign(sign) => format!("{sign:?}"),
-        TokenKind::Literal(value) => format!("{:?}", value.to_string()),
+        TokenKind::Word(text) | TokenKind::Variable(text) => text,
+        TokenKind::Field(name) => format!(".{name}"),
+        TokenKind::Sign(sign) => sign.to_owned(),
+        TokenKind::Literal(value) => value.to_string(),
     }
 }

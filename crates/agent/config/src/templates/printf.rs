@@ -1,6 +1,7 @@
 //! `print` and `printf`, as Go's package fmt has them: a value that does not fit its verb shows so
 //! in the text. Only what serves text, numbers and addresses is known.
 
+use super::error::EvaluationError;
 use super::lexer::split_while;
 use super::value::Value;
 
@@ -32,7 +33,7 @@ const WIDTH_MAX: usize = 1_000;
 
 /// # Errors
 /// A directive is wider than any that people write.
-pub fn printf(format: &str, values: &[Value]) -> Result<String, String> {
+pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError> {
     let (mut text, mut rest, mut values) = (String::new(), format, values.iter());
     while let Some((before, directive)) = rest.split_once('%') {
         text.push_str(before);
@@ -57,7 +58,7 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, String> {
 }
 
 /// The flags, width and precision before a verb, and the text from the verb on.
-fn parse(text: &str) -> Result<(Directive<'_>, &str), String> {
+fn parse(text: &str) -> Result<(Directive<'_>, &str), EvaluationError> {
     let (flags, rest) = split_while(text, |flag| "+-# 0".contains(flag));
     let (width, rest) = leading_number(rest)?;
     let (precision, rest) =
@@ -65,13 +66,16 @@ fn parse(text: &str) -> Result<(Directive<'_>, &str), String> {
     Ok((Directive { flags, width, precision }, rest))
 }
 
-fn leading_number(text: &str) -> Result<(usize, &str), String> {
+fn leading_number(text: &str) -> Result<(usize, &str), EvaluationError> {
     let (digits, rest) = split_while(text, |character| character.is_ascii_digit());
     if digits.is_empty() {
         return Ok((0, rest));
     }
     let number = digits.parse().ok().filter(|number| *number <= WIDTH_MAX);
-    let number = number.ok_or_else(|| format!("a width of {digits} is more than {WIDTH_MAX}"))?;
+    let number = number.ok_or_else(|| EvaluationError::TooWide {
+        digits: digits.to_owned(),
+        width_max: WIDTH_MAX,
+    })?;
     Ok((number, rest))
 }
 

@@ -2,16 +2,17 @@
 
 use std::net::IpAddr;
 
+use super::error::AddressError;
 use crate::environment::{InterfaceAddress, to_bits};
 
-const NAMES: &str = "name, flags, address, host, port, type, string, network, netmask, mask_bits, \
-    size, first_usable, last_usable, broadcast, octets, hex, binary, uint32, uint128";
+const NAMES: &str = "name, flags, address, host, port, type, string, network, netmask, \
+    mask_bits, size, first_usable, last_usable, broadcast, octets, hex, binary, uint32, uint128";
 
 /// A property by its name, in any case.
 ///
 /// # Errors
 /// No address, or none of this family, has the property.
-pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, String> {
+pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, AddressError> {
     let lower = name.to_lowercase();
     Ok(match (lower.as_str(), entry.address) {
         ("name", _) => entry.interface.name.clone(),
@@ -34,10 +35,10 @@ pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, String> 
     })
 }
 
-fn unknown(name: &str) -> String {
+fn unknown(name: &str) -> AddressError {
     match NAMES.split(", ").any(|known| known == name.to_lowercase()) {
-        true => format!("{name:?} is a property of addresses of the other family"),
-        false => format!("addresses have no property {name:?}; choose from {NAMES}"),
+        true => AddressError::PropertyOfOtherFamily(name.to_owned()),
+        false => AddressError::UnknownProperty { name: name.to_owned(), known: NAMES },
     }
 }
 

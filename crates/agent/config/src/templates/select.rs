@@ -6,6 +6,7 @@ use regex::RegexBuilder;
 use tribune_balancer::limits::parse_network;
 
 use super::blocks;
+use super::error::AddressError;
 use crate::environment::{InterfaceAddress, InterfaceFlags};
 
 type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
@@ -22,7 +23,7 @@ pub fn select(
     values: &str,
     addresses: &[InterfaceAddress],
     includes: bool,
-) -> Result<Vec<InterfaceAddress>, String> {
+) -> Result<Vec<InterfaceAddress>, AddressError> {
     let tests: Vec<Test> = match property.to_lowercase().as_str() {
         "name" => vec![pattern(values, |entry| entry.interface.name.clone())?],
         "address" => vec![pattern(values, InterfaceAddress::with_prefix)?],
@@ -33,12 +34,7 @@ pub fn select(
         "size" => vec![size(values, addresses)?],
         "network" => values.split('|').map(network).collect::<Result<_, _>>()?,
         "rfc" => values.split('|').map(rfc).collect::<Result<_, _>>()?,
-        _ => {
-            return Err(format!(
-                "addresses cannot be selected by {property:?}; use address, flags, name, \
-                 network, port, rfc, size or type"
-            ));
-        }
+        _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
     let selected =
         tests.iter().flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));
@@ -48,23 +44,23 @@ pub fn select(
 /// The memory of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-fn pattern(values: &str, shown: fn(&InterfaceAddress) -> String) -> Result<Test, String> {
+fn pattern(values: &str, shown: fn(&InterfaceAddress) -> String) -> Result<Test, AddressError> {
     let pattern = RegexBuilder::new(values).size_limit(PATTERN_BYTES_MAX).build();
     let pattern = pattern.map_err(|error| {
         // The last line says what is wrong; those before show where.
         let message = error.to_string();
         let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("{values:?} is not a regular expression: {reason}")
+        AddressError::InvalidPattern { pattern: values.to_owned(), reason: reason.to_owned() }
     })?;
     Ok(Box::new(move |entry| pattern.is_match(&shown(entry))))
 }
 
-fn flags(values: &str) -> Result<Test, String> {
+fn flags(values: &str) -> Result<Test, AddressError> {
     let flags = values.split('|').map(flag).collect::<Result<Vec<_>, _>>()?;
     Ok(Box::new(move |entry| flags.iter().all(|has| has(entry))))
 }
 
-fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, String> {
+fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, AddressError> {
     Ok(match name.to_lowercase().as_str() {
         "up" => |entry| entry.interface.has(InterfaceFlags::IFF_UP),
         "broadcast" => |entry| entry.interface.has(InterfaceFlags::IFF_BROADCAST),
@@ -88,27 +84,19 @@ fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, String> {
             IpAddr::V6(v6) => matches!(v6.octets(), [0xff, scope, ..] if scope & 15 == 1),
         },
         "unspecified" => |entry| entry.address.is_unspecified(),
-        _ => {
-            return Err(format!(
-                "{name:?} is not a known flag; choose from broadcast, down, forwardable, global \
-                 unicast, interface-local multicast, link-local multicast, link-local unicast, \
-                 loopback, multicast, point-to-point, unspecified and up"
-            ));
-        }
+        _ => return Err(AddressError::UnknownFlag(name.to_owned())),
     })
 }
 
 /// `include` needs one of the types; `exclude` drops only what has all of them.
-fn types(values: &str, includes: bool) -> Result<Test, String> {
-    let parse = |name: &str| -> Result<fn(&IpAddr) -> bool, String> {
+fn types(values: &str, includes: bool) -> Result<Test, AddressError> {
+    let parse = |name: &str| -> Result<fn(&IpAddr) -> bool, AddressError> {
         Ok(match name.to_lowercase().as_str() {
             "ip" => |_| true,
             "ipv4" => IpAddr::is_ipv4,
             "ipv6" => IpAddr::is_ipv6,
             "unix" => |_| false,
-            _ => {
-                return Err(format!("{name:?} is not a type: choose from IP, IPv4, IPv6 and unix"));
-            }
+            _ => return Err(AddressError::UnknownType(name.to_owned())),
         })
     };
     let types = values.split('|').map(parse).collect::<Result<Vec<_>, _>>()?;
@@ -118,25 +106,25 @@ fn types(values: &str, includes: bool) -> Result<Test, String> {
     }))
 }
 
-fn size(value: &str, addresses: &[InterfaceAddress]) -> Result<Test, String> {
+fn size(value: &str, addresses: &[InterfaceAddress]) -> Result<Test, AddressError> {
     let bits = value.parse::<u8>();
-    let bits = bits.map_err(|_| format!("{value:?} is not the length of a prefix, such as 24"))?;
+    let bits = bits.map_err(|_| AddressError::InvalidPrefixLength(value.to_owned()))?;
     if let Some(other) = addresses.iter().find(|entry| bits > entry.prefix_bits_max()) {
-        return Err(format!(
-            "the prefix of {} has at most {} bits, not {bits}: include a type of addresses first",
-            other.address,
-            other.prefix_bits_max()
-        ));
+        return Err(AddressError::PrefixTooLong {
+            address: other.address,
+            bits,
+            bits_max: other.prefix_bits_max(),
+        });
     }
     Ok(Box::new(move |entry| entry.prefix_bits == bits))
 }
 
-fn network(value: &str) -> Result<Test, String> {
-    let network = parse_network(value).map_err(|why| why.to_string())?;
+fn network(value: &str) -> Result<Test, AddressError> {
+    let network = parse_network(value)?;
     Ok(Box::new(move |entry| blocks::contains(network, entry)))
 }
 
-fn rfc(value: &str) -> Result<Test, String> {
+fn rfc(value: &str) -> Result<Test, AddressError> {
     let blocks = blocks::of_rfc(value)?;
     Ok(Box::new(move |entry| blocks::contain(blocks, entry)))
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::environment::testing::on;
 
 fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<String, String> {
-    super::expand(text, machine).map(|expanded| expanded.text)
+    super::expand(text, machine).map(|expanded| expanded.text).map_err(|why| why.to_string())
 }
 
 /// A server with a second floating address, two interfaces in one network, a VPN, a tunnel, and
@@ -138,6 +138,19 @@ fn mistakes_are_named() {
     for (template, complaint) in cases {
         let found = expand(template, &machine()).unwrap_err();
         assert!(found.contains(complaint), "{template}: {found}");
+    }
+}
+
+#[test]
+fn messages_show_braces_and_backslashes_as_they_are_written() {
+    for (template, message) in [
+        ("{{ }}", r#""{{ }}" is empty"#),
+        ("{{ 1", r#""{{" has no "}}""#),
+        ("{{ if 1 }}", r#"a block has no "{{ end }}""#),
+        (r#"{{ "\q" }}"#, r#""\q" is not a known escape; write a backslash as "\\""#),
+        ("{{ not }}", r#""not" does not take nothing; use it as in "{{ not GetPrivateIP }}""#),
+    ] {
+        assert_eq!(expand(template, &machine()).unwrap_err(), message);
     }
 }
 
